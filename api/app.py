@@ -1,7 +1,9 @@
-"""The ASGI application. FastAPI serves REST. Git, peers and the web UI each have their own application and middleware.
+"""The ASGI application. FastAPI serves REST. Git, peers and the web UI each have their own
+application and middleware.
 
-Three of FastAPI's features are switched off: its documentation pages (they load scripts from other sites), its redirects for
-trailing slashes (they would change git URLs), and its telemetry (it is not used, and costs time on every request).
+Three of FastAPI's features are switched off: its documentation pages (they load scripts from other
+sites), its redirects for trailing slashes (they would change git URLs), and its telemetry (it is
+not used, and costs time on every request).
 """
 
 import re
@@ -96,7 +98,8 @@ def create_app(
     upstream: Upstream | None = None,
     ssh: SshContext | None = None,
 ) -> FastAPI:
-    """Builds the application that serves the node's HTTP port. ``isolation`` is passed only if failure drills are enabled."""
+    """Builds the application that serves the node's HTTP port.
+    ``isolation`` is passed only if failure drills are enabled."""
     sampler = Sampler(config)
     request_log = request_log or RequestLog()
 
@@ -116,7 +119,9 @@ def create_app(
     replicate = None if direct is None else Replicate(direct, config)
     app = _Application(lifespan, request_log, routed, web, smart_http, replicate, lfs)
     if forwarding is not None:
-        app.forwarded = RequestMiddleware(_forwarded(app, config, forwarding, ssh), request_log, "peer")
+        app.forwarded = RequestMiddleware(
+            _forwarded(app, config, forwarding, ssh), request_log, "peer"
+        )
     repositories = RepositoryRoutes(service, config)
     rate_limiter = RateLimiter(config)
     backend = Backend(service, config, rest_workers)
@@ -161,27 +166,33 @@ def create_app(
         app.include_router(router, dependencies=authorizer)
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
-    app.state.routers = routers  # a 405 response must list the allowed methods, but FastAPI hides them
+    # A 405 response must list the allowed methods, but FastAPI hides them.
+    app.state.routers = routers
     app.add_middleware(routed)
     app.add_middleware(RequestMiddleware, request_log, rest=config)
     return app
 
 
-def _forwarded(app: ASGIApp, config: Config, forwarding: HttpForwarding, ssh: SshContext | None) -> ASGIApp:
+def _forwarded(
+    app: ASGIApp, config: Config, forwarding: HttpForwarding, ssh: SshContext | None
+) -> ASGIApp:
     """Serves the requests that other nodes forward to this one."""
 
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
         require_mutual_tls(scope, config)
         if ssh and ssh.upstream and scope["path"] == f"{FORWARD_PATH}ssh":
-            return await ForwardedCommands(ssh, ssh.upstream, commands.execute)(scope, receive, send)
+            return await ForwardedCommands(ssh, ssh.upstream, commands.execute)(
+                scope, receive, send
+            )
         await app(*forwarding.unwrap(scope, receive, send))
 
     return serve
 
 
 class _Application(FastAPI):
-    """FastAPI, extended to report its own errors as problem documents. ``smart_http`` and ``replicate`` bypass FastAPI's
-    routing, because the routing alone takes longer than answering a peer's query."""
+    """FastAPI, extended to report its own errors as problem documents. ``smart_http`` and
+    ``replicate`` bypass FastAPI's routing, because the routing alone takes longer than answering a
+    peer's query."""
 
     sub_path: SubPath | None = None
     forwarded: ASGIApp | None = None
@@ -197,10 +208,20 @@ class _Application(FastAPI):
         replicate: ASGIApp | None,
         lfs: Lfs | None,
     ) -> None:
-        self._web = None if web is None else (web.handles, RequestMiddleware(routed(web), request_log, "page"))
-        self._smart_http = None if smart_http is None else RequestMiddleware(routed(smart_http), request_log, "refs")
+        self._web = (
+            None
+            if web is None
+            else (web.handles, RequestMiddleware(routed(web), request_log, "page"))
+        )
+        self._smart_http = (
+            None
+            if smart_http is None
+            else RequestMiddleware(routed(smart_http), request_log, "refs")
+        )
         self._lfs = None if lfs is None else RequestMiddleware(routed(lfs), request_log, "lfs")
-        self._replicate = None if replicate is None else RequestMiddleware(replicate, request_log, "peer")
+        self._replicate = (
+            None if replicate is None else RequestMiddleware(replicate, request_log, "peer")
+        )
         super().__init__(
             title="gitquorum",
             version=VERSION,
@@ -224,7 +245,11 @@ class _Application(FastAPI):
             if self.sub_path is not None and "forwarded" not in scope:
                 send = self.sub_path.adapt(scope, send)
             if self._smart_http is not None and _SMART_PATH.fullmatch(scope["path"]):
-                if self._lfs is not None and "/info/lfs/" in scope["path"] and LFS_PATH.fullmatch(scope["path"]):
+                if (
+                    self._lfs is not None
+                    and "/info/lfs/" in scope["path"]
+                    and LFS_PATH.fullmatch(scope["path"])
+                ):
                     return await self._lfs(scope, receive, send)
                 return await self._smart_http(scope, receive, send)
             if self._replicate is not None and scope["path"].startswith(REPLICATE_PATH):
@@ -236,7 +261,9 @@ class _Application(FastAPI):
         await super().__call__(scope, receive, send)
 
     def openapi(self) -> dict[str, Any]:
-        return openapi.document(self) | ({"servers": [{"url": self.sub_path.root}]} if self.sub_path else {})
+        return openapi.document(self) | (
+            {"servers": [{"url": self.sub_path.root}]} if self.sub_path else {}
+        )
 
 
 async def _explain(request: Request, error: Exception) -> Response:
@@ -244,19 +271,24 @@ async def _explain(request: Request, error: Exception) -> Response:
 
 
 async def _explain_status(request: Request, error: Exception) -> Response:
-    """Turns the router's errors, such as an unknown path or an unsupported method, into problem documents."""
+    """Turns the router's errors, such as an unknown path or an unsupported method, into problem
+    documents."""
     assert isinstance(error, HTTPException)
     match error.status_code:
         case 404:
             return explained(problem("no-such-path"), request.scope)
         case 405:
-            return explained(problem("method-not-allowed", headers={"Allow": ", ".join(_methods_of(request))}), request.scope)
+            return explained(
+                problem("method-not-allowed", headers={"Allow": ", ".join(_methods_of(request))}),
+                request.scope,
+            )
         case _:
             return explained(problem("bad-framing", str(error.detail)), request.scope)
 
 
 def _methods_of(request: Request) -> list[str]:
-    """Returns all methods that the path allows (RFC 9110, 10.2.1). Starlette lists only the first matching route's methods."""
+    """Returns all methods that the path allows (RFC 9110, 10.2.1).
+    Starlette lists only the first matching route's methods."""
     found: set[str] = set()
     for router in request.app.state.routers:
         for route in router.routes:
@@ -269,7 +301,10 @@ async def _explain_validation(request: Request, error: Exception) -> Response:
     """Reports which parameters are invalid and why, without echoing their values."""
     assert isinstance(error, RequestValidationError)
     found = [
-        {"where": " ".join(str(part)[:64] for part in one["loc"][:2]), "reason": str(one["msg"])[:200]}
+        {
+            "where": " ".join(str(part)[:64] for part in one["loc"][:2]),
+            "reason": str(one["msg"])[:200],
+        }
         for one in error.errors()[:ERRORS_SHOWN_MAX]
     ]
     said = "; ".join(f"{one['where']}: {one['reason']}" for one in found)
@@ -277,5 +312,6 @@ async def _explain_validation(request: Request, error: Exception) -> Response:
 
 
 def bare_app() -> FastAPI:
-    """Builds the routes without a node, to generate the OpenAPI document. The result cannot serve requests."""
+    """Builds the routes without a node, to generate the OpenAPI document.
+    The result cannot serve requests."""
     return create_app(None, None)  # type: ignore[arg-type]

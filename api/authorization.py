@@ -1,8 +1,10 @@
-"""Defines the right that each route and git path requires, and checks the client's credential against it.
+"""Defines the right that each route and git path requires, and checks the client's credential
+against it.
 
-``node/access/rules.py`` makes the decision; this file only translates HTTP. The decision comes before a body is read or a
-repository is looked up. A route that is not in ``ROUTES`` is refused. Messages between nodes bypass this check: they are
-signed, and ``broker/codec.py`` refuses every other sender.
+``node/access/rules.py`` makes the decision; this file only translates HTTP. The decision comes
+before a body is read or a repository is looked up. A route that is not in ``ROUTES`` is refused.
+Messages between nodes bypass this check: they are signed, and ``broker/codec.py`` refuses every
+other sender.
 """
 
 from base64 import b64decode
@@ -19,7 +21,18 @@ from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
 from node.access import rules
-from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Target, Who, right_of
+from node.access.rules import (
+    ANONYMOUS,
+    CLUSTER,
+    SELF,
+    Credential,
+    Decision,
+    Right,
+    Ruling,
+    Target,
+    Who,
+    right_of,
+)
 from node.common.text.hosts import network_of
 from node.ports.errors import AccessRefused
 from node.protocol.model.ids import RepoId
@@ -34,7 +47,8 @@ class On(Enum):
     NOTHING = "nothing"
     """Open to every client, with any credential or none."""
     SELF = "self"
-    """Any valid credential is enough. The handler or service checks the rights later, when the request's target is known."""
+    """Any valid credential is enough.
+    The handler or service checks the rights later, when the request's target is known."""
     CLUSTER = "cluster"
     REPOSITORY = "repository"
     """The repository named in the path."""
@@ -61,7 +75,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/-/ca"): EVERYBODY,
     ("GET", "/whoami"): EVERYBODY,
     ("GET", "/repos"): EVERYBODY,  # filtered to the repositories that the caller may read
-    ("POST", "/repos"): ANYBODY,  # rights depend on the owner and any fork parent, which are in the request body
+    # Rights depend on the owner and any fork parent, which are in the request body.
+    ("POST", "/repos"): ANYBODY,
     ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/missing-files"): Needs(Right.FETCH, On.REPOSITORY),
@@ -82,20 +97,25 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/conflicts"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/outposts"): Needs(Right.READ, On.REPOSITORY),
     ("PUT", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),  # only operators may set accept_loss
+    # Only operators may set accept_loss.
+    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", "/-/outposts"): ADMIN,
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
-    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # the caller must also administer the old and new owners
+    # The caller must also administer the old and new owners.
+    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", "/-/trash"): ANYBODY,  # filtered to the repositories that the caller may undelete
     ("PATCH", "/-/trash"): ADMIN,
-    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # rights depend on the last owner, found in the repository list
+    # Rights depend on the last owner, found in the repository list.
+    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,
     ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
-    ("GET", "/transactions/{transaction_id}"): ANYBODY,  # rights depend on the transaction's repository
+    # Rights depend on the transaction's repository.
+    ("GET", "/transactions/{transaction_id}"): ANYBODY,
     ("GET", "/access"): ANYBODY,  # lists only the records that the caller may edit
     ("GET", "/access/log"): ANYBODY,  # covers only the records that the caller may edit
     ("PATCH", "/access"): ANYBODY,  # rights depend on the records in the request body
-    ("POST", "/tokens"): ANYBODY,  # rights depend on the token's holder, which is in the request body
+    # Rights depend on the token's holder, which is in the request body.
+    ("POST", "/tokens"): ANYBODY,
     ("GET", "/-/departures"): ADMIN,
     ("GET", "/-/departures/{owner}"): ADMIN,
     ("POST", "/-/departures/{owner}"): ADMIN,
@@ -144,7 +164,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
 }
 
 GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
-"""The right that each git service requires, both for the advertisement and for the requests that follow it."""
+"""The right that each git service requires, both for the advertisement and for the requests that
+follow it."""
 
 NOT_FORWARDED = frozenset({f"{_ONE}/voters", f"{_ONE}/outposts", f"{_ONE}/outposts/{{region}}"})
 """Routes that are never forwarded, because a node can serve them without storing the repository."""
@@ -152,7 +173,8 @@ ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep", f"{_ONE}/sweep-previ
 """Read routes that must run on a voter rather than on a read replica."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
-"""Routes that are not tied to a repository and are requested very often, for example by every CLI command."""
+"""Routes that are not tied to a repository and are requested very often, for example by every CLI
+command."""
 
 LOGGED_PATH_LENGTH_MAX = 1000
 
@@ -164,10 +186,14 @@ USES_HOOK_KEY = frozenset({("GET", "/hooks"), ("POST", "/hooks/{hook}/test")})
 
 
 class Authorizer:
-    """Authorizes a request and stores ``by`` and ``who`` in its state. Every REST route depends on it."""
+    """Authorizes a request and stores ``by`` and ``who`` in its state.
+    Every REST route depends on it."""
 
     def __init__(
-        self, access: Callable[[], Access], rate_limiter: RateLimiter, routes: Mapping[tuple[str, str], Needs] = ROUTES
+        self,
+        access: Callable[[], Access],
+        rate_limiter: RateLimiter,
+        routes: Mapping[tuple[str, str], Needs] = ROUTES,
     ) -> None:
         self._routes = routes
         self._access = access
@@ -178,8 +204,13 @@ class Authorizer:
         path = request.scope["route"].path
         needs = self._routes.get((request.method, path))
         if needs is None:
-            raise problem("forbidden", "The request is refused because no access rule is defined for this path.")
-        about_this_node = needs is EVERYBODY or needs.on is On.CLUSTER or (request.method, path) in USES_HOOK_KEY
+            raise problem(
+                "forbidden",
+                "The request is refused because no access rule is defined for this path.",
+            )
+        about_this_node = (
+            needs is EVERYBODY or needs.on is On.CLUSTER or (request.method, path) in USES_HOOK_KEY
+        )
         if not about_this_node:
             allow_stand_in(for_repository=needs.on is On.REPOSITORY)
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
@@ -189,21 +220,40 @@ class Authorizer:
             name: Target = CLUSTER if needs.on is On.CLUSTER else SELF
             if needs.on is On.REPOSITORY:
                 found = await access.resolve(named(request), by)
-                name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
+                name = request.state.name = (
+                    nearest(access, found, request.scope) if has_outpost_route(path) else found
+                )
             elif path.startswith(("/scrub/", "/repair/")) and access.state.lists.enabled:
                 lists = access.state.lists
                 typed = named(request)
-                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms print ids; a name wins over an id
+                # Alarms print ids; a name wins over an id.
+                is_id = lists.get(typed.key) and not lists.holder(typed.key)
                 by_name = lists.resolve(typed, access.state.detour(typed.key))
                 request.state.name = typed if is_id or "id" in request.query_params else by_name
-            who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
+            who = request.state.who = await admitted(
+                access, by, needs.right, name, request.scope, self._rate_limiter
+            )
             self._rate_limiter.count(client_of(access, who, request.scope))
             repository = named(request).key if "repo" in request.path_params else ""
-            note(access, who, f"{request.method} {path}", repository, request.scope, reads=request.method == "GET")
+            note(
+                access,
+                who,
+                f"{request.method} {path}",
+                repository,
+                request.scope,
+                reads=request.method == "GET",
+            )
         elif path not in PROBES:
             self._rate_limiter.count(client_of(access, ANONYMOUS, request.scope))
             if by.operator:
-                note(access, await visitor(access, by), f"{request.method} {path}", "", request.scope, reads=True)
+                note(
+                    access,
+                    await visitor(access, by),
+                    f"{request.method} {path}",
+                    "",
+                    request.scope,
+                    reads=True,
+                )
 
 
 async def admitted(
@@ -216,8 +266,9 @@ async def admitted(
     *,
     read: bool = False,
 ) -> Who:
-    """Authorizes and identifies the caller. Refused requests are rate-limited by address, as the caller may be unknown.
-    Set ``read`` for a request that changes nothing but requires more than read access.
+    """Authorizes and identifies the caller. Refused requests are rate-limited by address, as the
+    caller may be unknown. Set ``read`` for a request that changes nothing but requires more than
+    read access.
 
     Raises:
         AccessRefused, Problem.
@@ -233,7 +284,10 @@ async def admitted(
         rate_limiter.count(client_of(access, ANONYMOUS, scope))
         raise
     log_entry.account = who.name
-    if log_entry.repository and (path := getattr(scope.get("route"), "path", "")) not in NOT_FORWARDED:
+    if (
+        log_entry.repository
+        and (path := getattr(scope.get("route"), "path", "")) not in NOT_FORWARDED
+    ):
         posts = bool(path) and scope["method"] not in ("GET", "HEAD")
         read = read or (right <= Right.READ and not posts and path not in ON_VOTERS)
         await require_local(RepoId(log_entry.repository), read=read)
@@ -241,11 +295,20 @@ async def admitted(
 
 
 def note(
-    access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool, kind: ReadKind | None = None
+    access: Access,
+    who: Who,
+    what: str,
+    repository: str,
+    scope: Scope,
+    *,
+    reads: bool,
+    kind: ReadKind | None = None,
 ) -> None:
-    """Logs operator requests and reads of non-public repositories. Repository history does not record these accesses.
+    """Logs operator requests and reads of non-public repositories. Repository history does not
+    record these accesses.
 
-    A read of ``unknown`` kind is logged by ``RequestLogEntry.classify``, at the latest when the request ends.
+    A read of ``unknown`` kind is logged by ``RequestLogEntry.classify``, at the latest when the
+    request ends.
     """
     if access.open:
         return
@@ -272,7 +335,8 @@ def note(
 
 
 async def visitor(access: Access, credential: Credential) -> Who:
-    """Identifies the caller of a route that needs no credential. Returns the credential's holder, or ``ANONYMOUS``.
+    """Identifies the caller of a route that needs no credential. Returns the credential's holder,
+    or ``ANONYMOUS``.
 
     Raises:
         AccessRefused: the credential is invalid, or this node cannot verify it.
@@ -286,7 +350,8 @@ async def visitor(access: Access, credential: Credential) -> Who:
 
 
 async def sees_all(access: Access, credential: Credential) -> bool:
-    """Whether the caller may see the cluster's state. Anonymous callers get an answer at once, even during a partition."""
+    """Whether the caller may see the cluster's state.
+    Anonymous callers get an answer at once, even during a partition."""
     if credential == Credential() and not access.open:
         return False
     return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
@@ -304,28 +369,35 @@ def by(request: Request) -> Credential:
 
 
 def named(request: Request) -> RepositoryName:
-    """Returns the repository in the URL. The path is treated as a name if the route needs a repository right, else as an ID."""
+    """Returns the repository in the URL. The path is treated as a name if the route needs a
+    repository right, else as an ID."""
     resolved: RepositoryName | None = getattr(request.state, "name", None)
     return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
 
 def client_of(access: Access, who: Who, scope: Scope) -> str:
-    """Returns the key that identifies a client for fair scheduling: its account, its repository token, or else its address.
-    An open cluster does not use addresses, because all of its clients are anonymous and run on this machine."""
+    """Returns the key that identifies a client for fair scheduling: its account, its repository
+    token, or else its address. An open cluster does not use addresses, because all of its clients
+    are anonymous and run on this machine."""
     return rules.client_of(who.name) or ("" if access.open else network_of(client_address(scope)))
 
 
 def authorizations(request: Request) -> list[str]:
-    """Returns the ``Authorization`` headers. If there are none, falls back to the token headers that GitLab tools send."""
+    """Returns the ``Authorization`` headers.
+    If there are none, falls back to the token headers that GitLab tools send."""
     tokens = (value for name in TOKEN_HEADERS for value in request.headers.getlist(name))
-    return request.headers.getlist("authorization") or [f"Bearer {token}" for token in tokens if token]
+    return request.headers.getlist("authorization") or [
+        f"Bearer {token}" for token in tokens if token
+    ]
 
 
 def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
-    """Returns the secret in a request's ``Authorization`` headers, or an empty string if there is no such header.
+    """Returns the secret in a request's ``Authorization`` headers, or an empty string if there is
+    no such header.
 
-    With ``basic``, the secret may also be the Basic password or user name. REST refuses Basic from browsers, because they send
-    saved passwords even with cross-site requests. Every exploitable cross-site request can be recognized by its ``Origin``.
+    With ``basic``, the secret may also be the Basic password or user name. REST refuses Basic from
+    browsers, because they send saved passwords even with cross-site requests. Every exploitable
+    cross-site request can be recognized by its ``Origin``.
 
     Raises:
         Problem: 400 if the headers have any other form.
@@ -343,14 +415,20 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
             except ValueError:
                 pass
             else:
-                if password == "x-oauth-basic" or (user.startswith("gqt_") and len(user) > len(password)):
+                if password == "x-oauth-basic" or (
+                    user.startswith("gqt_") and len(user) > len(password)
+                ):
                     password = ""
                 return password or user or " "
-    raise problem("bad-header", "Invalid Authorization header: send exactly one, in the form Authorization: Bearer TOKEN.")
+    raise problem(
+        "bad-header",
+        "Invalid Authorization header: send exactly one, in the form Authorization: Bearer TOKEN.",
+    )
 
 
 def refusal(decision: Decision) -> Problem:
-    """Converts a refusal to an error response. If the client may not read a repository, the repository is reported absent."""
+    """Converts a refusal to an error response.
+    If the client may not read a repository, the repository is reported absent."""
     reason = f"{decision.reason[:1].upper()}{decision.reason[1:]}."
     match decision.answer:
         case Ruling.UNIDENTIFIED:

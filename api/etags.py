@@ -1,4 +1,5 @@
-"""``ETag`` support for pages and REST. Clients revalidate on every use, so a revoked permission takes effect at once."""
+"""``ETag`` support for pages and REST. Clients revalidate on every use, so a revoked permission
+takes effect at once."""
 
 from hashlib import blake2b
 
@@ -17,6 +18,7 @@ def is_cached(request: Request, etag: str) -> bool:
 
 
 def names_etag(if_none_match: str, etag: str) -> bool:
-    """Whether ``If-None-Match`` matches ``etag``, using the weak comparison of RFC 9110 (13.1.2)."""
+    """Whether ``If-None-Match`` matches ``etag``, using the weak comparison of RFC 9110
+    (13.1.2)."""
     named = {tag.strip().removeprefix("W/") for tag in if_none_match.split(",")}
     return "*" in named or etag.removeprefix("W/") in named

@@ -1,8 +1,8 @@
 """Checks the ``Host`` header against this node's names, to prevent DNS rebinding.
 
-A web page can make its own host name resolve to this node's address. The browser then lets the page read the responses, as if
-they came from the page's own site. But the browser still sends the page's host name as ``Host``, so the node rejects such a
-request before any other processing.
+A web page can make its own host name resolve to this node's address. The browser then lets the page
+read the responses, as if they came from the page's own site. But the browser still sends the page's
+host name as ``Host``, so the node rejects such a request before any other processing.
 """
 
 from functools import lru_cache
@@ -16,8 +16,8 @@ from node.config import Config
 
 
 def check_host(scope: Scope, config: Config) -> None:
-    """Raises ``Problem`` (421) for an unknown host. HTTP/1.0 clients may omit ``Host``; browsers never do. A forwarded request
-    was already checked by the node that first received it."""
+    """Raises ``Problem`` (421) for an unknown host. HTTP/1.0 clients may omit ``Host``; browsers
+    never do. A forwarded request was already checked by the node that first received it."""
     given = dict(scope["headers"]).get(b"host")
     if given is not None and not is_known(given, config.hosts) and "forwarded" not in scope:
         said = given.decode("latin-1")[:100]

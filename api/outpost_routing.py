@@ -1,4 +1,5 @@
-"""Defines which requests an outpost may serve. ``node/peers/outpost_view.py`` decides whether an outpost is actually used."""
+"""Defines which requests an outpost may serve.
+``node/peers/outpost_view.py`` decides whether an outpost is actually used."""
 
 from starlette.types import Scope
 
@@ -7,9 +8,20 @@ from node.catalog.repositories import Resolved
 from node.protocol.model.names import RepositoryName
 from node.service.access.authorizer import Access
 
-_NATIVE = frozenset(f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "commits", "search", "conflicts"))
+_NATIVE = frozenset(
+    f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "commits", "search", "conflicts")
+)
 _GITHUB = "/api/v3/repos/{owner}/{repo}/"
-_SETTINGS = ("keys", "hooks", "collaborators", "invitations", "teams", "topics", "vulnerability", "branches/{ref}/protection")
+_SETTINGS = (
+    "keys",
+    "hooks",
+    "collaborators",
+    "invitations",
+    "teams",
+    "topics",
+    "vulnerability",
+    "branches/{ref}/protection",
+)
 _METADATA = ("statuses", "releases", "commits/{rev}/status")
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
 _MIN_VERSION = MIN_VERSION_HEADER.lower().encode()
@@ -23,7 +35,8 @@ def has_outpost_route(path: str) -> bool:
 
 
 def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryName:
-    """Chooses the home repository or a nearby outpost. Linearizable, bounded and minimum-version reads never use an outpost."""
+    """Chooses the home repository or a nearby outpost.
+    Linearizable, bounded and minimum-version reads never use an outpost."""
     if not (isinstance(name, Resolved) and name.has_outposts):
         return name
     for header, value in scope["headers"]:
@@ -33,5 +46,6 @@ def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryNam
 
 
 def region_of(name: RepositoryName) -> str:
-    """Returns the region of the outpost that serves a request, or an empty string if the home repository serves it."""
+    """Returns the region of the outpost that serves a request, or an empty string if the home
+    repository serves it."""
     return name.outpost.region if isinstance(name, Resolved) and name.outpost else ""

@@ -11,10 +11,13 @@ from api.problems import Problem, ProblemType
 from node.ports.errors import FetchFailed
 from node.ports.stored import Stored
 
-BAD_RANGE = ProblemType("bad-range", 416, "Range not satisfiable", "the range begins after the end of the file")
+BAD_RANGE = ProblemType(
+    "bad-range", 416, "Range not satisfiable", "the range begins after the end of the file"
+)
 
 UNTRUSTED = ((b"x-content-type-options", b"nosniff"), (b"content-disposition", b"attachment"))
-"""Headers that stop browsers from rendering a file, which may be malicious and shares the web UI's origin."""
+"""Headers that stop browsers from rendering a file, which may be malicious and shares the web UI's
+origin."""
 
 _RANGE = re.compile(rb"bytes=(?:([0-9]{1,18})-([0-9]{1,18})?|-([0-9]{1,18}))")
 
@@ -23,7 +26,8 @@ Pieces = AsyncGenerator[bytes | Stored, None]
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The bytes of a file that a response contains: from ``first`` up to, but not including, ``end``."""
+    """The bytes of a file that a response contains: from ``first`` up to, but not including,
+    ``end``."""
 
     first: int
     end: int
@@ -33,16 +37,23 @@ class Part:
 
     @property
     def headers(self) -> list[tuple[bytes, bytes]]:
-        headers = [(b"accept-ranges", b"bytes"), (b"content-length", b"%d" % (self.end - self.first))]
+        headers = [
+            (b"accept-ranges", b"bytes"),
+            (b"content-length", b"%d" % (self.end - self.first)),
+        ]
         if self.status is HTTPStatus.PARTIAL_CONTENT:
-            headers.append((b"content-range", b"bytes %d-%d/%d" % (self.first, self.end - 1, self.size_bytes)))
+            headers.append(
+                (b"content-range", b"bytes %d-%d/%d" % (self.first, self.end - 1, self.size_bytes))
+            )
         return headers
 
     async def cut(self, pieces: Pieces, at: int) -> Pieces:
-        """Yields this part of ``pieces``, which begin at offset ``at``, and closes them. Raises ``NodeError``.
+        """Yields this part of ``pieces``, which begin at offset ``at``, and closes them. Raises
+        ``NodeError``.
 
-        A client takes the last byte for success, and sends its next request at once. So that byte is held back until the
-        source is closed, and a source that is read to its end has had the chance to fail.
+        A client takes the last byte for success, and sends its next request at once. So that byte
+        is held back until the source is closed, and a source that is read to its end has had the
+        chance to fail.
         """
         last = b""
         async with aclosing(pieces):
@@ -58,7 +69,11 @@ class Part:
                         last = piece[start:stop]
                         stop = start
                 if start < stop:
-                    yield Stored(piece.file, piece.at + start, stop - start) if isinstance(piece, Stored) else piece[start:stop]
+                    yield (
+                        Stored(piece.file, piece.at + start, stop - start)
+                        if isinstance(piece, Stored)
+                        else piece[start:stop]
+                    )
                 if self.end <= at and self.end < self.size_bytes:
                     break
         if at < self.end:
@@ -70,7 +85,8 @@ class Part:
 def part_of(headers: Mapping[bytes, bytes], size_bytes: int, etag: str) -> Part:
     """Returns the requested part of the file that has this strong ``etag``. Raises ``Problem``.
 
-    That is the whole file if ``If-Range`` names another version, or if ``Range`` is anything but one valid range of bytes.
+    That is the whole file if ``If-Range`` names another version, or if ``Range`` is anything but
+    one valid range of bytes.
     """
     whole = Part(0, size_bytes, size_bytes, HTTPStatus.OK)
     found = _RANGE.fullmatch(headers.get(b"range", b"").strip())

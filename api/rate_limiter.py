@@ -39,7 +39,8 @@ class RateLimiter:
         self._archives = TokenBuckets()
 
     def count(self, client: str) -> None:
-        """Counts one request. Operators are exempt. Clients of an open cluster are also exempt, because they are anonymous.
+        """Counts one request. Operators are exempt. Clients of an open cluster are also exempt,
+        because they are anonymous.
 
         Raises:
             Problem: 429.
@@ -48,11 +49,20 @@ class RateLimiter:
         if not per_s or not client or client.startswith("operator/"):
             return
         if not self._requests.consume(client, per_s, BURST_S * per_s):
-            raise problem("too-many-requests", f"{client} sends more than {per_s} requests a second: try again in a second.")
+            raise problem(
+                "too-many-requests",
+                f"{client} sends more than {per_s} requests a second: try again in a second.",
+            )
 
     def count_anonymous_archive(self, client: str) -> None:
-        """Limits archive downloads, which cost about as much as a clone and attract crawlers. Raises ``Problem`` (429)."""
+        """Limits archive downloads, which cost about as much as a clone and attract crawlers.
+        Raises ``Problem`` (429)."""
         if not self._archives.consume(client, 1 / ARCHIVE_INTERVAL_S, ARCHIVES_BURST):
             most = f"{ARCHIVES_BURST} archives, and then one every {ARCHIVE_INTERVAL_S} seconds"
-            said = f"Too many archives were requested without a token: the limit is {most}. Send a token, or retry later."
-            raise problem("too-many-requests", said, headers={"Retry-After": str(ARCHIVE_INTERVAL_S)})
+            said = (
+                f"Too many archives were requested without a token: the limit is {most}. "
+                "Send a token, or retry later."
+            )
+            raise problem(
+                "too-many-requests", said, headers={"Retry-After": str(ARCHIVE_INTERVAL_S)}
+            )

@@ -1,8 +1,10 @@
-"""``POST /replicate/{kind}``: the endpoint for other nodes. ``ports.DirectEndpoint`` validates the content of the envelope.
+"""``POST /replicate/{kind}``: the endpoint for other nodes. ``ports.DirectEndpoint`` validates the
+content of the envelope.
 
-This module only limits the size of an envelope, and the total size of the envelopes being read: any client can send an
-envelope, and its signature can be verified only after it has fully arrived. The endpoint is not public, so the OpenAPI document
-omits it. The endpoint bypasses FastAPI for speed, because every linearizable read passes through it.
+This module only limits the size of an envelope, and the total size of the envelopes being read: any
+client can send an envelope, and its signature can be verified only after it has fully arrived. The
+endpoint is not public, so the OpenAPI document omits it. The endpoint bypasses FastAPI for speed,
+because every linearizable read passes through it.
 """
 
 import json
@@ -19,17 +21,21 @@ from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 PATH = "/replicate/"
 
 POSTED_BYTES_MAX = 16 * 1024**2
-"""The size limit of a posted envelope, equal to RabbitMQ 4's message limit. A prepare carries at most 1 MiB of packs."""
+"""The size limit of a posted envelope, equal to RabbitMQ 4's message limit.
+A prepare carries at most 1 MiB of packs."""
 
 READING_BYTES_MAX = 128 * 1024**2
-"""The limit on the total size of all envelopes that are being read. Only bytes that have arrived count."""
+"""The limit on the total size of all envelopes that are being read.
+Only bytes that have arrived count."""
 
 SMALL_BYTES = 64 * 1024
-"""Each envelope may use this many bytes even if the budget is full, so that attackers cannot block queries and heartbeats."""
+"""Each envelope may use this many bytes even if the budget is full, so that attackers cannot block
+queries and heartbeats."""
 
 
 class Replicate:
-    """An ASGI application for the paths below ``/replicate/``. ``RequestMiddleware`` sends the problems that it raises."""
+    """An ASGI application for the paths below ``/replicate/``.
+    ``RequestMiddleware`` sends the problems that it raises."""
 
     def __init__(self, direct: DirectEndpoint, config: Config) -> None:
         self._direct = direct
@@ -42,22 +48,34 @@ class Replicate:
             raise problem("no-such-path")
         if scope["method"] != "POST":
             raise problem("method-not-allowed", headers={"Allow": "POST"})
-        if kind != VOUCHER:  # a voucher needs no mutual TLS, because this node does not know its sender's current key
+        # A voucher needs no mutual TLS, because this node does not know its sender's current key.
+        if kind != VOUCHER:
             require_mutual_tls(scope, self._config)
         answer = await self._replicate(kind, Request(scope, receive))
         await answer(scope, receive, send)
 
     async def _replicate(self, kind: str, request: Request) -> Response:
         answered = await self._direct.serve(
-            kind, await self._envelope(request, VOUCHER_BYTES_MAX if kind == VOUCHER else POSTED_BYTES_MAX)
+            kind,
+            await self._envelope(
+                request, VOUCHER_BYTES_MAX if kind == VOUCHER else POSTED_BYTES_MAX
+            ),
         )
         if answered.content_type == "application/problem+json" and isinstance(answered.body, bytes):
             about = {"instance": request.url.path, "request_id": request.state.request_id}
             said = json.dumps({**json.loads(answered.body), **about})
-            again = {} if answered.retry_after_s is None else {"Retry-After": str(answered.retry_after_s)}
-            return Response(said, status_code=answered.status, media_type=answered.content_type, headers=again)
+            again = (
+                {}
+                if answered.retry_after_s is None
+                else {"Retry-After": str(answered.retry_after_s)}
+            )
+            return Response(
+                said, status_code=answered.status, media_type=answered.content_type, headers=again
+            )
         if isinstance(answered.body, bytes):
-            return Response(answered.body, status_code=answered.status, media_type=answered.content_type)
+            return Response(
+                answered.body, status_code=answered.status, media_type=answered.content_type
+            )
         return ByteStream(answered.body, answered.status, answered.content_type)
 
     async def _envelope(self, request: Request, bytes_max: int) -> bytes:
@@ -72,12 +90,18 @@ class Replicate:
 
         try:
             timeout_s = self._config.body_timeout_s
-            return await read_body(request, bytes_max=bytes_max, timeout_s=timeout_s, arrived=arrived)
+            return await read_body(
+                request, bytes_max=bytes_max, timeout_s=timeout_s, arrived=arrived
+            )
         finally:
             self._reading_bytes -= size
 
 
 def require_mutual_tls(scope: Scope, config: Config) -> None:
-    """Raises ``Problem`` if mutual TLS is required, and a request that claims to come from another node did not use it."""
+    """Raises ``Problem`` if mutual TLS is required, and a request that claims to come from another
+    node did not use it."""
     if config.mutual_tls == "strict" and "mutual_tls" not in scope.get("extensions", ()):
-        raise problem("forbidden", "This node accepts other nodes only over mutual TLS: set mutual_tls on every node.")
+        raise problem(
+            "forbidden",
+            "This node accepts other nodes only over mutual TLS: set mutual_tls on every node.",
+        )

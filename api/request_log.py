@@ -1,7 +1,8 @@
 """Counts and logs the result of each request when its response ends.
 
-The HTTP status does not identify the result (W1): stock git receives "too busy" and "no quorum" with status 200, and a clone
-may fail after a 200. So the code that writes such a response records the real result in the request's ``RequestLogEntry``.
+The HTTP status does not identify the result (W1): stock git receives "too busy" and "no quorum"
+with status 200, and a clone may fail after a 200. So the code that writes such a response records
+the real result in the request's ``RequestLogEntry``.
 """
 
 import re
@@ -19,7 +20,8 @@ from node.common.counts import Histogram
 from node.common.logs import Throttle
 
 RequestResult = Literal["ok", "refused", "failed", "unknown", "left"]
-"""``refused`` is a client error, and ``failed`` a server error. ``left`` means the client disconnected or read too slowly."""
+"""``refused`` is a client error, and ``failed`` a server error.
+``left`` means the client disconnected or read too slowly."""
 
 ReadKind = Literal["refs", "negotiation", "clone", "fetch", "bundle", "archive", "unknown"]
 """What a git client asked for. It is ``unknown`` until the body of the request has been parsed."""
@@ -29,7 +31,8 @@ SLOW_S = 5.0
 
 TIMED = frozenset({"clone", "push", "rest", "page"})
 UNLOGGED = frozenset({"peer", "probe"})
-"""Routes that are not logged, because their callers are programs that poll constantly and report any failure themselves."""
+"""Routes that are not logged, because their callers are programs that poll constantly and report
+any failure themselves."""
 
 TOKEN_HEADERS = ("private-token", "job-token", "deploy-token")
 """The headers in which GitLab's tools send a token."""
@@ -44,7 +47,8 @@ log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class RequestLogEntry:
-    """One request's log fields. Only ``route`` and ``result`` are metric labels, as they have few possible values (W3)."""
+    """One request's log fields.
+    Only ``route`` and ``result`` are metric labels, as they have few possible values (W3)."""
 
     request_id: str
     route: str = "rest"
@@ -58,54 +62,66 @@ class RequestLogEntry:
     repository: str = ""
     transaction: str = ""
     sign_in_failed: bool = False
-    """Whether a form of the web UI had a wrong credential. Everywhere else, status 401 shows a failed sign-in."""
+    """Whether a form of the web UI had a wrong credential.
+    Everywhere else, status 401 shows a failed sign-in."""
     alias: str = ""
-    """The event name that an earlier release logged for this result (``node.common.log_aliases``)."""
+    """The event name that an earlier release logged for this result
+    (``node.common.log_aliases``)."""
     access: dict[str, object] = field(default_factory=dict)
     """The fields of the ``access`` event, if the request is a read that must be logged."""
     sent_bytes: int = 0
     """How much of a streamed response has been handed to the connection."""
 
     def classify(self, kind: ReadKind, **details: object) -> None:
-        """Logs the ``access`` event of a request whose kind was unknown. Call it before any content is sent."""
+        """Logs the ``access`` event of a request whose kind was unknown.
+        Call it before any content is sent."""
         if self.access.get("kind") == "unknown":
             self.access |= {"kind": kind, **details}
             log.info("access", **self.access)
 
     def record(self, result: RequestResult, reason: str = "") -> None:
-        """Records the result, unless it is already set. So a disconnect after a refusal still counts as a refusal."""
+        """Records the result, unless it is already set.
+        So a disconnect after a refusal still counts as a refusal."""
         if self.result is None:
             self.result, self.reason = result, reason[:DETAIL_LENGTH_MAX]
 
     def refuse(self, problem: Problem) -> None:
-        """Records a problem. ``version-not-reached`` counts as a client error. Otherwise any client could trigger an alert."""
+        """Records a problem. ``version-not-reached`` counts as a client error.
+        Otherwise any client could trigger an alert."""
         kind = problem.kind
         self.transaction = problem.fields.get("transaction_id", self.transaction)
         ours = kind.status >= 500 and kind.slug != "version-not-reached"
         self.record("failed" if ours else "refused", problem.detail or kind.title)
 
     def accept(self, location: str) -> None:
-        """Handles a 202 response. If its ``Location`` refers to a transaction, records that the outcome is unknown."""
+        """Handles a 202 response.
+        If its ``Location`` refers to a transaction, records that the outcome is unknown."""
         if found := _TRANSACTION.match(location):
             self.transaction = found[1]
             self.record("unknown")
 
 
 def log_entry_of(scope: Scope) -> RequestLogEntry:
-    """Returns the entry that ``RequestMiddleware`` attached to the request, or a throwaway one if there is none."""
-    log_entry: RequestLogEntry = scope.get("state", {}).get("log_entry") or RequestLogEntry(request_id_of(scope["headers"]))
+    """Returns the entry that ``RequestMiddleware`` attached to the request, or a throwaway one if
+    there is none."""
+    log_entry: RequestLogEntry = scope.get("state", {}).get("log_entry") or RequestLogEntry(
+        request_id_of(scope["headers"])
+    )
     return log_entry
 
 
 def client_address(scope: Scope) -> str:
-    """Returns the client's IP address, also if the request came through a trusted proxy or another node."""
+    """Returns the client's IP address, also if the request came through a trusted proxy or another
+    node."""
     return str(scope["client"][0]) if scope.get("client") else ""
 
 
 class RequestLog:
     """Counts and logs the requests of one node."""
 
-    def __init__(self, *, debug: bool = False, link: Callable[[str, str], None] | None = None) -> None:
+    def __init__(
+        self, *, debug: bool = False, link: Callable[[str, str], None] | None = None
+    ) -> None:
         """``link`` is called with a request's transaction ID and its ``traceparent`` header."""
         self._link = link
         self.counts: Counter[tuple[str, str]] = Counter()
@@ -126,9 +142,19 @@ class RequestLog:
         if (status == 401 or log_entry.sign_in_failed) and route != "peer":
             self.sign_in_failed(client_address(scope), route=route, **_about(log_entry))
         result = log_entry.result or (
-            "left" if not status else "ok" if status < 400 else "refused" if status < 500 else "failed"
+            "left"
+            if not status
+            else "ok"
+            if status < 400
+            else "refused"
+            if status < 500
+            else "failed"
         )
-        if log_entry.access and log_entry.sent_bytes and log_entry.access.get("kind") not in _WITHOUT_CONTENT:
+        if (
+            log_entry.access
+            and log_entry.sent_bytes
+            and log_entry.access.get("kind") not in _WITHOUT_CONTENT
+        ):
             log.info("download", **log_entry.access, sent_bytes=log_entry.sent_bytes, told=result)
         seconds = (log_entry.answered_at or monotonic()) - log_entry.began_at
         self.counts[route, result] += 1
@@ -142,7 +168,8 @@ class RequestLog:
                 self._link(log_entry.transaction, given[0].decode("latin-1"))
 
     def sign_in_failed(self, address: str, **about: str) -> None:
-        """Logs a refused credential. The event has its own rate limit, so that other refusals cannot crowd it out."""
+        """Logs a refused credential.
+        The event has its own rate limit, so that other refusals cannot crowd it out."""
         if self._sign_ins.admits():
             log.info("sign-in failed", address=address, **about)
 
@@ -152,9 +179,17 @@ class RequestLog:
         log_entry.refuse(problem)
         self.end(log_entry, {"client": client})
 
-    def _log(self, log_entry: RequestLogEntry, result: RequestResult, seconds: float, address: str) -> None:
+    def _log(
+        self, log_entry: RequestLogEntry, result: RequestResult, seconds: float, address: str
+    ) -> None:
         about = _about(log_entry) | ({"address": address} if address else {})
-        line = {"route": log_entry.route, "told": result, "ms": round(1000 * seconds), "status": log_entry.status, **about}
+        line = {
+            "route": log_entry.route,
+            "told": result,
+            "ms": round(1000 * seconds),
+            "status": log_entry.status,
+            **about,
+        }
         if result in ("failed", "unknown") or (seconds >= SLOW_S and result == "ok"):
             if self._failures.admits():
                 log.warning("request", **line)

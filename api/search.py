@@ -1,4 +1,5 @@
-"""``/repos/{owner}/{repo}/search``: runs ``git grep`` in the web UI's worker pool, under that pool's limits."""
+"""``/repos/{owner}/{repo}/search``: runs ``git grep`` in the web UI's worker pool, under that
+pool's limits."""
 
 from typing import Annotated
 
@@ -24,9 +25,22 @@ from node.workers.pool import Workers
 
 _ONE_LINE = r"^[^\x00\n]*$"
 
-Text = Annotated[str, Query(min_length=1, max_length=QUERY_LENGTH_MAX, pattern=_ONE_LINE, description="The text to find.")]
+Text = Annotated[
+    str,
+    Query(
+        min_length=1,
+        max_length=QUERY_LENGTH_MAX,
+        pattern=_ONE_LINE,
+        description="The text to find.",
+    ),
+]
 Revision = Annotated[str, Query(max_length=1024, description="A branch, tag or commit.")]
-Below = Annotated[str, Query(max_length=PATH_LENGTH_MAX, pattern=_ONE_LINE, description="Only this file or directory.")]
+Below = Annotated[
+    str,
+    Query(
+        max_length=PATH_LENGTH_MAX, pattern=_ONE_LINE, description="Only this file or directory."
+    ),
+]
 Regex = Annotated[bool, Query(description="q is a POSIX extended regular expression.")]
 IgnoreCase = Annotated[bool, Query(description="Match upper and lower case alike.")]
 
@@ -43,7 +57,13 @@ class SearchRoutes:
             "searchText",
             documented(
                 {200: SearchResult},
-                ("bad-name", "repository-absent", "repository-incomplete", "no-such-path", *FRESHNESS_PROBLEMS),
+                (
+                    "bad-name",
+                    "repository-absent",
+                    "repository-incomplete",
+                    "no-such-path",
+                    *FRESHNESS_PROBLEMS,
+                ),
                 headers={200: (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER)},
             ),
             query=["q", "rev", "path", "regex", "ignore_case", "limit"],
@@ -66,13 +86,16 @@ class SearchRoutes:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
         contents = self._service.contents
         client = client_of(self._service.access, request.state.who, request.scope)
-        register = await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
+        register = await self._service.reads.read(
+            name, fresh.consistency, fresh.at_least, client=client
+        )
         require_complete(register)
         folder = await contents.folder(register)
         at = rev_of(register, rev)
         target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
         result = await self._workers.run(
-            Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit), client
+            Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit),
+            client,
         )
         await contents.check(register)
         if result.unreadable:
@@ -80,4 +103,7 @@ class SearchRoutes:
             raise FetchFailed(result.unreadable)
         if result.problem:
             raise problem(result.problem, result.detail)
-        return answer(msgspec.json.decode(result.body, type=SearchResult), headers=read_headers(register, fresh.consistency))
+        return answer(
+            msgspec.json.decode(result.body, type=SearchResult),
+            headers=read_headers(register, fresh.consistency),
+        )

@@ -1,8 +1,8 @@
 """Serves a ``public_url`` with a path, such as ``https://example.org/git``.
 
-Links and redirects always include this path prefix. Requests may omit it: proxies usually strip it, and peers never send it. If
-the prefix is also the name of an owner or of a REST route, requests are ambiguous. The proxy must then strip the prefix, and
-send ``X-Forwarded-Prefix``.
+Links and redirects always include this path prefix. Requests may omit it: proxies usually strip it,
+and peers never send it. If the prefix is also the name of an owner or of a REST route, requests are
+ambiguous. The proxy must then strip the prefix, and send ``X-Forwarded-Prefix``.
 """
 
 from functools import lru_cache
@@ -43,13 +43,17 @@ class SubPath:
         return cls(root, service) if root else None
 
     def adapt(self, scope: Scope, send: Send) -> Send:
-        """Strips the prefix from the request. The returned ``send`` adds the prefix to REST links; pages already include it."""
+        """Strips the prefix from the request.
+        The returned ``send`` adds the prefix to REST links; pages already include it."""
         if self._parts[1] in _ROUTES:
             return send
         parts = scope["path"].split("/")
         count = len(self._parts)
-        if parts[:count] == self._parts and not self._is_owner(scope, "".join(parts[count : count + 1])):
-            scope["path"] = "/" + "/".join(parts[count:])  # raw_path keeps the prefix; it is used only to check escapes
+        if parts[:count] == self._parts and not self._is_owner(
+            scope, "".join(parts[count : count + 1])
+        ):
+            # raw_path keeps the prefix; it is used only to check escapes.
+            scope["path"] = "/" + "/".join(parts[count:])
 
         async def with_root(message: Message) -> None:
             if message["type"] == "http.response.start":
@@ -63,10 +67,13 @@ class SubPath:
         return with_root
 
     def _is_owner(self, scope: Scope, following: str) -> bool:
-        """Whether the path's apparent prefix is really an owner's name. If so, a proxy has already stripped the prefix."""
+        """Whether the path's apparent prefix is really an owner's name.
+        If so, a proxy has already stripped the prefix."""
         owner = self._parts[1].lower()
         if following in _ROUTES:
             return False
-        if following.endswith(".git") or any(name == b"x-forwarded-prefix" for name, _ in scope["headers"]):
+        if following.endswith(".git") or any(
+            name == b"x-forwarded-prefix" for name, _ in scope["headers"]
+        ):
             return True
         return owner != SYSTEM and owner in self._service.access.state.records

@@ -1,16 +1,19 @@
-"""Measures the write availability of a three-node cluster that loses one node, including the moment of the failure.
+"""Measures the write availability of a three-node cluster that loses one node, including the moment
+of the failure.
 
-A client knows all three nodes, as a load balancer does. Each push is one attempt: it goes to the node that the client
-prefers. If the connection fails, nothing was sent, and the same attempt goes to the next node. Any other result is counted
-as acknowledged or as unavailable (refused, unknown, or no answer within 10 s). A node that failed an attempt or was
-unreachable is tried last for the next 30 s. Nothing is pushed twice, and no failure is left out.
+A client knows all three nodes, as a load balancer does. Each push is one attempt: it goes to the
+node that the client prefers. If the connection fails, nothing was sent, and the same attempt goes
+to the next node. Any other result is counted as acknowledged or as unavailable (refused, unknown,
+or no answer within 10 s). A node that failed an attempt or was unreachable is tried last for the
+next 30 s. Nothing is pushed twice, and no failure is left out.
 
     dead voter         a node that takes no pushes is killed (SIGKILL)
     dead coordinator   the node that takes the pushes is killed, in the middle of one
     frozen voter       SIGSTOP: it still accepts connections, but never answers
     frozen coordinator SIGSTOP for the node that takes the pushes
 
-Before the fault, N/10 additional attempts are made and not counted. The exit status is 1 if an acknowledged push is lost.
+Before the fault, N/10 additional attempts are made and not counted. The exit status is 1 if an
+acknowledged push is lost.
 
     .venv/bin/python -m bench.availability [--pushes 1000] [--broker direct] [--json]
 """
@@ -32,7 +35,8 @@ NODES = (1, 2, 3)
 
 
 class Balanced:
-    """A client that fails over between nodes like a load balancer, as the module's docstring describes."""
+    """A client that fails over between nodes like a load balancer, as the module's docstring
+    describes."""
 
     def __init__(self, cluster: Lab, repository: str) -> None:
         self.clients = {number: cluster.client(number, repository) for number in NODES}
@@ -44,7 +48,9 @@ class Balanced:
         oid, pack = commit(self.tip, text)
         ref = f"refs/heads/b{self.branch}"
         now = time.monotonic()
-        for number in sorted(NODES, key=lambda number: (self.avoided.get(number, 0.0) > now, number)):
+        for number in sorted(
+            NODES, key=lambda number: (self.avoided.get(number, 0.0) > now, number)
+        ):
             done = self.clients[number].push(ref, self.tip, oid, pack)
             if done.fate is not Fate.ACKNOWLEDGED:
                 self.avoided[number] = time.monotonic() + AVOID_S
@@ -65,8 +71,15 @@ def main() -> int:
         for case in options.case or CASES:
             cases[case] = _case(cluster, case, options.pushes)
     least = min(float(str(seen["availability"])) for seen in cases.values())
-    result: dict[str, object] = {"broker": options.broker, "least": least, "cases": cases, **machine()}
-    words = "; ".join(f"{case} {float(str(seen['availability'])) * 100:.2f} %" for case, seen in cases.items())
+    result: dict[str, object] = {
+        "broker": options.broker,
+        "least": least,
+        "cases": cases,
+        **machine(),
+    }
+    words = "; ".join(
+        f"{case} {float(str(seen['availability'])) * 100:.2f} %" for case, seen in cases.items()
+    )
     tell(result, options.json, f"write availability over {options.pushes} pushes each: {words}")
     return int(any(seen["lost"] for seen in cases.values()))
 
@@ -80,8 +93,11 @@ def _case(cluster: Lab, case: str, pushes: int) -> dict[str, object]:
     fault_at: list[float] = []
 
     def strike() -> None:
-        time.sleep(0.25)  # pushes continue, so the fault may hit during a push or between two pushes
-        fault_at.append(cluster.kill(hit) if case.startswith("dead") else cluster.signal(hit, signal.SIGSTOP))
+        # Pushes continue, so the fault may hit during a push or between two pushes.
+        time.sleep(0.25)
+        fault_at.append(
+            cluster.kill(hit) if case.startswith("dead") else cluster.signal(hit, signal.SIGSTOP)
+        )
 
     striking = threading.Thread(target=strike)
     striking.start()
@@ -96,7 +112,11 @@ def _case(cluster: Lab, case: str, pushes: int) -> dict[str, object]:
     cluster.wait_well()
     counted = [each for each in made if each.ended_at >= fault_at[0]]
     good = [each for each in counted if each.fate is Fate.ACKNOWLEDGED]
-    wait(lambda: len({_version(cluster, number, repository) for number in NODES}) == 1, 60, "all are equal")
+    wait(
+        lambda: len({_version(cluster, number, repository) for number in NODES}) == 1,
+        60,
+        "all are equal",
+    )
     return {
         "attempts": len(counted),
         "acknowledged": len(good),

@@ -1,6 +1,7 @@
 """Measures how the round trip between three nodes affects a small push and a list of 100 refs.
 
-The client is beside one node, and sends git's requests without running git. The output has medians of interleaved rounds.
+The client is beside one node, and sends git's requests without running git. The output has medians
+of interleaved rounds.
 
     .venv/bin/python -m bench.distance [--rounds 15] [--broker direct] [--json]
 """
@@ -27,11 +28,17 @@ def main() -> None:
     with lab(options.broker, access="tokens") as cluster, apart(cluster) as distance:
         headers = {"Authorization": f"Bearer {Person.add(cluster, 'bench').token}"}
         for name, workload in (("push", pushes), ("list", listings)):
-            works = workload(Remote(f"{cluster.node(1).url}/{cluster.create(f'bench/{name}')}.git", headers))
+            works = workload(
+                Remote(f"{cluster.node(1).url}/{cluster.create(f'bench/{name}')}.git", headers)
+            )
             times = measure({ms: _at(distance, ms, works) for ms in ROUND_TRIPS_MS}, options.rounds)
             medians[name] = {ms: round(1000 * median(seconds), 1) for ms, seconds in times.items()}
-    rows = {"round trip": list(ROUND_TRIPS_MS)} | {name: list(row.values()) for name, row in medians.items()}
-    table = "\n".join(f"{name:12}" + "".join(f"{ms:8.1f} ms" for ms in row) for name, row in rows.items())
+    rows = {"round trip": list(ROUND_TRIPS_MS)} | {
+        name: list(row.values()) for name, row in medians.items()
+    }
+    table = "\n".join(
+        f"{name:12}" + "".join(f"{ms:8.1f} ms" for ms in row) for name, row in rows.items()
+    )
     tell({"ms": medians, **machine()}, options.json, table)
 
 
@@ -50,7 +57,8 @@ def listings(remote: Remote) -> Iterator[Work]:
 
 
 def _at(distance: Distance, round_trip_ms: int, works: Iterator[Work]) -> Iterator[Work]:
-    """Yields each round with the given round-trip time, after the messages of the previous round have arrived."""
+    """Yields each round with the given round-trip time, after the messages of the previous round
+    have arrived."""
     for work in works:
         time.sleep(distance.round_trip_s)
         distance.round_trip_s = round_trip_ms / 1000
@@ -58,7 +66,9 @@ def _at(distance: Distance, round_trip_ms: int, works: Iterator[Work]) -> Iterat
 
 
 def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m bench.distance", description="What distance between the nodes costs.")
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.distance", description="What distance between the nodes costs."
+    )
     parser.add_argument("--broker", default="local", choices=("local", "direct"))
     parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--json", action="store_true")

@@ -2,14 +2,18 @@
 
 The coordinator is killed in three ways, in turn (the first two are in node/common/fault_points.py):
 
-    before-decision      a quorum has voted yes, but nothing is decided: both peers hold the change and wait
+    before-decision      a quorum has voted yes, but nothing is decided: both peers hold the change
+                         and wait
     before-commit-sent   the decision is durable at the coordinator, but no peer has received it
-    at-random            SIGKILL at a random moment of a push, while other pushes go through another node
+    at-random            SIGKILL at a random moment of a push, while other pushes go through another
+                         node
 
-The time runs from when the client's connection breaks until ``GET /transactions/{id}`` on another node reports committed or
-aborted. The client never receives the ID, so the ID is read from that node's history. With at-random, some pushes never reach a
-voter; those are timed until no version is left at which they could commit (``node/command/drill/doubts.py``). In the first two
-ways nothing else is pushed, and the peers settle the change by themselves (R1). A fault that did not fire fails the run.
+The time runs from when the client's connection breaks until ``GET /transactions/{id}`` on another
+node reports committed or aborted. The client never receives the ID, so the ID is read from that
+node's history. With at-random, some pushes never reach a voter; those are timed until no version is
+left at which they could commit (``node/command/drill/doubts.py``). In the first two ways nothing
+else is pushed, and the peers settle the change by themselves (R1). A fault that did not fire fails
+the run.
 
     .venv/bin/python -m bench.in_doubt [--kills 100] [--broker direct] [--minutes 30] [--json]
 """
@@ -40,9 +44,13 @@ def main() -> int:
     stop_at = time.monotonic() + options.minutes * 60
     chance = random.Random()
     with lab(options.broker) as cluster:
-        # Each kill has its own repository, so no other node owns a round to which the coordinator could hand the push.
-        repositories = [cluster.create(f"bench/in-doubt-{number}") for number in range(options.kills)]
-        # After a kill, the coordinator could commit a creation again, and that would trigger the fault instead of the push.
+        # Each kill has its own repository, so no other node owns a round to which the coordinator
+        # could hand the push.
+        repositories = [
+            cluster.create(f"bench/in-doubt-{number}") for number in range(options.kills)
+        ]
+        # After a kill, the coordinator could commit a creation again, and that would trigger the
+        # fault instead of the push.
         processes.stop([cluster.node(COORDINATOR)], SETTLED_TIMEOUT_S)
         for number, repository in enumerate(repositories):
             if time.monotonic() > stop_at:
@@ -69,7 +77,9 @@ def main() -> int:
         "outcomes": outcomes,
         "deadline_s": DEADLINE_S,
         "seconds": spread(everything),
-        "by_way": {way: {"count": len(some), **spread(some)} for way, some in times.items() if some},
+        "by_way": {
+            way: {"count": len(some), **spread(some)} for way, some in times.items() if some
+        },
         "all": [round(seconds, 3) for seconds in sorted(everything)],
         "within_two_deadlines": sum(seconds <= 2 * DEADLINE_S for seconds in everything),
         **machine(),
@@ -78,8 +88,9 @@ def main() -> int:
     tell(
         result,
         options.json,
-        f"in doubt after {result['kills']} kills of the coordinator: p50 {seen['p50']} s, p99 {seen['p99']} s, "
-        f"worst {seen['max']} s; two deadlines are {2 * DEADLINE_S} s ({outcomes})",
+        f"in doubt after {result['kills']} kills of the coordinator: p50 {seen['p50']} s, "
+        f"p99 {seen['p99']} s, worst {seen['max']} s; "
+        f"two deadlines are {2 * DEADLINE_S} s ({outcomes})",
     )
     return 0
 
@@ -104,19 +115,27 @@ def _watch(cluster: Lab, repository: str, done: Pushed) -> tuple[str, float]:
     give_up_at = time.monotonic() + SETTLED_TIMEOUT_S
     while time.monotonic() < give_up_at:
         if not txn:
-            page = cluster.local(other, f"/repos/{repository}/history?since={max(seen, 0)}&limit=200")
+            page = cluster.local(
+                other, f"/repos/{repository}/history?since={max(seen, 0)}&limit=200"
+            )
             for change in page.get("changes", []):
                 for request in change["requests"]:
                     if any(update["new"] == done.new for update in request["updates"]):
                         txn = request["transaction_id"]
-        if txn and (outcome := cluster.local(other, f"/transactions/{txn}").get("outcome")) in CERTAIN:
+        if (
+            txn
+            and (outcome := cluster.local(other, f"/transactions/{txn}").get("outcome")) in CERTAIN
+        ):
             return str(outcome), time.monotonic() - done.ended_at
         time.sleep(0.02)
     raise AssertionError(f"not settled after {SETTLED_TIMEOUT_S} s: {done}")
 
 
-def _at_random(cluster: Lab, repository: str, number: int, chance: random.Random) -> Iterator[tuple[str, float]]:
-    """Kills the coordinator during pushes. Yields the outcome and time of the push left in doubt, if there is one."""
+def _at_random(
+    cluster: Lab, repository: str, number: int, chance: random.Random
+) -> Iterator[tuple[str, float]]:
+    """Kills the coordinator during pushes.
+    Yields the outcome and time of the push left in doubt, if there is one."""
     places = {node: cluster.target(node) for node in (1, 2, 3)}
     doubts = Doubts([places[2], places[3]], repository, places[COORDINATOR].id)
 
@@ -136,7 +155,9 @@ def _at_random(cluster: Lab, repository: str, number: int, chance: random.Random
     cluster.kill(COORDINATOR)
     lanes[0].end()
     wait(lambda: not lanes[0].is_alive(), 20, "the last push ends")
-    wait(lambda: all(doubt.settled_at for doubt in doubts.all()), SETTLED_TIMEOUT_S, "settled", 0.02)
+    wait(
+        lambda: all(doubt.settled_at for doubt in doubts.all()), SETTLED_TIMEOUT_S, "settled", 0.02
+    )
     lanes[1].stop()
     found = doubts.close(False)
     for doubt in found:
@@ -145,7 +166,9 @@ def _at_random(cluster: Lab, repository: str, number: int, chance: random.Random
 
 
 def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description="How long a push stays in doubt when its coordinator is killed.")
+    parser = argparse.ArgumentParser(
+        description="How long a push stays in doubt when its coordinator is killed."
+    )
     parser.add_argument("--kills", type=int, default=102)
     parser.add_argument("--minutes", type=float, default=60, help="no kill begins later than this")
     parser.add_argument("--broker", default="direct")

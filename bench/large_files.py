@@ -1,9 +1,10 @@
-"""Measures the peak memory of three nodes with TLS, while one large file is uploaded to node-1 and downloaded from it.
+"""Measures the peak memory of three nodes with TLS, while one large file is uploaded to node-1 and
+downloaded from it.
 
 python -m bench.large_files [--mib 4096] [--slow-s 6] [--json]
 
-Each transfer begins with its slow phases, which last long enough to fill every buffer, and then runs at full speed. A slow
-process is stopped for 98 % of the time. TMPDIR needs three times --mib.
+Each transfer begins with its slow phases, which last long enough to fill every buffer, and then
+runs at full speed. A slow process is stopped for 98 % of the time. TMPDIR needs three times --mib.
 """
 
 import argparse
@@ -21,7 +22,10 @@ from node.command.local.authority import CA
 from tests.support.cluster.lab import machine, peak_mib, tell
 
 MIB = 1024**2
-DEFAULT_MIB, DEFAULT_SHA256 = 4096, "8479e43911dc45e89f934fe48d01297e16f51d17aa561d4d1c216b1ae0fcddca"
+DEFAULT_MIB, DEFAULT_SHA256 = (
+    4096,
+    "8479e43911dc45e89f934fe48d01297e16f51d17aa561d4d1c216b1ae0fcddca",
+)
 """The file contains only zeros, so the hash for the default size is known."""
 STOPPED_S = 0.49
 RUNNING_S = 0.01
@@ -33,7 +37,9 @@ Peaks = dict[str, list[int]]
 def zeros(path: Path, mib: int) -> sites.LargeFile:
     with path.open("w+b") as file:
         file.truncate(mib * MIB)
-        return sites.LargeFile(path, DEFAULT_SHA256 if mib == DEFAULT_MIB else file_digest(file, "sha256").hexdigest())
+        return sites.LargeFile(
+            path, DEFAULT_SHA256 if mib == DEFAULT_MIB else file_digest(file, "sha256").hexdigest()
+        )
 
 
 def peaks(pids: Sequence[int]) -> list[int]:
@@ -56,10 +62,14 @@ def slow_down(pids: Sequence[int], duration_s: float) -> None:
         time.sleep(RUNNING_S)
 
 
-def transfer(site: sites.Site, folder: Path, operation: str, file: sites.LargeFile, slow_s: float) -> Peaks:
+def transfer(
+    site: sites.Site, folder: Path, operation: str, file: sites.LargeFile, slow_s: float
+) -> Peaks:
     curl = ["curl", "--disable", "--fail", "--silent", "--show-error", "--cacert", str(folder / CA)]
     found: Peaks = {}
-    with subprocess.Popen([*curl, *site.transfer("large", operation, file)], stdout=subprocess.DEVNULL) as client:
+    with subprocess.Popen(
+        [*curl, *site.transfer("large", operation, file)], stdout=subprocess.DEVNULL
+    ) as client:
         slow = {"slow client": [client.pid]}
         if operation == "upload":
             slow |= {"one slow peer": [*site.pids[2:]], "two slow peers": [*site.pids[1:]]}
@@ -67,7 +77,10 @@ def transfer(site: sites.Site, folder: Path, operation: str, file: sites.LargeFi
         for phase, pids in slow.items():
             slow_down(pids, slow_s)
             if client.poll() is not None:
-                raise SystemExit(f"the {operation} ended during the phase with {phase}: raise --mib, or lower --slow-s")
+                raise SystemExit(
+                    f"the {operation} ended during the phase with {phase}: raise --mib, "
+                    "or lower --slow-s"
+                )
             found[f"{operation}, {phase}"] = peaks(site.pids)
         if client.wait(TIMEOUT_S):
             raise SystemExit(f"the {operation} failed")
@@ -83,7 +96,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="gitquorum-large-") as name:
         folder = Path(name)
         sites.create_authority(folder)
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(folder / "id")], check=True)
+        subprocess.run(
+            ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(folder / "id")], check=True
+        )
         file = zeros(folder / "large", options.mib)
         with sites.cluster(folder, {}) as through:
             site = through(1)
@@ -91,8 +106,14 @@ def main() -> None:
             found = {"before": peaks(site.pids)}
             for operation in ("upload", "download"):
                 found |= transfer(site, folder, operation, file, options.slow_s)
-    rows = "\n".join(f"{phase:26}{''.join(f'{each:5}' for each in by_node)}" for phase, by_node in found.items())
-    tell({"mib": options.mib, "peak_mib": found, **machine()}, options.json, f"Peak memory of each node, in MiB:\n{rows}")
+    rows = "\n".join(
+        f"{phase:26}{''.join(f'{each:5}' for each in by_node)}" for phase, by_node in found.items()
+    )
+    tell(
+        {"mib": options.mib, "peak_mib": found, **machine()},
+        options.json,
+        f"Peak memory of each node, in MiB:\n{rows}",
+    )
 
 
 if __name__ == "__main__":

@@ -1,4 +1,5 @@
-"""``python -m bench.long_list PART``: operates a cluster with a long list of repositories while clients push.
+"""``python -m bench.long_list PART``: operates a cluster with a long list of repositories while
+clients push.
 
 rejoin     one of four nodes loses its disk and rejoins, and another is drained. Every node must stay below 250 MiB. Names
            without content have the three remaining nodes as their first voters, so the drain does not move them
@@ -47,7 +48,8 @@ STEADY = 1
 LOST = 2
 DRAINED = 4
 PER_CHANGE = 40
-"""With this many entries in each change, a snapshot of a long list is shorter than its history, as it is in a real cluster."""
+"""With this many entries in each change, a snapshot of a long list is shorter than its history, as
+it is in a real cluster."""
 REPOSITORIES = {"rejoin": 2000, "upgrade": 150}
 
 
@@ -62,7 +64,9 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
                 models[voters] = cluster.create(name)
             if len(models) == len(everyone):
                 break
-        write = partial(_add_repositories, options.names, options.repositories, models, commit(ZERO, "idle\n"))
+        write = partial(
+            _add_repositories, options.names, options.repositories, models, commit(ZERO, "idle\n")
+        )
         while_stopped(cluster, sys.executable, write)
         settle(cluster)
         names = [name_of(number) for number in range(min(20, options.repositories))]
@@ -74,7 +78,12 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
             cluster.kill(LOST)
             shutil.rmtree(cluster.node(LOST).data)
             cluster.start(LOST)
-            wait(lambda: _logged(cluster, LOST, "all repositories restored"), PATIENCE_S, "the node has rejoined", 1.0)
+            wait(
+                lambda: _logged(cluster, LOST, "all repositories restored"),
+                PATIENCE_S,
+                "the node has rejoined",
+                1.0,
+            )
 
         def drain() -> None:
             nodes.update(cluster.node(STEADY).url, cluster.node(DRAINED).id, {"draining": True})
@@ -96,7 +105,9 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
                     ended.set()
                 pushing.result()
             figures[f"{step.__name__}_s"] = round(time.monotonic() - began_at, 1)
-        missing = sum(cluster.lost(LOST, name, (each for to, each in pushed if to == name)) for name in names)
+        missing = sum(
+            cluster.lost(LOST, name, (each for to, each in pushed if to == name)) for name in names
+        )
         copies = [len(list(node.data.glob("team-*/*.git"))) for node in cluster.nodes]
         peaks += [node_mib(cluster, number) for number in (1, 2, 3, 4)]
         fates = Counter(each.fate.value for _, each in pushed)
@@ -115,9 +126,15 @@ def _placed(name: str, everyone: list[NodeId]) -> VoterSet:
 
 
 def _add_repositories(
-    names: int, repositories: int, models: dict[VoterSet, str], content: tuple[str, bytes], files: list[Path], file: Path
+    names: int,
+    repositories: int,
+    models: dict[VoterSet, str],
+    content: tuple[str, bytes],
+    files: list[Path],
+    file: Path,
 ) -> None:
-    """Writes one node's share. ``models`` has a repository for each set of voters, whose entry the new entries copy."""
+    """Writes one node's share.
+    ``models`` has a repository for each set of voters, whose entry the new entries copy."""
     configs = [Config.from_file(each) for each in files]
     config = Config.from_file(file)
     keys = keys_of(configs)
@@ -128,10 +145,16 @@ def _add_repositories(
     def like(number: int) -> str:
         return models[placed[number] if number < repositories else staying]
 
-    asyncio.run(list_idlers(config, range(max(names, repositories)), like=like, per_change=PER_CHANGE, keys=keys))
+    asyncio.run(
+        list_idlers(
+            config, range(max(names, repositories)), like=like, per_change=PER_CHANGE, keys=keys
+        )
+    )
     for voters in (each for each in models if config.me in each.nodes):
         numbers = [number for number, each in enumerate(placed) if each == voters]
-        asyncio.run(Idlers(voters, keys, content).add(config.data_dir, config.me, config.cluster, numbers))
+        asyncio.run(
+            Idlers(voters, keys, content).add(config.data_dir, config.me, config.cluster, numbers)
+        )
 
 
 def _add_names(names: int, _: list[Path], file: Path) -> None:
@@ -144,12 +167,26 @@ def python_of(release: Path) -> str:
 
 @contextmanager
 def released_cluster(release: Path, nodes: int = 3) -> Iterator[Lab]:
-    """Yields a new cluster of an earlier release, and stops it afterwards. Requests in the block are made as an operator."""
+    """Yields a new cluster of an earlier release, and stops it afterwards.
+    Requests in the block are made as an operator."""
     with ExitStack() as stack:
-        home = Home(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-list-"))) / "state")
+        home = Home(
+            Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-list-")))
+            / "state"
+        )
         stack.callback(gitquorum, sys.executable, home, "down")
         ports = str(free_port_range(3))
-        gitquorum(python_of(release), home, "up", "--nodes", str(nodes), "--broker", "direct", "--base-port", ports)
+        gitquorum(
+            python_of(release),
+            home,
+            "up",
+            "--nodes",
+            str(nodes),
+            "--broker",
+            "direct",
+            "--base-port",
+            ports,
+        )
         stack.enter_context(acting_with(CredentialStore(home)))
         yield Lab(home, home.load())
 
@@ -173,7 +210,11 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
         pushed = list[Pushed]()
         assert len(before["ids"]) > options.names + len(names)
         assert len(before["trash"]) == len(names[2::3])
-        assert before["names"][1 : len(names) : 3] == before["names"][len(names) :] == [(200, name) for name in renamed]
+        assert (
+            before["names"][1 : len(names) : 3]
+            == before["names"][len(names) :]
+            == [(200, name) for name in renamed]
+        )
         _tell("upgrading")
         running = [1, 2, 3]
         ended = Event()
@@ -204,27 +245,51 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
             cluster.start(number)
         cluster.wait_well(PATIENCE_S)
         for number in (1, 2, 3):
-            wait(lambda at=number: _logged(cluster, at, BUILT), PATIENCE_S, "the list is on disk", 0.5)  # type: ignore[misc]
-            assert _answers(cluster, number, names + renamed) == before, f"node-{number} answers differently"
+            wait(
+                lambda at=number: _logged(cluster, at, BUILT),
+                PATIENCE_S,
+                "the list is on disk",
+                0.5,
+            )  # type: ignore[misc]
+            assert _answers(cluster, number, names + renamed) == before, (
+                f"node-{number} answers differently"
+            )
             assert not cluster.lost(number, names[0], pushed)
-        figures = {"ids": len(before["ids"]), "in_trash": len(before["trash"]), "killed_while_building": interrupted}
+        figures = {
+            "ids": len(before["ids"]),
+            "in_trash": len(before["trash"]),
+            "killed_while_building": interrupted,
+        }
         return figures | {"pushes": Counter(each.fate.value for each in pushed)}
 
 
 def _kill_while_building(cluster: Lab) -> int:
-    """Kills all nodes as soon as one has begun to build its index. Returns how many builds were interrupted."""
-    wait(lambda: any(_logged(cluster, number, BUILDING) for number in (1, 2, 3)), PATIENCE_S, "a build begins", 0.01)
+    """Kills all nodes as soon as one has begun to build its index.
+    Returns how many builds were interrupted."""
+    wait(
+        lambda: any(_logged(cluster, number, BUILDING) for number in (1, 2, 3)),
+        PATIENCE_S,
+        "a build begins",
+        0.01,
+    )
     for number in sorted((1, 2, 3), key=lambda number: not _logged(cluster, number, BUILDING)):
         cluster.kill(number)
-    return sum(_logged(cluster, number, BUILDING) and not _logged(cluster, number, BUILT) for number in (1, 2, 3))
+    return sum(
+        _logged(cluster, number, BUILDING) and not _logged(cluster, number, BUILT)
+        for number in (1, 2, 3)
+    )
 
 
 def _answers(cluster: Lab, number: int, names: list[str]) -> dict[str, list[object]]:
-    """Returns every id with its name and state, the trash, and what each of ``names`` resolves to, through one node."""
+    """Returns every id with its name and state, the trash, and what each of ``names`` resolves to,
+    through one node."""
     url = cluster.node(number).url
     after = ""
     _wait_for_list(url)
-    found: dict[str, list[object]] = {"ids": [], "trash": get(url, "/-/trash?limit=1000").body["repositories"]}
+    found: dict[str, list[object]] = {
+        "ids": [],
+        "trash": get(url, "/-/trash?limit=1000").body["repositories"],
+    }
     while after is not None:
         page = get(url, f"/-/copies?after={after}").body
         found["ids"] += [(each["id"], each["name"], each["state"]) for each in page["copies"]]
@@ -234,8 +299,9 @@ def _answers(cluster: Lab, number: int, names: list[str]) -> dict[str, list[obje
 
 
 def while_stopped(cluster: Lab, python: str, write: Callable[[list[Path], Path], None]) -> None:
-    """Stops the nodes, calls ``write`` with all configuration files and each node's own, and starts the nodes with ``python``.
-    A last creation gives the new history a certificate and a digest of its value."""
+    """Stops the nodes, calls ``write`` with all configuration files and each node's own, and starts
+    the nodes with ``python``. A last creation gives the new history a certificate and a digest of
+    its value."""
     for node in cluster.nodes:
         assert request(node.url, "GET", "/-/trash").ok
     processes.stop(cluster.nodes, PATIENCE_S)
@@ -252,7 +318,12 @@ def while_stopped(cluster: Lab, python: str, write: Callable[[list[Path], Path],
 
 
 def _wait_for_list(url: str) -> None:
-    wait(lambda: request(url, "GET", "/-/trash", timeout_s=PATIENCE_S).ok, PATIENCE_S, "the node has the list", 0.5)
+    wait(
+        lambda: request(url, "GET", "/-/trash", timeout_s=PATIENCE_S).ok,
+        PATIENCE_S,
+        "the node has the list",
+        0.5,
+    )
 
 
 def try_push(cluster: Lab, number: int, name: str) -> Pushed:
@@ -275,15 +346,23 @@ def _logged(cluster: Lab, number: int, event: str) -> bool:
 
 def gitquorum(python: str, home: Home, *arguments: str) -> None:
     command = [python, "-P", "-m", "node", "-C", str(home.folder), *arguments]
-    subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, timeout=PATIENCE_S, check=True)
+    subprocess.run(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, timeout=PATIENCE_S, check=True
+    )
 
 
 def main() -> None:
     parts = {part.__name__: part for part in (rejoin, upgrade)}
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("part", choices=parts)
     parser.add_argument("--names", type=int, default=100_000)
-    parser.add_argument("--repositories", type=int, help=f"how many repositories have content; default: {REPOSITORIES}")
+    parser.add_argument(
+        "--repositories",
+        type=int,
+        help=f"how many repositories have content; default: {REPOSITORIES}",
+    )
     parser.add_argument("--release", type=Path)
     options = parser.parse_args()
     options.repositories = options.repositories or REPOSITORIES[options.part]

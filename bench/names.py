@@ -1,9 +1,10 @@
-"""Measures creation, renaming and startup with a long list of repositories. Fails if a figure exceeds 1.5 times that
-of the shortest list. Each size has its own cluster, and the clusters are measured in interleaved rounds.
+"""Measures creation, renaming and startup with a long list of repositories. Fails if a figure
+exceeds 1.5 times that of the shortest list. Each size has its own cluster, and the clusters are
+measured in interleaved rounds.
 
-Entries are written straight into the journals and indexes of the stopped nodes. They have no journal rows or folders of their
-own, so this measures the list alone; ``bench.growth`` measures rows and folders. Startup ends when the node has served a
-repository by name.
+Entries are written straight into the journals and indexes of the stopped nodes. They have no
+journal rows or folders of their own, so this measures the list alone; ``bench.growth`` measures
+rows and folders. Startup ends when the node has served a repository by name.
 """
 
 import argparse
@@ -33,17 +34,24 @@ COMPARED = ("start_s", "memory_mb", "create_ms", "rename_ms")
 
 
 def measure(clusters: Sequence[Lab], rounds: int) -> list[dict[str, float]]:
-    """Returns the figures of each cluster. The clusters take turns, because the machine's speed drifts."""
+    """Returns the figures of each cluster.
+    The clusters take turns, because the machine's speed drifts."""
     results = []
-    for starts in zip(*([restart(cluster) for cluster in clusters] for _ in range(STARTS)), strict=True):
+    for starts in zip(
+        *([restart(cluster) for cluster in clusters] for _ in range(STARTS)), strict=True
+    ):
         start_s, start_cpu_s = map(statistics.median, zip(*starts, strict=True))
         results.append({"start_s": start_s, "start_cpu_s": start_cpu_s})
     for cluster in clusters:
         settle(cluster)
     for what, work in (("create", _create), ("rename", _rename)) if rounds else ():
         before_s = [_cpu_s(cluster) for cluster in clusters]
-        times = [[_timed(work, cluster, number) for cluster in clusters] for number in range(rounds)]
-        for figures, cluster, cpu_s, seconds in zip(results, clusters, before_s, zip(*times, strict=True), strict=True):
+        times = [
+            [_timed(work, cluster, number) for cluster in clusters] for number in range(rounds)
+        ]
+        for figures, cluster, cpu_s, seconds in zip(
+            results, clusters, before_s, zip(*times, strict=True), strict=True
+        ):
             figures[f"{what}_ms"] = 1000 * statistics.median(seconds)
             figures[f"{what}_cpu_ms"] = 1000 * (_cpu_s(cluster) - cpu_s) / rounds
     for figures, cluster in zip(results, clusters, strict=True):
@@ -65,19 +73,27 @@ def _create(cluster: Lab, number: int) -> None:
 
 
 def _rename(cluster: Lab, number: int) -> None:
-    answer = request(cluster.node(1).url, "POST", f"/repos/timed/r{number}/rename", body={"to": f"timed/renamed-{number}"})
+    answer = request(
+        cluster.node(1).url,
+        "POST",
+        f"/repos/timed/r{number}/rename",
+        body={"to": f"timed/renamed-{number}"},
+    )
     assert answer.status == 200, answer
 
 
 def _add_names(cluster: Lab, numbers: range, *, build: bool) -> dict[str, float]:
-    """Adds the entries. With ``build``, node-1 builds its index of the list again, and the cost of that is returned."""
+    """Adds the entries.
+    With ``build``, node-1 builds its index of the list again, and the cost of that is returned."""
     settle(cluster)
     processes.stop(cluster.nodes, TIMEOUT_S)
     began_at = time.monotonic()
     first = cluster.node(1)
     if build:
         shutil.rmtree(first.data / FOLDER, ignore_errors=True)
-    asyncio.run(list_idlers_in_bulk([Config.from_file(node.config) for node in cluster.nodes], numbers))
+    asyncio.run(
+        list_idlers_in_bulk([Config.from_file(node.config) for node in cluster.nodes], numbers)
+    )
     os.sync()  # otherwise the timed fsyncs would wait for these files
     figures = {"seed_s": time.monotonic() - began_at}
     started_at = cluster.start(1)
@@ -105,7 +121,11 @@ def settle(cluster: Lab) -> None:
     """Waits until all nodes have the newest list, and have had time to sync it."""
     cluster.wait_well(TIMEOUT_S)
     wait(
-        lambda: all(request(node.url, "GET", "/-/trash", timeout_s=TIMEOUT_S).ok for node in cluster.nodes), TIMEOUT_S, "lists"
+        lambda: all(
+            request(node.url, "GET", "/-/trash", timeout_s=TIMEOUT_S).ok for node in cluster.nodes
+        ),
+        TIMEOUT_S,
+        "lists",
     )
     time.sleep(3)
 
@@ -113,9 +133,18 @@ def settle(cluster: Lab) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--sizes", type=int, nargs="+", default=[10_000, 1_000_000])
-    parser.add_argument("--rounds", type=int, default=200, help="creations and renames; 0 measures only start and memory")
+    parser.add_argument(
+        "--rounds",
+        type=int,
+        default=200,
+        help="creations and renames; 0 measures only start and memory",
+    )
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3)
-    parser.add_argument("--build", action="store_true", help="also measure how long a node takes to build the list's index")
+    parser.add_argument(
+        "--build",
+        action="store_true",
+        help="also measure how long a node takes to build the list's index",
+    )
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     with ExitStack() as stack:
@@ -132,10 +161,22 @@ def main() -> None:
         results = measure(clusters, options.rounds)
         for size, measured, seeded in zip(sizes, results, added, strict=True):
             figures = {"repositories": size, **measured, **seeded, **machine()}
-            tell(figures, options.json, ", ".join(f"{name} {value}" for name, value in figures.items()))
-        missed = {name for each in results for name in COMPARED if each.get(name, 0) > RATIO_MAX * results[0].get(name, 0)}
+            tell(
+                figures,
+                options.json,
+                ", ".join(f"{name} {value}" for name, value in figures.items()),
+            )
+        missed = {
+            name
+            for each in results
+            for name in COMPARED
+            if each.get(name, 0) > RATIO_MAX * results[0].get(name, 0)
+        }
         if missed:
-            sys.exit(f"more than {RATIO_MAX} times the figure of the shortest list: {', '.join(sorted(missed))}")
+            sys.exit(
+                f"more than {RATIO_MAX} times the figure of the shortest list: "
+                f"{', '.join(sorted(missed))}"
+            )
 
 
 if __name__ == "__main__":

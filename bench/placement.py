@@ -1,8 +1,10 @@
-"""``python -m bench.placement``: counts the requests that each node gets from other nodes, idle and with one push a second, on
-6 and 30 nodes. It then kills a node of the largest cluster, and waits until its copies are replaced.
+"""``python -m bench.placement``: counts the requests that each node gets from other nodes, idle and
+with one push a second, on 6 and 30 nodes. It then kills a node of the largest cluster, and waits
+until its copies are replaced.
 
-Prints one JSON line per result, and exits with 1 if the rate of the average or the busiest node more than doubles. All nodes
-share this machine's processors, so work on one node also slows the others.
+Prints one JSON line per result, and exits with 1 if the rate of the average or the busiest node
+more than doubles. All nodes share this machine's processors, so work on one node also slows the
+others.
 """
 
 import argparse
@@ -44,8 +46,9 @@ ACKNOWLEDGED_SHARE = 0.8
 
 
 def traffic(options: argparse.Namespace) -> Results:
-    """Uses tokens, so that nodes confirm their access records, and no broker, so that votes are counted as requests too.
-    Consecutive pushes go to different repositories, through all nodes in turn."""
+    """Uses tokens, so that nodes confirm their access records, and no broker, so that votes are
+    counted as requests too. Consecutive pushes go to different repositories, through all nodes in
+    turn."""
     sizes = sorted(options.nodes)
     rates = {}
     misses = list[str]()
@@ -53,7 +56,10 @@ def traffic(options: argparse.Namespace) -> Results:
     try:
         for count in sizes:
             began_at = time.monotonic()
-            with lab(nodes=count, access="tokens", patience_s=UP_S) as cluster, keeping_logs(cluster):
+            with (
+                lab(nodes=count, access="tokens", patience_s=UP_S) as cluster,
+                keeping_logs(cluster),
+            ):
                 yield {"nodes": count, "up_s": round(time.monotonic() - began_at)}
                 names = [f"bench/r{number}" for number in range(REPOSITORIES)]
                 for name in names:
@@ -63,7 +69,9 @@ def traffic(options: argparse.Namespace) -> Results:
                 for load in ("idle", "pushes"):
                     seconds = repeat(None) if load == "idle" else ways
                     each_second(cluster, islice(seconds, CALM_S))
-                    rates[count, load] = request_rates(cluster, list(islice(seconds, options.seconds)))
+                    rates[count, load] = request_rates(
+                        cluster, list(islice(seconds, options.seconds))
+                    )
                     yield {"nodes": count, "load": load, **rates[count, load]}
                 if rates[count, "pushes"]["acknowledged_per_s"] < ACKNOWLEDGED_SHARE:
                     misses.append(f"{count} nodes did not acknowledge one push a second")
@@ -71,13 +79,17 @@ def traffic(options: argparse.Namespace) -> Results:
                     continue
                 if count != sizes[0]:
                     growth = {
-                        f"{load}_{which}": round(rates[count, load][which] / rates[sizes[0], load][which], 2)
+                        f"{load}_{which}": round(
+                            rates[count, load][which] / rates[sizes[0], load][which], 2
+                        )
                         for load in ("idle", "pushes")
                         for which in ("mean_per_s", "busiest_per_s")
                     }
                     yield {"nodes": f"{count} divided by {sizes[0]}", **growth}
                     if max(growth.values()) > GROWTH_MAX:
-                        misses.append(f"the requests per node grew by more than a factor of {GROWTH_MAX:g}")
+                        misses.append(
+                            f"the requests per node grew by more than a factor of {GROWTH_MAX:g}"
+                        )
                 for result in replacement(cluster, names, ways):
                     yield {"nodes": count, **result}
                 if misses:
@@ -87,14 +99,19 @@ def traffic(options: argparse.Namespace) -> Results:
 
 
 def is_created(cluster: Lab, name: str) -> bool:
-    """Tries to create the repository. Status 409 means that an earlier attempt with an unknown outcome has succeeded."""
+    """Tries to create the repository.
+    Status 409 means that an earlier attempt with an unknown outcome has succeeded."""
     with suppress(NodeSilent):
-        return request(cluster.node(1).url, "POST", "/repos", body={"repo_id": name}).status in (201, 409)
+        return request(cluster.node(1).url, "POST", "/repos", body={"repo_id": name}).status in (
+            201,
+            409,
+        )
     return False
 
 
 def each_second(cluster: Lab, ways: Iterable[tuple[int, str] | None]) -> list[Pushed]:
-    """Spends one second on each item, and pushes through that node to that repository unless the item is ``None``."""
+    """Spends one second on each item, and pushes through that node to that repository unless the
+    item is ``None``."""
     pushes = []
     began_at = time.monotonic()
     for second, way in enumerate(ways, 1):
@@ -105,7 +122,8 @@ def each_second(cluster: Lab, ways: Iterable[tuple[int, str] | None]) -> list[Pu
 
 
 def request_rates(cluster: Lab, ways: Sequence[tuple[int, str] | None]) -> dict[str, float]:
-    """Counts every request that a node serves, whatever its route, except for this benchmark's own pushes."""
+    """Counts every request that a node serves, whatever its route, except for this benchmark's own
+    pushes."""
     numbers = range(1, len(cluster.nodes) + 1)
 
     def sample(number: int) -> tuple[float, float, float]:
@@ -118,8 +136,13 @@ def request_rates(cluster: Lab, ways: Sequence[tuple[int, str] | None]) -> dict[
     acknowledged = sum(pushed.fate is Fate.ACKNOWLEDGED for pushed in each_second(cluster, ways))
     after = [sample(number) for number in numbers]
     own = Counter(way[0] for way in ways if way)
-    used = [[new - old for old, new in zip(*pair, strict=True)] for pair in zip(before, after, strict=True)]
-    rates = [(requests - own[number]) / seconds for number, (seconds, requests, _) in enumerate(used, 1)]
+    used = [
+        [new - old for old, new in zip(*pair, strict=True)]
+        for pair in zip(before, after, strict=True)
+    ]
+    rates = [
+        (requests - own[number]) / seconds for number, (seconds, requests, _) in enumerate(used, 1)
+    ]
     cores = sum(cpu_s / seconds for seconds, _, cpu_s in used)
     return {
         "mean_per_s": round(mean(rates), 2),
@@ -130,10 +153,13 @@ def request_rates(cluster: Lab, ways: Sequence[tuple[int, str] | None]) -> dict[
 
 
 def replacement(cluster: Lab, names: Sequence[str], ways: Iterator[tuple[int, str]]) -> Results:
-    """Kills the node with the most copies, and keeps pushing until other nodes have taken over its copies. A push that meets
-    the kill may fail, but most pushes must be acknowledged, and no acknowledged push may be lost."""
+    """Kills the node with the most copies, and keeps pushing until other nodes have taken over its
+    copies. A push that meets the kill may fail, but most pushes must be acknowledged, and no
+    acknowledged push may be lost."""
     before = {name: voters_of(cluster, name) for name in names}
-    ((victim, copies),) = Counter(number for voters in before.values() for number in voters if number != 1).most_common(1)
+    ((victim, copies),) = Counter(
+        number for voters in before.values() for number in voters if number != 1
+    ).most_common(1)
     affected = [name for name in names if victim in before[name]]
     through = (number for number, _ in ways if number != victim)
     killed_at = cluster.kill(victim)
@@ -143,7 +169,11 @@ def replacement(cluster: Lab, names: Sequence[str], ways: Iterator[tuple[int, st
         pushed = try_push(cluster, next(through), name)
         pushes.append((name, pushed))
         voters = voters_of(cluster, name)
-        if pushed.fate is Fate.ACKNOWLEDGED and victim not in voters and len(voters) == len(before[name]):
+        if (
+            pushed.fate is Fate.ACKNOWLEDGED
+            and victim not in voters
+            and len(voters) == len(before[name])
+        ):
             waiting.discard(name)
         if not waiting or time.monotonic() - killed_at > REPLACED_S:
             break
@@ -163,13 +193,18 @@ def replacement(cluster: Lab, names: Sequence[str], ways: Iterator[tuple[int, st
         wanted = {pushed.new for each, pushed in acknowledged if each == name}
         for number in voters_of(cluster, name):
             refs = patiently(cluster.node(number).url, f"/repos/{name}/refs?limit=1000")["refs"]
-            assert wanted <= {ref["oid"] for ref in refs}, f"node-{number} lacks an acknowledged push to {name}"
+            assert wanted <= {ref["oid"] for ref in refs}, (
+                f"node-{number} lacks an acknowledged push to {name}"
+            )
     yield {"acknowledged": len(acknowledged), "lost": 0}
-    assert len(acknowledged) >= ACKNOWLEDGED_SHARE * len(pushes), "too many pushes failed after the kill"
+    assert len(acknowledged) >= ACKNOWLEDGED_SHARE * len(pushes), (
+        "too many pushes failed after the kill"
+    )
 
 
 def patiently(url: str, path: str) -> dict[str, Any]:
-    """Repeats a GET until it succeeds, because thirty nodes on one machine can be too busy to answer."""
+    """Repeats a GET until it succeeds, because thirty nodes on one machine can be too busy to
+    answer."""
 
     def body() -> Any:
         with suppress(NodeSilent):
@@ -198,7 +233,9 @@ def try_push(cluster: Lab, number: int, name: str) -> Pushed:
     with closing(cluster.client(number, name)) as client:
         pushed = client.push(f"refs/heads/{word}", ZERO, *commit(ZERO, word))
     if pushed.fate is not Fate.ACKNOWLEDGED:
-        sys.stderr.write(f"push to {name} through node-{number}: {pushed.fate.value}: {pushed.reason}\n")
+        sys.stderr.write(
+            f"push to {name} through node-{number}: {pushed.fate.value}: {pushed.reason}\n"
+        )
     return pushed
 
 
@@ -208,11 +245,19 @@ def paced(cluster: Lab, number: int, name: str) -> Pushed:
 
 
 def settle(cluster: Lab) -> None:
-    wait(lambda: patiently(cluster.node(1).url, "/-/nodes")["settled"], PATIENCE_S, "nothing is left to move", 1.0)
+    wait(
+        lambda: patiently(cluster.node(1).url, "/-/nodes")["settled"],
+        PATIENCE_S,
+        "nothing is left to move",
+        1.0,
+    )
 
 
 def voters_of(cluster: Lab, name: str) -> list[int]:
-    return [number_of(node) for node in patiently(cluster.node(1).url, f"/repos/{name}/voters")["voters"]]
+    return [
+        number_of(node)
+        for node in patiently(cluster.node(1).url, f"/repos/{name}/voters")["voters"]
+    ]
 
 
 def number_of(node: str) -> int:
@@ -220,13 +265,18 @@ def number_of(node: str) -> int:
 
 
 def metrics(node: ClusterNode) -> str:
-    with closing(Connection(f"http://127.0.0.1:{node.metrics_port}", 10)) as port, port.request("GET", "/metrics", {}) as got:
+    with (
+        closing(Connection(f"http://127.0.0.1:{node.metrics_port}", 10)) as port,
+        port.request("GET", "/metrics", {}) as got,
+    ):
         return got.read().decode()
 
 
 def total(text: str, start: str) -> int:
     """Returns the sum of the series whose name and labels begin with ``start``."""
-    return round(sum(map(float, re.findall(rf"^gitquorum_{re.escape(start)}.* (\S+)$", text, re.MULTILINE))))
+    return round(
+        sum(map(float, re.findall(rf"^gitquorum_{re.escape(start)}.* (\S+)$", text, re.MULTILINE)))
+    )
 
 
 def node_mib(cluster: Lab, number: int) -> int:
@@ -236,7 +286,9 @@ def node_mib(cluster: Lab, number: int) -> int:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--nodes", type=int, nargs="+", default=(6, 30), help="the cluster sizes")
     parser.add_argument("--seconds", type=int, default=20, help="the length of each measurement")
     options = parser.parse_args()

@@ -1,5 +1,6 @@
-"""Measures a cluster in which every repository has a description and a grant. Like ``bench.names``, it gives each size a
-cluster of its own, measures them in interleaved rounds, and fails if a figure exceeds 1.5 times that of the smallest size.
+"""Measures a cluster in which every repository has a description and a grant. Like ``bench.names``,
+it gives each size a cluster of its own, measures them in interleaved rounds, and fails if a figure
+exceeds 1.5 times that of the smallest size.
 
 edit       changes a repository's description
 list       lists an ordinary account's repositories, right after an edit
@@ -8,7 +9,8 @@ push       a small push; fetch is a clone of one commit. Both use an account who
 cold       the same, right after an edit, with a token that the node has not read since it started
 flood      the same, while other clients keep sending unknown tokens
 
-``--release`` adds a cluster of an earlier release that has none of the generated records, to compare pushes and fetches with.
+``--release`` adds a cluster of an earlier release that has none of the generated records, to
+compare pushes and fetches with.
 """
 
 import argparse
@@ -69,19 +71,32 @@ def _patch(cluster: Lab, records: dict[str, object]) -> None:
 
 
 def _prepare(cluster: Lab, rounds: int) -> None:
-    """Creates the repositories and accounts that are measured. Account 0 is the one that the node has cached."""
+    """Creates the repositories and accounts that are measured.
+    Account 0 is the one that the node has cached."""
     seed(cluster)
-    accounts = {f"pusher-{number}": sha256_of(f"gqt_pusher-{number}") for number in range(2 * rounds + 1)}
-    _patch(cluster, {name: {"kind": "user", "tokens": {"git": {"sha256": each}}} for name, each in accounts.items()})
+    accounts = {
+        f"pusher-{number}": sha256_of(f"gqt_pusher-{number}") for number in range(2 * rounds + 1)
+    }
+    _patch(
+        cluster,
+        {
+            name: {"kind": "user", "tokens": {"git": {"sha256": each}}}
+            for name, each in accounts.items()
+        },
+    )
     _patch(cluster, {"pushers": {"kind": "group", "members": dict.fromkeys(accounts, "read")}})
     names = [cluster.create(f"bench/listed-{number}") for number in range(LISTED - 1)]
-    _patch(cluster, {name: {"about": "Measured", "grants": {"pushers": "write"}} for name in (SEED, *names)})
+    _patch(
+        cluster,
+        {name: {"about": "Measured", "grants": {"pushers": "write"}} for name in (SEED, *names)},
+    )
     with closing(cluster.client(1, names[0])) as client:
         assert client.push("refs/heads/main", ZERO, TIP, PACK).fate is Fate.ACKNOWLEDGED
 
 
 def _add_records(cluster: Lab, size: int) -> dict[str, float]:
-    """Adds the repositories with their records. Node-1 builds the index, as in a migration, and the others get a copy."""
+    """Adds the repositories with their records.
+    Node-1 builds the index, as in a migration, and the others get a copy."""
     settle(cluster)
     processes.stop(cluster.nodes, TIMEOUT_S)
     began_at = time.monotonic()
@@ -100,17 +115,28 @@ def _add_records(cluster: Lab, size: int) -> dict[str, float]:
     for node in cluster.nodes:
         processes.start(node)
         if node is first:
-            wait(lambda: cluster.local(1, f"/repos/{SEED}"), BUILD_TIMEOUT_S, "node-1 has its index", 0.5)
-            figures |= {"index_s": time.monotonic() - began_at, "index_peak_mib": peak_mib(process_of(cluster, 1).pid)}
+            wait(
+                lambda: cluster.local(1, f"/repos/{SEED}"),
+                BUILD_TIMEOUT_S,
+                "node-1 has its index",
+                0.5,
+            )
+            figures |= {
+                "index_s": time.monotonic() - began_at,
+                "index_peak_mib": peak_mib(process_of(cluster, 1).pid),
+            }
             processes.stop([first], TIMEOUT_S)
             for other in cluster.nodes[1:]:
                 shutil.copytree(first.data / FOLDER, other.data / FOLDER)
             processes.start(first)
-    return figures | {"data_mb": sum(path.stat().st_size for path in first.data.rglob("*.sqlite")) / 1e6}
+    return figures | {
+        "data_mb": sum(path.stat().st_size for path in first.data.rglob("*.sqlite")) / 1e6
+    }
 
 
 def _timed(work: Callable[[], object]) -> float:
-    time.sleep(PAUSE_S)  # otherwise the request would wait out the pause between two queries of a majority
+    # Otherwise the request would wait out the pause between two queries of a majority.
+    time.sleep(PAUSE_S)
     began_at = time.monotonic()
     work()
     return time.monotonic() - began_at
@@ -129,7 +155,9 @@ def _get(cluster: Lab, path: str, field: str, count: int) -> None:
 def _list(cluster: Lab, number: int) -> float:
     _edit(cluster, number)
     with _as_account(0):
-        return _timed(lambda: _get(cluster, f"/repos?limit={LISTED - 1}", "repositories", LISTED - 1))
+        return _timed(
+            lambda: _get(cluster, f"/repos?limit={LISTED - 1}", "repositories", LISTED - 1)
+        )
 
 
 def _export(cluster: Lab, _: int) -> float:
@@ -146,12 +174,17 @@ def _push(cluster: Lab, account: int = 0) -> float:
 
 
 def _fetch(cluster: Lab, account: int = 0) -> float:
-    headers = {"Authorization": f"Bearer gqt_pusher-{account}", "Content-Type": "application/x-git-upload-pack-request"}
+    headers = {
+        "Authorization": f"Bearer gqt_pusher-{account}",
+        "Content-Type": "application/x-git-upload-pack-request",
+    }
     path = "/bench/listed-0.git"
     wants = pkt(f"want {TIP}\n".encode()) + FLUSH_PKT + pkt(b"done\n")
     began_at = time.monotonic()
     with closing(Connection(cluster.node(1).url, TIMEOUT_S)) as connection:
-        with connection.request("GET", f"{path}/info/refs?service=git-upload-pack", headers, None) as answer:
+        with connection.request(
+            "GET", f"{path}/info/refs?service=git-upload-pack", headers, None
+        ) as answer:
             assert TIP.encode() in answer.read(1 << 20)
         with connection.request("POST", f"{path}/git-upload-pack", headers, wants) as answer:
             assert b"PACK" in answer.read(1 << 20)
@@ -171,7 +204,9 @@ def _send_unknown_tokens(urls: Sequence[str]) -> None:
     async def send(session: aiohttp.ClientSession, url: str) -> None:
         while True:
             headers = {"Authorization": f"Bearer gqt_{secrets.token_hex()}"}
-            async with session.get(f"{url}/{SEED}.git/info/refs?service=git-upload-pack", headers=headers) as answer:
+            async with session.get(
+                f"{url}/{SEED}.git/info/refs?service=git-upload-pack", headers=headers
+            ) as answer:
                 await answer.read()
                 assert answer.status in (401, 503), answer
 
@@ -184,7 +219,9 @@ def _send_unknown_tokens(urls: Sequence[str]) -> None:
 
 @contextmanager
 def _flood(clusters: Sequence[Lab]) -> Iterator[None]:
-    process = get_context("spawn").Process(target=_send_unknown_tokens, args=([each.node(1).url for each in clusters],))
+    process = get_context("spawn").Process(
+        target=_send_unknown_tokens, args=([each.node(1).url for each in clusters],)
+    )
     process.start()
     try:
         time.sleep(5)
@@ -196,10 +233,13 @@ def _flood(clusters: Sequence[Lab]) -> Iterator[None]:
 
 
 def measure(clusters: Sequence[Lab], sized: int, rounds: int) -> list[dict[str, float]]:
-    """Returns the figures of each cluster. Only the first ``sized`` clusters have the generated records."""
+    """Returns the figures of each cluster.
+    Only the first ``sized`` clusters have the generated records."""
     results: list[dict[str, float]] = [{} for _ in clusters]
 
-    def in_turns(figure: str, work: Work, count: int = len(clusters), rounds: int = rounds, unit: int = 1000) -> None:
+    def in_turns(
+        figure: str, work: Work, count: int = len(clusters), rounds: int = rounds, unit: int = 1000
+    ) -> None:
         times = [[0.0] * rounds for _ in range(count)]
         for number in range(rounds):
             for at in ((number + turn) % count for turn in range(count)):
@@ -215,8 +255,13 @@ def measure(clusters: Sequence[Lab], sized: int, rounds: int) -> list[dict[str, 
     for cluster in clusters:
         with _as_operator(cluster):
             settle(cluster)
-    warm: dict[str, Work] = {"push": lambda cluster, _: _push(cluster), "fetch": lambda cluster, _: _fetch(cluster)}
-    for name, work in (warm | {"cold_push": _cold(_push, 1), "cold_fetch": _cold(_fetch, 2)}).items():
+    warm: dict[str, Work] = {
+        "push": lambda cluster, _: _push(cluster),
+        "fetch": lambda cluster, _: _fetch(cluster),
+    }
+    for name, work in (
+        warm | {"cold_push": _cold(_push, 1), "cold_fetch": _cold(_fetch, 2)}
+    ).items():
         in_turns(f"{name}_ms", work)
     for name, work in {"edit": _edit, "list": _list, "export": _export}.items():
         in_turns(f"{name}_ms", work, sized)
@@ -229,7 +274,9 @@ def measure(clusters: Sequence[Lab], sized: int, rounds: int) -> list[dict[str, 
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--sizes", type=int, nargs="+", default=[2000, 1_000_000])
     parser.add_argument("--rounds", type=int, choices=range(1, 201), default=40, metavar="1..200")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1)
@@ -253,11 +300,25 @@ def main() -> None:
             added.append({"repositories": 0, "release": 1})
         results = measure(clusters, len(sizes), options.rounds)
         for seeded, measured in zip(added, results, strict=True):
-            figures = {name: round(value, 2) for name, value in (seeded | measured).items()} | machine()
-            tell(figures, options.json, ", ".join(f"{name} {value}" for name, value in figures.items()))
-        missed = {name for each in results[: len(sizes)] for name in COMPARED if each[name] > RATIO_MAX * results[0][name]}
+            figures = {
+                name: round(value, 2) for name, value in (seeded | measured).items()
+            } | machine()
+            tell(
+                figures,
+                options.json,
+                ", ".join(f"{name} {value}" for name, value in figures.items()),
+            )
+        missed = {
+            name
+            for each in results[: len(sizes)]
+            for name in COMPARED
+            if each[name] > RATIO_MAX * results[0][name]
+        }
         if missed:
-            sys.exit(f"more than {RATIO_MAX} times the figure of the smallest size: {', '.join(sorted(missed))}")
+            sys.exit(
+                f"more than {RATIO_MAX} times the figure of the smallest size: "
+                f"{', '.join(sorted(missed))}"
+            )
 
 
 if __name__ == "__main__":

@@ -1,7 +1,9 @@
-"""Upgrades a cluster of 0.4.0 with many access records while clients push and edit, and kills each node while it migrates.
+"""Upgrades a cluster of 0.4.0 with many access records while clients push and edit, and kills each
+node while it migrates.
 
-The decisions for sampled pairs of a credential and a repository must be the same before and after, on every node, and must
-match what the records grant. Meanwhile, no allowed request may be refused with 401, 403 or 404, and no write may be lost.
+The decisions for sampled pairs of a credential and a repository must be the same before and after,
+on every node, and must match what the records grant. Meanwhile, no allowed request may be refused
+with 401, 403 or 404, and no write may be lost.
 """
 
 import argparse
@@ -29,7 +31,15 @@ from node.command.drill.push import ZERO, Pushed, commit
 from node.command.local import processes
 from node.config import Config
 from node.protocol.model.change import PackRef
-from tests.support.cluster.idle_records import PEOPLE, add_records, is_disabled, is_public, role_of, secret_of, write_pack
+from tests.support.cluster.idle_records import (
+    PEOPLE,
+    add_records,
+    is_disabled,
+    is_public,
+    role_of,
+    secret_of,
+    write_pack,
+)
 from tests.support.cluster.idle_repositories import OWNERS, SEED, Idlers, list_idlers, name_of, seed
 from tests.support.cluster.lab import Lab, keeping_logs, machine
 from tests.support.waiting import wait
@@ -44,16 +54,27 @@ Pair = tuple[int, str, int]
 
 
 def _write(
-    size: int, numbers: range, pack: PackRef, folder: Path, content: tuple[str, bytes], _: list[Path], file: Path
+    size: int,
+    numbers: range,
+    pack: PackRef,
+    folder: Path,
+    content: tuple[str, bytes],
+    _: list[Path],
+    file: Path,
 ) -> None:
     config = Config.from_file(file)
     asyncio.run(list_idlers(config, range(size)))
     asyncio.run(add_records(config, size, pack, folder, replay=True))
-    asyncio.run(Idlers(config.voters, None, content).add(config.data_dir, config.me, config.cluster, numbers))
+    asyncio.run(
+        Idlers(config.voters, None, content).add(
+            config.data_dir, config.me, config.cluster, numbers
+        )
+    )
 
 
 def _sample(numbers: range, pairs: int) -> list[Pair]:
-    """Picks a repository's grantee, a member of its owner, or anybody, each for a third of the pairs."""
+    """Picks a repository's grantee, a member of its owner, or anybody, each for a third of the
+    pairs."""
     chance = random.Random(0)
     found = set[Pair]()
     while len(found) < pairs:
@@ -61,7 +82,11 @@ def _sample(numbers: range, pairs: int) -> list[Pair]:
         anybody = chance.randrange(PEOPLE)
         member = anybody - anybody % OWNERS + (number - 1) % OWNERS
         found.add(
-            (chance.choice((number % PEOPLE, member, anybody)), chance.choice(("read", "write", "write", "unknown")), number)
+            (
+                chance.choice((number % PEOPLE, member, anybody)),
+                chance.choice(("read", "write", "write", "unknown")),
+                number,
+            )
         )
     return sorted(found, key=lambda _: chance.random())
 
@@ -75,15 +100,21 @@ def _expected(person: int, may: str, number: int) -> int:
 
 
 async def _decisions(urls: list[str], pairs: list[Pair]) -> list[int]:
-    """Asks the nodes in turn. It repeats a request that is answered with 503, which is no decision."""
+    """Asks the nodes in turn.
+    It repeats a request that is answered with 503, which is no decision."""
     turns = asyncio.Semaphore(AT_ONCE)
 
-    async def ask(session: aiohttp.ClientSession, url: str, person: int, may: str, number: int) -> int:
+    async def ask(
+        session: aiohttp.ClientSession, url: str, person: int, may: str, number: int
+    ) -> int:
         headers = {"Authorization": f"Bearer {secret_of(person, may)}"}
         for _ in range(10):
             async with (
                 turns,
-                session.get(f"{url}/{name_of(number)}.git/info/refs?service=git-receive-pack", headers=headers) as got,
+                session.get(
+                    f"{url}/{name_of(number)}.git/info/refs?service=git-receive-pack",
+                    headers=headers,
+                ) as got,
             ):
                 await got.read()
             if got.status != 503:
@@ -92,7 +123,9 @@ async def _decisions(urls: list[str], pairs: list[Pair]) -> list[int]:
         return got.status
 
     async with aiohttp.ClientSession() as session:
-        return await asyncio.gather(*(ask(session, url, *pair) for url, pair in zip(cycle(urls), pairs)))
+        return await asyncio.gather(
+            *(ask(session, url, *pair) for url, pair in zip(cycle(urls), pairs))
+        )
 
 
 def _logged(cluster: Lab, number: int) -> tuple[int, int]:
@@ -109,7 +142,9 @@ def _upgrade_node(cluster: Lab, number: int, delay_s: float) -> None:
     wait(lambda: _logged(cluster, number)[0] > begun, PATIENCE_S, "the migration begins", 0.01)
     time.sleep(delay_s)
     cluster.kill(number)
-    assert _logged(cluster, number)[1] == finished, "the migration ended before the kill: use more --records"
+    assert _logged(cluster, number)[1] == finished, (
+        "the migration ended before the kill: use more --records"
+    )
     cluster.start(number)
     wait(lambda: _logged(cluster, number)[1] > finished, PATIENCE_S, "the migration ends", 0.2)
     cluster.wait_well(PATIENCE_S)
@@ -119,9 +154,17 @@ def run(cluster: Lab, options: argparse.Namespace) -> dict[str, object]:
     seed(cluster)
     size = options.records
     urls = [node.url for node in cluster.nodes]
-    numbers = range(0, size, max(1, size // options.repositories) // 10 * 10 + 1)  # a step of 1, 11, 21... reaches most owners
+    # A step of 1, 11, 21... reaches most owners.
+    numbers = range(0, size, max(1, size // options.repositories) // 10 * 10 + 1)
     with tempfile.TemporaryDirectory() as folder:
-        write = partial(_write, size, numbers, write_pack(size, Path(folder)), Path(folder), commit(ZERO, "idle\n"))
+        write = partial(
+            _write,
+            size,
+            numbers,
+            write_pack(size, Path(folder)),
+            Path(folder),
+            commit(ZERO, "idle\n"),
+        )
         while_stopped(cluster, python_of(options.release), write)
     pairs = _sample(numbers, options.pairs)
     before = asyncio.run(_decisions(urls, pairs))
@@ -139,14 +182,23 @@ def run(cluster: Lab, options: argparse.Namespace) -> dict[str, object]:
 
     def edit(step: int) -> None:
         time.sleep(0.5)
-        if request(urls[step % 3], "PATCH", "/access", body={f"late-{step}": {"kind": "user"}}).status == 200:
+        if (
+            request(
+                urls[step % 3], "PATCH", "/access", body={f"late-{step}": {"kind": "user"}}
+            ).status
+            == 200
+        ):
             edited.append(f"late-{step}")
 
     def ask(step: int) -> None:
         time.sleep(0.02)
         person, may, number = allowed[step % len(allowed)]
         headers = {"Authorization": f"Bearer {secret_of(person, may)}"}
-        statuses[request(urls[step % 3], "GET", f"/repos/{name_of(number)}", headers=headers, timeout_s=2).status] += 1
+        statuses[
+            request(
+                urls[step % 3], "GET", f"/repos/{name_of(number)}", headers=headers, timeout_s=2
+            ).status
+        ] += 1
 
     def repeat(work: Callable[[int], None]) -> None:
         for step in count():
@@ -166,31 +218,57 @@ def run(cluster: Lab, options: argparse.Namespace) -> dict[str, object]:
             ended.set()
         for client in clients:
             client.result()
-    figures: dict[str, object] = {"records": size + PEOPLE + OWNERS, "upgrade_s": round(time.monotonic() - began_at, 1)}
+    figures: dict[str, object] = {
+        "records": size + PEOPLE + OWNERS,
+        "upgrade_s": round(time.monotonic() - began_at, 1),
+    }
     after = asyncio.run(_decisions(urls, pairs))
     figures |= {
         "pairs": len(pairs),
         "decisions": Counter(after),
         "different": sum(a != b for a, b in zip(before, after, strict=True)),
     }
-    figures |= {"reads": statuses, "edits": len(edited), "pushes": Counter(each.fate.value for each in pushed)}
+    figures |= {
+        "reads": statuses,
+        "edits": len(edited),
+        "pushes": Counter(each.fate.value for each in pushed),
+    }
     assert after == before, figures
     assert statuses[200], figures
     assert statuses.keys() <= {200, 503}, figures
     assert edited, figures
-    assert not any(each.reason.startswith(("HTTP 401", "HTTP 403", "HTTP 404")) for each in pushed), figures
+    assert not any(
+        each.reason.startswith(("HTTP 401", "HTTP 403", "HTTP 404")) for each in pushed
+    ), figures
     for number, url in zip(NODES, urls, strict=True):
         assert not cluster.lost(number, SEED, pushed), figures
-        assert request(url, "PATCH", "/access", body={name: {} for name in edited[-500:]}).ok, figures  # fails if one is absent
+        # Fails if one is absent.
+        assert request(url, "PATCH", "/access", body={name: {} for name in edited[-500:]}).ok, (
+            figures
+        )
         assert '"alarm"' not in cluster.node(number).log.read_text(errors="replace"), figures
     return figures
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--release", type=Path, required=True, help="a checkout of 0.4.0 with its own .venv")
-    parser.add_argument("--records", type=int, default=90_000, help="how many repositories have settings; at least 10,000")
-    parser.add_argument("--repositories", type=int, default=1000, help="about how many of them have content, and are sampled")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--release", type=Path, required=True, help="a checkout of 0.4.0 with its own .venv"
+    )
+    parser.add_argument(
+        "--records",
+        type=int,
+        default=90_000,
+        help="how many repositories have settings; at least 10,000",
+    )
+    parser.add_argument(
+        "--repositories",
+        type=int,
+        default=1000,
+        help="about how many of them have content, and are sampled",
+    )
     parser.add_argument("--pairs", type=int, default=10_000)
     options = parser.parse_args()
     with released_cluster(options.release) as cluster, keeping_logs(cluster):

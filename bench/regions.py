@@ -1,4 +1,5 @@
-"""Measures the costs and savings of a second region, 80 ms and 100 Mbit/s from home. Exits 1 if a figure misses its limit.
+"""Measures the costs and savings of a second region, 80 ms and 100 Mbit/s from home. Exits 1 if a
+figure misses its limit.
 
 Comparisons run in interleaved rounds, and a ratio is the median of the rounds' ratios.
 
@@ -36,7 +37,8 @@ LAG_S_MAX = 1.0
 BOUNDED = {"X-Gitquorum-Consistency": "bounded=10"}
 POLL_S = 0.01
 SETTLE_S = 0.5
-"""The pause that lets the previous asynchronous push reach home, so that it does not slow the next measurement."""
+"""The pause that lets the previous asynchronous push reach home, so that it does not slow the next
+measurement."""
 
 Options = argparse.Namespace
 
@@ -50,14 +52,21 @@ def main() -> int:
             (sys.stderr if options.json else sys.stdout).write(results[name].text(name))
             sys.stdout.flush()
     if options.json:
-        sys.stdout.write(json.dumps({name: vars(each) for name, each in results.items()} | machine(), indent=2) + "\n")
+        sys.stdout.write(
+            json.dumps({name: vars(each) for name, each in results.items()} | machine(), indent=2)
+            + "\n"
+        )
     return int(any(each.bad for each in results.values()))
 
 
 def clone(cluster: Deployment, options: Options) -> Result:
     """A clone in Europe: from home across the link, and from the read replica."""
     name = cluster.repository("clone")
-    next(push_by_git(_remote(cluster, cluster.at_home[0], name), cluster.folder, options.megabytes * 10**6))()
+    next(
+        push_by_git(
+            _remote(cluster, cluster.at_home[0], name), cluster.folder, options.megabytes * 10**6
+        )
+    )()
     replica = cluster.read_replica(name)
     _wait_current(cluster, replica, name)
 
@@ -67,7 +76,15 @@ def clone(cluster: Deployment, options: Options) -> Result:
         while True:
             shutil.rmtree(into, ignore_errors=True)
             yield partial(
-                git, cluster.folder, cluster.folder, *remote.git_options, "clone", "-q", "--bare", remote.url, "clone"
+                git,
+                cluster.folder,
+                cluster.folder,
+                *remote.git_options,
+                "clone",
+                "-q",
+                "--bare",
+                remote.url,
+                "clone",
             )
 
     works = {
@@ -78,7 +95,8 @@ def clone(cluster: Deployment, options: Options) -> Result:
 
 
 def lag(cluster: Deployment, options: Options) -> Result:
-    """Times a small push from its acknowledgement until the read replica has it. ``local`` reads do not trigger a fetch."""
+    """Times a small push from its acknowledgement until the read replica has it.
+    ``local`` reads do not trigger a fetch."""
     name = cluster.repository("lag")
     replica = cluster.read_replica(name)
     branch = Branch(_remote(cluster, cluster.at_home[0], name))
@@ -104,7 +122,9 @@ def fetch(cluster: Deployment, options: Options) -> Result:
 
     def fetches(node: ClusterNode, headers: Mapping[str, str]) -> Iterator[Work]:
         remote = Remote(f"{node.url}/{name}.git", cluster.headers | headers)
-        run = partial(git, cluster.folder, Path(tempfile.mkdtemp(dir=cluster.folder)), *remote.git_options)
+        run = partial(
+            git, cluster.folder, Path(tempfile.mkdtemp(dir=cluster.folder)), *remote.git_options
+        )
         run("init", "--quiet", "--bare")
         while True:
             run("fetch", "--quiet", remote.url, "refs/heads/*:refs/heads/*")
@@ -121,7 +141,8 @@ def fetch(cluster: Deployment, options: Options) -> Result:
 
 
 def push(cluster: Deployment, options: Options) -> Result:
-    """A small push, by a client beside the node: at home, in Europe with an outpost, and in Europe without one."""
+    """A small push, by a client beside the node: at home, in Europe with an outpost, and in Europe
+    without one."""
 
     def pushes(node: ClusterNode, name: str) -> Iterator[Work]:
         for work in push_by_git(_remote(cluster, node, name), cluster.folder, 40):
@@ -136,7 +157,9 @@ def push(cluster: Deployment, options: Options) -> Result:
     return _compare(works, options.rounds, {"in Europe, to an outpost": NEARBY_RATIO_MAX})
 
 
-def _compare(works: Mapping[str, Iterator[Work]], rounds: int, limits: Mapping[str, float]) -> Result:
+def _compare(
+    works: Mapping[str, Iterator[Work]], rounds: int, limits: Mapping[str, float]
+) -> Result:
     """The first of ``works`` is the baseline for the ratios."""
     times = measure(works, rounds)
     result = Result({})
@@ -157,10 +180,19 @@ def _wait_current(cluster: Deployment, replica: ClusterNode, name: str) -> float
     """Returns the moment at which the read replica has home's version."""
 
     def version(node: ClusterNode) -> int:
-        return int(request(node.url, "GET", f"/repos/{name}/refs?limit=1", headers=cluster.headers | LOCAL).body["version"])
+        return int(
+            request(
+                node.url, "GET", f"/repos/{name}/refs?limit=1", headers=cluster.headers | LOCAL
+            ).body["version"]
+        )
 
     wanted = version(cluster.at_home[0])
-    wait(lambda: version(replica) >= wanted, 120.0, f"{replica.id} has version {wanted} of {name}", POLL_S)
+    wait(
+        lambda: version(replica) >= wanted,
+        120.0,
+        f"{replica.id} has version {wanted} of {name}",
+        POLL_S,
+    )
     return time.monotonic()
 
 
@@ -168,9 +200,16 @@ PARTS = {part.__name__: part for part in (clone, lag, fetch, push)}
 
 
 def _options() -> Options:
-    parser = argparse.ArgumentParser(prog="python -m bench.regions", description="What a second region costs and saves.")
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.regions", description="What a second region costs and saves."
+    )
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)} (all)")
-    parser.add_argument("--rounds", type=int, default=12, help="clone takes a sixth of them, and lag three times as many (12)")
+    parser.add_argument(
+        "--rounds",
+        type=int,
+        default=12,
+        help="clone takes a sixth of them, and lag three times as many (12)",
+    )
     parser.add_argument("--megabytes", type=int, default=50, help="of the clone (50)")
     parser.add_argument("--broker", default="local", choices=("local", "direct"))
     parser.add_argument("--json", action="store_true")

@@ -1,7 +1,8 @@
-"""Times small workloads in interleaved rounds, for ``bench.distance``, ``bench.metadata`` and ``bench.regions``.
+"""Times small workloads in interleaved rounds, for ``bench.distance``, ``bench.metadata`` and
+``bench.regions``.
 
-A workload is a generator: it prepares a round, and yields the work that is timed. Every push brings new objects, and a
-repository gets a push before each read, so no node answers from a cache.
+A workload is a generator: it prepares a round, and yields the work that is timed. Every push brings
+new objects, and a repository gets a push before each read, so no node answers from a cache.
 """
 
 import os
@@ -17,14 +18,18 @@ from tests.support.cluster.remote import Remote
 from tests.support.cluster.stock_git import git
 
 QUIET_S = 0.05
-"""The pause before each measurement, because voters are still busy with a push when its client gets the response."""
+"""The pause before each measurement, because voters are still busy with a push when its client gets
+the response."""
 
 Key = TypeVar("Key")
 Work = Callable[[], object]
 
 
-def measure(works: Mapping[Key, Iterator[Work]], rounds: int, quiet_s: float = QUIET_S) -> dict[Key, list[float]]:
-    """Returns the seconds of each round, by workload. The order is shuffled for each round, and a warm-up round is dropped."""
+def measure(
+    works: Mapping[Key, Iterator[Work]], rounds: int, quiet_s: float = QUIET_S
+) -> dict[Key, list[float]]:
+    """Returns the seconds of each round, by workload.
+    The order is shuffled for each round, and a warm-up round is dropped."""
     times: dict[Key, list[float]] = {name: [] for name in works}
     for _ in range(1 + rounds):
         for name in random.sample(list(works), len(works)):
@@ -40,7 +45,16 @@ def push_by_git(remote: Remote, folder: Path, size_bytes: int) -> Iterator[Work]
     """Yields pushes of one file with stock git, from a new working copy in ``folder``."""
     work = Path(tempfile.mkdtemp(dir=folder))
     # The file is random, so compression and deltas would only cost the client's time.
-    run = partial(git, folder, work, "-c", "core.compression=0", "-c", "core.bigFileThreshold=1m", *remote.git_options)
+    run = partial(
+        git,
+        folder,
+        work,
+        "-c",
+        "core.compression=0",
+        "-c",
+        "core.bigFileThreshold=1m",
+        *remote.git_options,
+    )
     run("init", "--quiet")
     while True:
         (work / "file").write_bytes(os.urandom(size_bytes))

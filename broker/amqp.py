@@ -1,8 +1,10 @@
-"""Implements ``ports.Transport`` over RabbitMQ: ``publisher.py`` sends messages, and ``consumer.py`` receives them.
+"""Implements ``ports.Transport`` over RabbitMQ: ``publisher.py`` sends messages, and
+``consumer.py`` receives them.
 
-The broker may lose, duplicate or delay any message, and this module adds no guarantees. It buffers nothing: a message that
-cannot be sent now is refused, and acknowledgements do not wait for the disk. Messages lost in a crash are resent by the state
-machines that await a reply (``peers/outbox.py``), so no state exists only in a queue.
+The broker may lose, duplicate or delay any message, and this module adds no guarantees. It buffers
+nothing: a message that cannot be sent now is refused, and acknowledgements do not wait for the
+disk. Messages lost in a crash are resent by the state machines that await a reply
+(``peers/outbox.py``), so no state exists only in a queue.
 """
 
 import asyncio
@@ -38,19 +40,26 @@ class AmqpTransport:
         queue_type: QueueType = "classic",
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """``url`` names this node's broker user and vhost. It may list several brokers of one cluster, separated by commas.
+        """``url`` names this node's broker user and vhost. It may list several brokers of one
+        cluster, separated by commas.
 
         Connects only in ``start``.
         """
         self.counters: Counter[str] = Counter()
-        """Counts lost or refused messages by reason: returned, dead lettered, outdated, wrong user."""
+        """Counts lost or refused messages by reason: returned, dead lettered, outdated, wrong
+        user."""
         self._codec = codec
         self._members = members
         self._sink: MessageSink | None = None
         self._turned = asyncio.Event()
         self._publisher = Publisher(url, codec.me, self._on_return, self._turned, tls)
         self._consumer = Consumer(
-            url, for_node(codec.me, inspect_length, queue_type), codec.me, self._deliver, self._turned, tls
+            url,
+            for_node(codec.me, inspect_length, queue_type),
+            codec.me,
+            self._deliver,
+            self._turned,
+            tls,
         )
 
     def __repr__(self) -> str:
@@ -86,7 +95,9 @@ class AmqpTransport:
             await self._consumer.renew_inspect(empty=empty)
         except LinkLost as error:
             cause = f"{self._consumer.link.address}: {error}"
-            raise PeerUnreachable(f"the broker, which keeps copies of recent pushes, cannot be reached: {cause}") from error
+            raise PeerUnreachable(
+                f"the broker, which keeps copies of recent pushes, cannot be reached: {cause}"
+            ) from error
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if not self.up:
@@ -114,7 +125,8 @@ class AmqpTransport:
             self.counters[OUTDATED] += 1
             return True
         if self._publisher.link.user == self._codec.me and user != opened.sender:
-            # The broker verifies user_id. If this node logs in under its node id, every other node must do so too.
+            # The broker verifies user_id. If this node logs in under its node id, every other node
+            # must do so too.
             return self._refuse("wrong user", f"{opened.sender}'s message came from {user}")
         if self._sink is not None:
             self._sink.deliver(opened.sender, opened.messages)

@@ -1,6 +1,8 @@
-"""Checks that a broker is fit for a new cluster: it answers, the user has the permissions, and no other cluster uses the vhost.
+"""Checks that a broker is fit for a new cluster: it answers, the user has the permissions, and no
+other cluster uses the vhost.
 
-The check blocks, and leaves nothing behind: its only queue is exclusive, so the broker deletes it with the connection.
+The check blocks, and leaves nothing behind: its only queue is exclusive, so the broker deletes it
+with the connection.
 """
 
 import secrets
@@ -11,7 +13,12 @@ from typing import Any
 
 import pika
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
-from pika.exceptions import AMQPError, ChannelClosedByBroker, ProbableAccessDeniedError, ProbableAuthenticationError
+from pika.exceptions import (
+    AMQPError,
+    ChannelClosedByBroker,
+    ProbableAccessDeniedError,
+    ProbableAuthenticationError,
+)
 from pika.spec import NOT_FOUND
 
 from broker.connection import describe, parameters_of
@@ -42,13 +49,16 @@ def check_broker(url: str, founder: NodeId, tls: ssl.SSLContext | None) -> None:
         with pika.BlockingConnection(parameters_of(url, "gitquorum setup", tls)) as connection:
             _use_a_queue(connection.channel())
             if _has_consumers(connection.channel(), inbox(founder)):
-                raise BrokerUnfit(Obstacle.IN_USE, f"the {founder} of another cluster uses this vhost")
+                raise BrokerUnfit(
+                    Obstacle.IN_USE, f"the {founder} of another cluster uses this vhost"
+                )
     except (AMQPError, AMQPConnectorException, OSError) as error:
         raise BrokerUnfit(_obstacle_of(error), describe(error)) from error
 
 
 def _use_a_queue(channel: Any) -> None:
-    """Needs all three permissions. RabbitMQ checks those for a binding before it looks for the exchange."""
+    """Needs all three permissions.
+    RabbitMQ checks those for a binding before it looks for the exchange."""
     queue = f"{EXCHANGE}.check-{secrets.token_hex(4)}"
     channel.queue_declare(queue, exclusive=True)
     channel.basic_get(queue)
@@ -72,4 +82,7 @@ def _obstacle_of(error: Exception) -> Obstacle:
         ProbableAccessDeniedError: Obstacle.VHOST,
         ChannelClosedByBroker: Obstacle.PERMISSIONS,
     }
-    return next((obstacle for kind, obstacle in kinds.items() if isinstance(error, kind)), Obstacle.CONNECTION)
+    return next(
+        (obstacle for kind, obstacle in kinds.items() if isinstance(error, kind)),
+        Obstacle.CONNECTION,
+    )

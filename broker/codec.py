@@ -1,19 +1,22 @@
-"""Encodes messages in envelopes and decodes them. An envelope is versioned, human-readable JSON, signed by its sender.
+"""Encodes messages in envelopes and decodes them. An envelope is versioned, human-readable JSON,
+signed by its sender.
 
     {"v":8,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
      "letters":[{"kind":"gitquorum.prepare.v1","id":…,"body":{…}}],"signature":"base64"}
 
-The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no message is parsed before the
-signature is verified. So a message cannot be replayed to another receiver, as another kind, in another cluster or as the answer
-to another request. A replay to the same receiver is harmless: the receiver answers from its own records. Clocks need not agree,
-so no message is refused for being late.
+The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no
+message is parsed before the signature is verified. So a message cannot be replayed to another
+receiver, as another kind, in another cluster or as the answer to another request. A replay to the
+same receiver is harmless: the receiver answers from its own records. Clocks need not agree, so no
+message is refused for being late.
 
-Each message is validated separately: one that cannot be sealed or opened is logged and skipped (M3). Only a bad signature or a
-wrong header rejects the whole envelope. ``life`` and ``incarnations`` identify the sender's journal epoch (R4), and are read
-when the envelope is sealed (M5). ``ports.Origins`` alone decides whether they are current.
+Each message is validated separately: one that cannot be sealed or opened is logged and skipped
+(M3). Only a bad signature or a wrong header rejects the whole envelope. ``life`` and
+``incarnations`` identify the sender's journal epoch (R4), and are read when the envelope is sealed
+(M5). ``ports.Origins`` alone decides whether they are current.
 
-``v`` gives the cluster level of the content: version 3 means level 1, and so on. ``protocol/levels.py`` decides which versions
-a node sends and accepts.
+``v`` gives the cluster level of the content: version 3 means level 1, and so on.
+``protocol/levels.py`` decides which versions a node sends and accepts.
 
 ``amqp.py`` and ``direct.py`` move the bytes. The signatures of votes are made by the runtime.
 """
@@ -31,7 +34,14 @@ from typing import Any, Literal
 import msgspec
 import structlog
 
-from broker.kinds import BY_MESSAGE, BY_NAME, DECODED_BYTES_MAX, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
+from broker.kinds import (
+    BY_MESSAGE,
+    BY_NAME,
+    DECODED_BYTES_MAX,
+    TRANSPORT_REPLIES,
+    TRANSPORT_REQUESTS,
+    Kind,
+)
 from node.ports.epochs import Origin, Origins
 from node.ports.errors import NodeError
 from node.ports.journal import LevelState
@@ -56,7 +66,8 @@ _FROM_NEWEST_EPOCH = frozenset(name for name, kind in BY_NAME.items() if kind.fr
 
 MESSAGES_MAX = 64
 MESSAGES_BYTES_MAX = 1024 * 1024
-"""The limits on the number and total size of an envelope's messages. A message above the size limit is sent alone (M2)."""
+"""The limits on the number and total size of an envelope's messages.
+A message above the size limit is sent alone (M2)."""
 
 _log = logging.getLogger(__name__)
 log = structlog.get_logger()
@@ -69,7 +80,8 @@ Fault = Literal[
 
 
 class EnvelopeRefused(NodeError):
-    """An envelope or a message was refused, or could not be encoded. ``Codec.refused`` counts refusals by ``reason``."""
+    """An envelope or a message was refused, or could not be encoded.
+    ``Codec.refused`` counts refusals by ``reason``."""
 
     def __init__(self, reason: Fault, detail: str = "") -> None:
         super().__init__(f"{reason}: {detail}" if detail else reason)
@@ -77,7 +89,8 @@ class EnvelopeRefused(NodeError):
 
 
 OUTDATED: Fault = "outdated"
-"""The reason for rejecting a message from an older epoch of its sender (R4). This is normal after a restart."""
+"""The reason for rejecting a message from an older epoch of its sender (R4).
+This is normal after a restart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +139,8 @@ class Envelope(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class Codec:
-    """Seals this node's envelopes and opens those of its peers. ``refused`` counts the refusals by reason."""
+    """Seals this node's envelopes and opens those of its peers.
+    ``refused`` counts the refusals by reason."""
 
     def __init__(
         self,
@@ -139,8 +153,8 @@ class Codec:
         levels: LevelState | None = None,
         wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
-        """If ``members`` is given, non-members are refused before their signature is checked. Without ``levels``, the codec
-        uses the highest cluster level."""
+        """If ``members`` is given, non-members are refused before their signature is checked.
+        Without ``levels``, the codec uses the highest cluster level."""
         self.cluster = cluster
         self.me = me
         self.origins = origins
@@ -150,7 +164,8 @@ class Codec:
         self._members = members
         self._wall_ms = wall_ms
         self._last: tuple[Message | None, bytes] = (None, b"")
-        """Caches the last encoded message, because each prepare goes to several peers. The next heartbeat replaces it."""
+        """Caches the last encoded message, because each prepare goes to several peers.
+        The next heartbeat replaces it."""
 
     def __repr__(self) -> str:
         return f"<Codec {self.me} of {self.cluster!r}, refused {dict(self.refused)}>"
@@ -161,12 +176,14 @@ class Codec:
         """Signs one message for the node ``to``.
 
         Raises:
-            EnvelopeRefused: the message is too large for its kind, or contains invalid Unicode. Not counted in ``refused``.
+            EnvelopeRefused: the message is too large for its kind, or contains invalid Unicode. Not
+                counted in ``refused``.
         """
         return self._seal(to, [(tagged, self._item(tagged))])
 
     def seal_all(self, to: NodeId, messages: Sequence[TaggedMessage]) -> Iterator[Sealed]:
-        """Signs messages to ``to``, in order, in as few envelopes as the limits on count and size allow (M2)."""
+        """Signs messages to ``to``, in order, in as few envelopes as the limits on count and size
+        allow (M2)."""
         waiting: list[tuple[TaggedMessage, bytes]] = []
         size = 0
         for tagged in messages:
@@ -193,7 +210,10 @@ class Codec:
                 raise EnvelopeRefused("not UTF-8", str(error)) from error
         body = self._last[1]
         if len(body) > kind.bytes_max:
-            raise EnvelopeRefused("oversize", f"{kind.word} too large: {len(body)} bytes; the limit is {kind.bytes_max}")
+            raise EnvelopeRefused(
+                "oversize",
+                f"{kind.word} too large: {len(body)} bytes; the limit is {kind.bytes_max}",
+            )
         return _encoder.encode(Item(kind.name, tagged.id, msgspec.Raw(body)))
 
     def _seal(self, to: NodeId, items: Sequence[tuple[TaggedMessage, bytes]]) -> Sealed:
@@ -202,7 +222,17 @@ class Codec:
         sealed, encoded = zip(*items, strict=True)
         messages = msgspec.Raw(b"[%b]" % b",".join(encoded))
         version = VERSIONS[self._levels.current.sending]
-        envelope = Envelope(version, self.cluster, self.me, to, origin.epoch, origin.incarnations, sent_at_ms, messages, "")
+        envelope = Envelope(
+            version,
+            self.cluster,
+            self.me,
+            to,
+            origin.epoch,
+            origin.incarnations,
+            sent_at_ms,
+            messages,
+            "",
+        )
         signed = _encoder.encode(envelope).removesuffix(_UNSIGNED)
         data = signed + _ending(self._signer.sign(_DOMAIN + signed))
         return Sealed(to, sealed, sent_at_ms, data)
@@ -213,15 +243,21 @@ class Codec:
         """Verify and decode an envelope. Messages that are refused are left out.
 
         Raises:
-            EnvelopeRefused: the envelope or every message in it was refused. Every refusal is counted.
+            EnvelopeRefused: the envelope or every message in it was refused. Every refusal is
+                counted.
         """
         try:
             envelope = self._verified(data)
             items = _decode(_items_decoder(), envelope.messages, "malformed")
             if not 0 < len(items) <= MESSAGES_MAX:
                 raise EnvelopeRefused("malformed", f"{len(items)} messages")
-            if not self.origins.admits(NodeId(envelope.sender), envelope.epoch) and not _only_heartbeats(items):
-                raise EnvelopeRefused("wrong cluster", f"cannot confirm that {envelope.sender} has this node's cluster ID")
+            if not self.origins.admits(
+                NodeId(envelope.sender), envelope.epoch
+            ) and not _only_heartbeats(items):
+                raise EnvelopeRefused(
+                    "wrong cluster",
+                    f"cannot confirm that {envelope.sender} has this node's cluster ID",
+                )
             if _LEVELS[envelope.v] != self._levels.current.active:
                 self._check_level(envelope, items)
         except EnvelopeRefused as refusal:
@@ -235,7 +271,10 @@ class Codec:
         if _only_heartbeats(items):
             return
         if not own.accepts(level):
-            raise EnvelopeRefused("wrong version", f"{envelope.sender} is at cluster level {level}, this node at {own.active}")
+            raise EnvelopeRefused(
+                "wrong version",
+                f"{envelope.sender} is at cluster level {level}, this node at {own.active}",
+            )
         self._levels.current = own.received(level)
 
     def _opened(self, envelope: Envelope, items: Sequence[Item]) -> Opened:
@@ -243,7 +282,9 @@ class Codec:
         messages = []
         refused = []
         judged = not _FROM_NEWEST_EPOCH.isdisjoint([item.kind for item in items])
-        outdated = judged and not self.origins.counts(sender, Origin(envelope.epoch, envelope.incarnations))
+        outdated = judged and not self.origins.counts(
+            sender, Origin(envelope.epoch, envelope.incarnations)
+        )
         for item in items:
             try:
                 messages.append(_tagged(item, outdated=outdated))
@@ -255,7 +296,9 @@ class Codec:
         if not messages:
             raise refused[0]
         if refused:
-            _log.warning("%d of %d letters of %s refused: %s", len(refused), len(items), sender, refused[0])
+            _log.warning(
+                "%d of %d letters of %s refused: %s", len(refused), len(items), sender, refused[0]
+            )
         return Opened(sender, tuple(messages))
 
     def _verified(self, data: bytes) -> Envelope:
@@ -280,9 +323,15 @@ class Codec:
             raise EnvelopeRefused("bad signature", "the signature is not base64") from error
         ending = _ending(signature)
         if not data.endswith(ending):
-            raise EnvelopeRefused("bad signature", "the signature must be the last field, in canonical base64")
-        if not self._signer.verify(NodeId(envelope.sender), _DOMAIN + data.removesuffix(ending), signature):
-            raise EnvelopeRefused("bad signature", f"the envelope was not signed by {envelope.sender[:64]!r}")
+            raise EnvelopeRefused(
+                "bad signature", "the signature must be the last field, in canonical base64"
+            )
+        if not self._signer.verify(
+            NodeId(envelope.sender), _DOMAIN + data.removesuffix(ending), signature
+        ):
+            raise EnvelopeRefused(
+                "bad signature", f"the envelope was not signed by {envelope.sender[:64]!r}"
+            )
 
 
 def _only_heartbeats(items: Sequence[Item]) -> bool:
@@ -306,12 +355,15 @@ def _tagged(item: Item, *, outdated: bool) -> TaggedMessage:
     if not _ID.fullmatch(item.id):
         raise EnvelopeRefused("malformed", "invalid message id")
     if outdated and kind.from_newest_epoch:
-        raise EnvelopeRefused(OUTDATED, f"{kind.word} message is from an older journal epoch of its sender")
+        raise EnvelopeRefused(
+            OUTDATED, f"{kind.word} message is from an older journal epoch of its sender"
+        )
     return TaggedMessage(item.id, _decode(_body_decoder(kind), item.body, "bad body"))
 
 
 def _ending(signature: bytes) -> bytes:
-    """Encodes the last field of an envelope. Only this canonical base64 form of a signature is accepted."""
+    """Encodes the last field of an envelope.
+    Only this canonical base64 form of a signature is accepted."""
     return b',"signature":"%b"}' % b64encode(signature)
 
 
@@ -335,7 +387,8 @@ def _body_decoder(kind: Kind) -> msgspec.json.Decoder[Message]:
 
 
 def _decode(decoder: msgspec.json.Decoder[Any], data: bytes | msgspec.Raw, reason: Fault) -> Any:
-    """Turns msgspec's three kinds of failure (malformed data, too much nesting, invalid UTF-8) into ``EnvelopeRefused``."""
+    """Turns msgspec's three kinds of failure (malformed data, too much nesting, invalid UTF-8) into
+    ``EnvelopeRefused``."""
     try:
         return decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

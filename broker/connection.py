@@ -1,14 +1,17 @@
-"""Maintains a connection to the broker: connects, sets it up, and reconnects after a short pause whenever it is lost.
+"""Maintains a connection to the broker: connects, sets it up, and reconnects after a short pause
+whenever it is lost.
 
-The URL may name several brokers of one RabbitMQ cluster, separated by commas. They are tried in turn with a short pause. The
-pause grows only after all of them have failed.
+The URL may name several brokers of one RabbitMQ cluster, separated by commas. They are tried in
+turn with a short pause. The pause grows only after all of them have failed.
 
-pika works with callbacks. This file turns them into futures, and is the only one that uses pika's adapter. It handles three of
-pika's quirks. A connection that is built outside a running loop never opens and reports nothing (so ``Link`` builds it
-inside its task). An exception in a callback aborts the connection (so every callback is ``guarded``). No deadline covers the
-whole connection attempt (so this file adds one).
+pika works with callbacks. This file turns them into futures, and is the only one that uses pika's
+adapter. It handles three of pika's quirks. A connection that is built outside a running loop never
+opens and reports nothing (so ``Link`` builds it inside its task). An exception in a callback aborts
+the connection (so every callback is ``guarded``). No deadline covers the whole connection attempt
+(so this file adds one).
 
-``Link`` knows nothing about the topology: after each connect, its ``set_up`` callback declares and consumes on a new channel.
+``Link`` knows nothing about the topology: after each connect, its ``set_up`` callback declares and
+consumes on a new channel.
 """
 
 import asyncio
@@ -34,17 +37,22 @@ HANDSHAKE_TIMEOUT_S = 3.5
 CALL_TIMEOUT_S = 5.0
 CLOSE_TIMEOUT_S = 2.0
 HEARTBEAT_S = 6
-"""A paused or unreachable broker is detected within two heartbeats. Until then, requests rely on their own timeouts."""
+"""A paused or unreachable broker is detected within two heartbeats.
+Until then, requests rely on their own timeouts."""
 PROBE_S = 5.0
-"""The interval between probes. Heartbeats are not enough: the broker keeps sending them while a channel or a queue hangs, for
-example on a frozen member of a RabbitMQ cluster. A probe times out after ``CALL_TIMEOUT_S``."""
+"""The interval between probes. Heartbeats are not enough: the broker keeps sending them while a
+channel or a queue hangs, for example on a frozen member of a RabbitMQ cluster. A probe times out
+after ``CALL_TIMEOUT_S``."""
 DELIVERY_BYTES_MAX = 512 * 1024**2
-"""RabbitMQ's maximum message size. If pika's limit were lower, a large message would cause a disconnect on every delivery."""
+"""RabbitMQ's maximum message size.
+If pika's limit were lower, a large message would cause a disconnect on every delivery."""
 RETRY = Backoff(0.1, 2.0)
-"""The pauses between attempts. The longest is chosen so that writes resume within 5 s after a broker is back."""
+"""The pauses between attempts.
+The longest is chosen so that writes resume within 5 s after a broker is back."""
 
 _log = logging.getLogger(__name__)
-# Silence pika, which logs up to ten tracebacks for one lost connection. The callbacks receive the same information.
+# Silence pika, which logs up to ten tracebacks for one lost connection. The callbacks receive the
+# same information.
 logging.getLogger("pika").setLevel(logging.CRITICAL)
 
 
@@ -58,12 +66,14 @@ class LinkLost(Exception):
 
 
 def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callable[..., None]:
-    """Makes a callback safe for pika: an exception is logged and counted, and does not abort the connection."""
+    """Makes a callback safe for pika: an exception is logged and counted, and does not abort the
+    connection."""
 
     def call(*arguments: Any) -> None:
         try:
             callback(*arguments)
-        except Exception:  # any exception that reached pika would abort the connection and all its other traffic
+        except Exception:
+            # Any exception that reached pika would abort the connection and all its other traffic.
             count()
             _log.exception("callback failed")
 
@@ -71,8 +81,9 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
 
 
 class _Lookup:
-    """A DNS lookup whose callback never runs after cancellation. pika's own lookup still runs the callback if the result came
-    just before the cancellation. pika then opens a socket for a connection that is already closed."""
+    """A DNS lookup whose callback never runs after cancellation. pika's own lookup still runs the
+    callback if the result came just before the cancellation. pika then opens a socket for a
+    connection that is already closed."""
 
     def __init__(self, addresses: Awaitable[Any], on_done: Callable[[Any], None]) -> None:
         self._on_done = on_done
@@ -94,11 +105,14 @@ class _Lookup:
 class _Services(_AsyncioIOServicesAdapter):
     """pika's adapter for the asyncio event loop, with fixes for two pika bugs."""
 
-    def _schedule_and_wrap_in_io_ref(self, coro: Awaitable[Any], on_done: Callable[[Any], None]) -> Any:
+    def _schedule_and_wrap_in_io_ref(
+        self, coro: Awaitable[Any], on_done: Callable[[Any], None]
+    ) -> Any:
         return _Lookup(coro, on_done)
 
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
-        """Fails at once if the broker resets a new connection. Unpatched, pika raises in the event loop and then times out."""
+        """Fails at once if the broker resets a new connection.
+        Unpatched, pika raises in the event loop and then times out."""
         try:
             return super().create_streaming_connection(*arguments, **named)
         except ValueError as error:
@@ -125,7 +139,9 @@ class Session:
         self._connection.add_on_connection_blocked_callback(
             self.guard(lambda _, frame: on_blocked(f"blocked by the broker: {frame.method.reason}"))
         )
-        self._connection.add_on_connection_unblocked_callback(self.guard(lambda _, frame: on_blocked("")))
+        self._connection.add_on_connection_unblocked_callback(
+            self.guard(lambda _, frame: on_blocked(""))
+        )
 
     def guard(self, callback: Callable[..., None]) -> Callable[..., None]:
         def count() -> None:
@@ -143,18 +159,26 @@ class Session:
         await self._first(self._opened, CONNECT_TIMEOUT_S, "connecting")
 
     async def channel(self, *, spare: bool = False) -> Any:
-        """Opens a channel. Closing a channel ends the session, unless the channel is a ``spare`` for calls that may fail."""
+        """Opens a channel. Closing a channel ends the session, unless the channel is a ``spare``
+        for calls that may fail."""
         channel = await self.call(
-            lambda callback: self._connection.channel(on_open_callback=callback), what="opening a channel"
+            lambda callback: self._connection.channel(on_open_callback=callback),
+            what="opening a channel",
         )
         if not spare:
             channel.add_on_close_callback(self.guard(lambda _, reason: self.lose(describe(reason))))
         return channel
 
     async def call(
-        self, method: Callable[..., Any], *, what: str, channel: Any = None, timeout_s: float = CALL_TIMEOUT_S
+        self,
+        method: Callable[..., Any],
+        *,
+        what: str,
+        channel: Any = None,
+        timeout_s: float = CALL_TIMEOUT_S,
     ) -> Any:
-        """Runs one AMQP method by calling ``method(callback)``. If ``channel`` is given, the call fails when it closes."""
+        """Runs one AMQP method by calling ``method(callback)``.
+        If ``channel`` is given, the call fails when it closes."""
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         if channel is not None:
             channel.add_on_close_callback(self.guard(lambda _, reason: _resolve(answer, reason)))
@@ -180,13 +204,15 @@ class Session:
         _resolve(self.lost, why)
 
     async def close(self) -> None:
-        """Closes the connection cleanly, within a time limit. All callbacks have run when it returns."""
+        """Closes the connection cleanly, within a time limit.
+        All callbacks have run when it returns."""
         with suppress(ConnectionWrongStateError):  # the connection is already closing or closed
             if not (self._connection.is_closed or self._connection.is_closing):
                 self._connection.close()
         await asyncio.wait({self._gone}, timeout=CLOSE_TIMEOUT_S)
         if not self._gone.done():
-            # The broker is paused and cannot respond. pika will soon close the socket because of missed heartbeats.
+            # The broker is paused and cannot respond. pika will soon close the socket because of
+            # missed heartbeats.
             _log.warning("the broker did not confirm a close within %.0f s", CLOSE_TIMEOUT_S)
         self.lose("closed")
 
@@ -196,7 +222,8 @@ class Session:
 
 
 class Link:
-    """Keeps a ``Session`` open. ``up`` becomes true when ``set_up`` returns, and false when the session is lost or blocked."""
+    """Keeps a ``Session`` open.
+    ``up`` becomes true when ``set_up`` returns, and false when the session is lost or blocked."""
 
     def __init__(
         self,
@@ -207,15 +234,18 @@ class Link:
         probe: Callable[[Session], Awaitable[None]] | None = None,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """``name`` is shown for the connection in RabbitMQ's management UI. ``url`` is a comma-separated list of brokers.
-        The ``turned`` event is set whenever ``up`` may have changed. ``probe`` checks that the broker responds.
-        ``tls`` replaces the system's CAs for ``amqps://``."""
+        """``name`` is shown for the connection in RabbitMQ's management UI. ``url`` is a
+        comma-separated list of brokers. The ``turned`` event is set whenever ``up`` may have
+        changed. ``probe`` checks that the broker responds. ``tls`` replaces the system's CAs for
+        ``amqps://``."""
         self.name = name
         self.reconnects = 0
         self.callback_errors = 0
         self.session: Session
         """The latest session. It always exists while the link is up."""
-        self._brokers = tuple((address_of(each), parameters_of(each, name, tls)) for each in split(url))
+        self._brokers = tuple(
+            (address_of(each), parameters_of(each, name, tls)) for each in split(url)
+        )
         self._turn = 0
         self._address = self._brokers[0][0]
         self._set_up = set_up
@@ -239,12 +269,14 @@ class Link:
 
     @property
     def address(self) -> str:
-        """The address of the connected broker. While the link is down, the address of the broker that caused ``problem``."""
+        """The address of the connected broker.
+        While the link is down, the address of the broker that caused ``problem``."""
         return self._address
 
     @property
     def user(self) -> str:
-        """The user name for logging in to the broker. ``Config`` ensures that all brokers use the same name."""
+        """The user name for logging in to the broker.
+        ``Config`` ensures that all brokers use the same name."""
         credentials = self._brokers[0][1].credentials
         assert isinstance(credentials, pika.PlainCredentials), "a URL has no others"
         return str(credentials.username)
@@ -279,7 +311,9 @@ class Link:
                 delay_s = RETRY.first_s
             elif not others_left:
                 delay_s = RETRY.after(delay_s)
-            await asyncio.sleep((RETRY.first_s if others_left else delay_s) * random.uniform(0.5, 1.0))
+            await asyncio.sleep(
+                (RETRY.first_s if others_left else delay_s) * random.uniform(0.5, 1.0)
+            )
             self._turn = (self._turn + 1) % len(self._brokers)
 
     async def _live_once(self) -> float:
@@ -287,7 +321,9 @@ class Link:
         loop = asyncio.get_running_loop()
         since: float | None = None
         why = "disconnected"
-        self.session = session = Session(self._brokers[self._turn][1], lambda reason: self._set_state(blocked=reason))
+        self.session = session = Session(
+            self._brokers[self._turn][1], lambda reason: self._set_state(blocked=reason)
+        )
         try:
             await session.opened()
             await self._set_up(session)
@@ -297,7 +333,8 @@ class Link:
         except LinkLost as error:
             why = str(error)
         except AMQPError as error:
-            # pika raises this if the connection broke during a call. This task must survive: no other task reconnects.
+            # pika raises this if the connection broke during a call. This task must survive: no
+            # other task reconnects.
             why = describe(error)
         finally:
             self._set_state(problem=why)
@@ -310,7 +347,8 @@ class Link:
         return 0.0 if since is None else loop.time() - since
 
     async def _watch(self, session: Session) -> str:
-        """Probes the broker until the session is lost, and returns the reason. Skips probes while the broker blocks us."""
+        """Probes the broker until the session is lost, and returns the reason.
+        Skips probes while the broker blocks us."""
         while True:
             await asyncio.wait({session.lost}, timeout=PROBE_S)
             if session.lost.done():
@@ -338,7 +376,9 @@ def split(url: str) -> list[str]:
 def address_of(url: str) -> str:
     """Formats one URL for display, without its credentials."""
     parts = urlsplit(url)
-    return url_host(parts.hostname or "", parts.port or (5671 if parts.scheme == "amqps" else 5672)) + (parts.path or "/")
+    return url_host(
+        parts.hostname or "", parts.port or (5671 if parts.scheme == "amqps" else 5672)
+    ) + (parts.path or "/")
 
 
 def parameters_of(url: str, name: str, tls: ssl.SSLContext | None = None) -> pika.URLParameters:
@@ -346,7 +386,8 @@ def parameters_of(url: str, name: str, tls: ssl.SSLContext | None = None) -> pik
     if tls is not None and parameters.ssl_options is not None:
         parameters.ssl_options = pika.SSLOptions(tls, parameters.host)
     parameters.heartbeat = HEARTBEAT_S
-    # Do not reconnect when blocked: an alarm blocks every broker, and a new connection would look healthy until it publishes.
+    # Do not reconnect when blocked: an alarm blocks every broker, and a new connection would look
+    # healthy until it publishes.
     parameters.blocked_connection_timeout = None
     parameters.max_inbound_message_body_size = DELIVERY_BYTES_MAX
     parameters.connection_attempts = 1
@@ -362,7 +403,10 @@ def describe(error: BaseException) -> str:
     while (inner := _inner(error)) is not None:
         error = inner
     if isinstance(error, ConnectionOpenAborted):
-        return f"the broker accepted the connection, but the AMQP handshake did not finish within {HANDSHAKE_TIMEOUT_S:g} s"
+        return (
+            "the broker accepted the connection, "
+            f"but the AMQP handshake did not finish within {HANDSHAKE_TIMEOUT_S:g} s"
+        )
     if isinstance(error, TimeoutError):  # pika's own message contains the repr of an address record
         return "the connection timed out"
     text = getattr(error, "reply_text", None) or str(error) or type(error).__name__
@@ -370,9 +414,14 @@ def describe(error: BaseException) -> str:
 
 
 def _inner(error: BaseException) -> BaseException | None:
-    """Returns the cause of a pika exception. pika stores it in a list of attempts, an attribute, or the first argument."""
+    """Returns the cause of a pika exception. pika stores it in a list of attempts, an attribute, or
+    the first argument."""
     attempts = getattr(error, "exceptions", None)
-    found = attempts[-1] if attempts else getattr(error, "exception", None) or next(iter(error.args), None)
+    found = (
+        attempts[-1]
+        if attempts
+        else getattr(error, "exception", None) or next(iter(error.args), None)
+    )
     return found if isinstance(found, BaseException) else None
 
 

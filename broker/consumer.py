@@ -1,8 +1,10 @@
-"""Receives messages from the broker. One connection declares the topology, and consumes this node's inbox and replies.
+"""Receives messages from the broker. One connection declares the topology, and consumes this node's
+inbox and replies.
 
-Deliveries are acknowledged in batches, every ``ACKNOWLEDGE_S``, because each acknowledgement costs a write and wakes the
-broker. A delivery that is not a valid envelope is dead-lettered. A delivery may be repeated after a reconnect.
-``redelivered`` is ignored: it is not set on duplicates that a publisher sends.
+Deliveries are acknowledged in batches, every ``ACKNOWLEDGE_S``, because each acknowledgement costs
+a write and wakes the broker. A delivery that is not a valid envelope is dead-lettered. A delivery
+may be repeated after a reconnect. ``redelivered`` is ignored: it is not set on duplicates that a
+publisher sends.
 """
 
 import asyncio
@@ -28,11 +30,13 @@ UNACKNOWLEDGED_MAX = PREFETCH // 4
 _log = logging.getLogger(__name__)
 
 Deliver = Callable[[str | None, bytes], bool]
-"""Called with the publisher's user name and the message body. Returns false to dead-letter the message."""
+"""Called with the publisher's user name and the message body.
+Returns false to dead-letter the message."""
 
 
 class Consumer:
-    """Declares ``topology``, then calls ``deliver`` for each delivery. ``deliver`` runs on the event loop, and must be fast."""
+    """Declares ``topology``, then calls ``deliver`` for each delivery.
+    ``deliver`` runs on the event loop, and must be fast."""
 
     def __init__(
         self,
@@ -49,7 +53,8 @@ class Consumer:
         self._deliver = deliver
         self._channel: Any = None
         self._unacknowledged: dict[Any, int] = {}
-        """For each channel, the tag of the last delivery that was accepted but not yet acknowledged."""
+        """For each channel, the tag of the last delivery that was accepted but not yet
+        acknowledged."""
         self._count = 0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -58,8 +63,8 @@ class Consumer:
         await self.link.stop()
 
     async def renew_inspect(self, *, empty: bool) -> None:
-        """Redeclares the inspect queue. If ``empty`` is set, first deletes the queue, because nodes may not purge it. That
-        also deletes the bindings of all nodes. Raises ``LinkLost``."""
+        """Redeclares the inspect queue. If ``empty`` is set, first deletes the queue, because nodes
+        may not purge it. That also deletes the bindings of all nodes. Raises ``LinkLost``."""
         if not self.link.up:
             raise LinkLost(self.link.problem)
         if empty and self._topology.inspect is not None:
@@ -68,19 +73,27 @@ class Consumer:
 
     async def _set_up(self, session: Session) -> None:
         self._channel = channel = await session.channel()
-        channel.add_on_cancel_callback(session.guard(lambda _frame: session.lose("a queue was deleted")))
+        channel.add_on_cancel_callback(
+            session.guard(lambda _frame: session.lose("a queue was deleted"))
+        )
         await declare(session, channel, self._topology)
         await self._declare_dead_letters(session)
         await self._declare_inspect(session)
-        await session.call(lambda done: channel.basic_qos(0, PREFETCH, False, done), what="basic.qos")
+        await session.call(
+            lambda done: channel.basic_qos(0, PREFETCH, False, done), what="basic.qos"
+        )
         for queue, name in ((replies(self._me), "replies"), (inbox(self._me), "inbox")):
             await self._consume(session, channel, queue, f"{self._me} {name}")
 
     async def _probe(self, session: Session) -> None:
-        """Checks that this node's queues respond. They may be hosted on another broker of the cluster."""
+        """Checks that this node's queues respond.
+        They may be hosted on another broker of the cluster."""
         for queue in self._topology.queues:
             if not queue.shared:
-                await session.call(partial(_declare_queue, queue, self._channel, passive=True), what="the broker's answer")
+                await session.call(
+                    partial(_declare_queue, queue, self._channel, passive=True),
+                    what="the broker's answer",
+                )
 
     async def _consume(self, session: Session, channel: Any, queue: str, tag: str) -> None:
         def on_message(_channel: Any, method: Any, properties: Any, body: bytes) -> None:
@@ -90,7 +103,9 @@ class Consumer:
                 _settle(lambda: channel.basic_reject(method.delivery_tag, requeue=False))
 
         await session.call(
-            lambda done: channel.basic_consume(queue, session.guard(on_message), consumer_tag=tag, callback=done),
+            lambda done: channel.basic_consume(
+                queue, session.guard(on_message), consumer_tag=tag, callback=done
+            ),
             what=f"consuming {queue}",
         )
 
@@ -113,21 +128,28 @@ class Consumer:
             _settle(partial(channel.basic_ack, tag, multiple=True))
 
     async def _declare_dead_letters(self, session: Session) -> None:
-        """Declares the dead-letter queue. The queue is optional, so separate channels keep errors from ending the session."""
+        """Declares the dead-letter queue.
+        The queue is optional, so separate channels keep errors from ending the session."""
         for queue in self._topology.queues:
             if not queue.shared:
                 continue
             bindings = tuple(each for each in self._topology.bindings if each.queue == queue.name)
             try:
                 await _make_missing(session, partial(_declare_queue, queue), f"queue {queue.name}")
-                await declare(session, await session.channel(spare=True), Topology((), (), bindings), spare=True)
+                await declare(
+                    session,
+                    await session.channel(spare=True),
+                    Topology((), (), bindings),
+                    spare=True,
+                )
             except LinkLost as error:
                 if session.lost.done():
                     raise
                 _log.warning("no %s: %s", queue.name, error)
 
     async def _declare_inspect(self, session: Session) -> None:
-        """Declares or deletes the optional inspect queue. Separate channels keep errors from ending the session."""
+        """Declares or deletes the optional inspect queue.
+        Separate channels keep errors from ending the session."""
         try:
             if self._topology.inspect is None:
                 await _delete(session, INSPECT_QUEUE)
@@ -139,31 +161,46 @@ class Consumer:
             _log.warning("no %s: %s", INSPECT_QUEUE, error)
 
     async def _make_inspect(self, session: Session) -> None:
-        part = Topology((), (self._topology.inspect,) if self._topology.inspect else (), self._topology.inspect_bindings)
+        part = Topology(
+            (),
+            (self._topology.inspect,) if self._topology.inspect else (),
+            self._topology.inspect_bindings,
+        )
         try:
             await declare(session, await session.channel(spare=True), part, spare=True)
         except LinkLost as error:
             if error.reply_code != PRECONDITION_FAILED:
                 raise
-            # The existing queue has a different length limit. Recreating it is safe, because it holds only copies.
+            # The existing queue has a different length limit. Recreating it is safe, because it
+            # holds only copies.
             _log.info("making %s again with new bounds", INSPECT_QUEUE)
             await _delete(session, INSPECT_QUEUE)
             await declare(session, await session.channel(spare=True), part, spare=True)
 
 
-async def declare(session: Session, channel: Any, topology: Topology, *, spare: bool = False) -> None:
-    """Creates missing exchanges, bindings and unshared queues. Anything that exists with the same arguments is left unchanged.
+async def declare(
+    session: Session, channel: Any, topology: Topology, *, spare: bool = False
+) -> None:
+    """Creates missing exchanges, bindings and unshared queues. Anything that exists with the same
+    arguments is left unchanged.
 
     Raises:
-        LinkLost: the broker refused, for example because a queue exists with other arguments; the message names the queue.
+        LinkLost: the broker refused, for example because a queue exists with other arguments; the
+            message names the queue.
     """
     watched = channel if spare else None
     shared = {queue.name for queue in topology.queues if queue.shared}
     for exchange in topology.exchanges:
-        await _make_missing(session, partial(_declare_exchange, exchange), f"exchange {exchange.name}")
+        await _make_missing(
+            session, partial(_declare_exchange, exchange), f"exchange {exchange.name}"
+        )
     for queue in topology.queues:
         if queue.name not in shared:
-            await session.call(partial(_declare_queue, queue, channel), what=f"declaring queue {queue.name}", channel=watched)
+            await session.call(
+                partial(_declare_queue, queue, channel),
+                what=f"declaring queue {queue.name}",
+                channel=watched,
+            )
     for binding in topology.bindings:
         if binding.queue not in shared:
             await session.call(
@@ -176,45 +213,61 @@ async def declare(session: Session, channel: Any, topology: Topology, *, spare: 
 
 
 def _close_spare(channel: Any) -> None:
-    """Closes a spare channel. The channel may already be closed, if the connection broke after the last reply."""
+    """Closes a spare channel.
+    The channel may already be closed, if the connection broke after the last reply."""
     with suppress(ChannelWrongStateError):
         channel.close()
 
 
 async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None], what: str) -> None:
-    """Declares an exchange or queue only if it is missing. Uses separate channels, because "not found" closes the channel.
+    """Declares an exchange or queue only if it is missing. Uses separate channels, because "not
+    found" closes the channel.
 
-    RabbitMQ 4.2.6 and 4.3.0 refuse the existence check if the user lacks the ``configure`` permission. That refusal is ignored,
-    because such a user cannot declare anything anyway. A missing exchange or queue then causes an error when it is bound."""
+    RabbitMQ 4.2.6 and 4.3.0 refuse the existence check if the user lacks the ``configure``
+    permission. That refusal is ignored, because such a user cannot declare anything anyway. A
+    missing exchange or queue then causes an error when it is bound."""
     try:
         channel = await session.channel(spare=True)
-        await session.call(lambda done: act(channel, done, True), what=f"looking for {what}", channel=channel)
+        await session.call(
+            lambda done: act(channel, done, True), what=f"looking for {what}", channel=channel
+        )
     except LinkLost as error:
         if not session.lost.done() and error.reply_code == ACCESS_REFUSED:
             return
         if session.lost.done() or error.reply_code != NOT_FOUND:
             raise
         channel = await session.channel(spare=True)
-        await session.call(lambda done: act(channel, done, False), what=f"declaring {what}", channel=channel)
+        await session.call(
+            lambda done: act(channel, done, False), what=f"declaring {what}", channel=channel
+        )
     _close_spare(channel)
 
 
 def _declare_exchange(exchange: Exchange, channel: Any, done: Any, passive: bool) -> None:
-    channel.exchange_declare(exchange.name, exchange.type, passive=passive, durable=True, callback=done)
+    channel.exchange_declare(
+        exchange.name, exchange.type, passive=passive, durable=True, callback=done
+    )
 
 
 def _declare_queue(queue: Queue, channel: Any, done: Any, passive: bool = False) -> None:
-    channel.queue_declare(queue.name, passive=passive, durable=True, arguments=dict(queue.arguments), callback=done)
+    channel.queue_declare(
+        queue.name, passive=passive, durable=True, arguments=dict(queue.arguments), callback=done
+    )
 
 
 async def _delete(session: Session, queue: str) -> None:
     channel = await session.channel(spare=True)
-    await session.call(lambda done: channel.queue_delete(queue, callback=done), what=f"deleting queue {queue}", channel=channel)
+    await session.call(
+        lambda done: channel.queue_delete(queue, callback=done),
+        what=f"deleting queue {queue}",
+        channel=channel,
+    )
     _close_spare(channel)
 
 
 def _settle(how: Callable[[], None]) -> None:
-    """Acknowledges or rejects a delivery. If the connection was lost meanwhile, the call fails and the broker redelivers."""
+    """Acknowledges or rejects a delivery.
+    If the connection was lost meanwhile, the call fails and the broker redelivers."""
     try:
         how()
     except AMQPError as error:

@@ -1,8 +1,8 @@
 """The client half of direct HTTP, which sends envelopes by ``POST {url}/replicate/{kind}``.
 
-``HttpPeers`` always carries queries, staging requests and packs. The response body is the reply's envelope. If no broker is
-working, ``DirectTransport`` sends the protocol's messages over HTTP too. The server half is ``direct_server.py``, which shares
-the front end's port.
+``HttpPeers`` always carries queries, staging requests and packs. The response body is the reply's
+envelope. If no broker is working, ``DirectTransport`` sends the protocol's messages over HTTP too.
+The server half is ``direct_server.py``, which shares the front end's port.
 
 Every message is idempotent, so it is resent once if the peer was just closing the connection.
 """
@@ -31,9 +31,11 @@ from node.protocol.model.ids import NodeId
 
 OUTSTANDING_MAX = 4096
 HOLD_S = 1.0
-"""How long a response is held open, so that it can carry messages (usually the reply) back to the requesting peer."""
+"""How long a response is held open, so that it can carry messages (usually the reply) back to the
+requesting peer."""
 HELD_MAX = 8
-"""How many responses to one peer may wait for outgoing messages. A higher limit would leave no connections for queries."""
+"""How many responses to one peer may wait for outgoing messages.
+A higher limit would leave no connections for queries."""
 SEND_TIMEOUT_S = HOLD_S + 2.0
 STOP_S = 0.5
 """How long a stopping node continues to send pending messages, usually its last votes."""
@@ -52,7 +54,8 @@ class HttpPeers:
         mutual: PeerTls | None = None,
         hints: Hints | None = None,
     ) -> None:
-        """``urls`` maps members to URLs; this node's URL is ignored. Connects on first use. ``budget`` limits retries."""
+        """``urls`` maps members to URLs; this node's URL is ignored. Connects on first use.
+        ``budget`` limits retries."""
         self._budget = budget
         self._hints = hints
         self.codec = codec
@@ -66,7 +69,9 @@ class HttpPeers:
         self._stopped = False
 
     def __repr__(self) -> str:
-        return f"<HttpPeers of {self.codec.me}: {', '.join(self._urls)}; {self._outstanding} waiting>"
+        return (
+            f"<HttpPeers of {self.codec.me}: {', '.join(self._urls)}; {self._outstanding} waiting>"
+        )
 
     @property
     def peers(self) -> tuple[NodeId, ...]:
@@ -77,7 +82,8 @@ class HttpPeers:
         return self._mutual.client(peer) if self._mutual else self._by_authorities()
 
     def set_urls(self, urls: Mapping[NodeId, str]) -> None:
-        """Replaces the peers' URLs. Closes the connections to peers that were removed or have a new URL."""
+        """Replaces the peers' URLs.
+        Closes the connections to peers that were removed or have a new URL."""
         before = self._urls
         self._urls = {node: url.rstrip("/") for node, url in urls.items() if node != self.codec.me}
         for node, _ in before.items() - self._urls.items():
@@ -89,23 +95,36 @@ class HttpPeers:
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
-        return self._open(sealed, await self._send_request(sealed, timeout_s))[sealed.messages[0].id]
+        return self._open(sealed, await self._send_request(sealed, timeout_s))[
+            sealed.messages[0].id
+        ]
 
-    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+    async def query_batch(
+        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+    ) -> Answers:
         if to not in self._urls:
             raise PeerUnreachable(f"{to} is not a peer")
         asked = {self.codec.origins.next_id(): query for query in queries}
         (sealed,) = self.codec.seal_all(to, [TaggedMessage(*each) for each in asked.items()])
         data = await self._send_request(sealed, timeout_s)
-        return {asked[number]: reply for number, reply in self._open(sealed, data).items()} if data else {}
+        return (
+            {asked[number]: reply for number, reply in self._open(sealed, data).items()}
+            if data
+            else {}
+        )
 
     def _send_request(self, sealed: Sealed, timeout_s: float) -> Awaitable[bytes]:
         kind = sealed.kind
         (answer,) = kind.answers
-        return self.exchange(sealed, kind.word, len(sealed.messages) * BY_WORD[answer].bytes_max, timeout_s)
+        return self.exchange(
+            sealed, kind.word, len(sealed.messages) * BY_WORD[answer].bytes_max, timeout_s
+        )
 
-    async def exchange(self, sealed: Sealed, word: str, answer_bytes_max: int, timeout_s: float) -> bytes:
-        """Sends one envelope, and returns the response body. Raises ``PeerUnreachable`` or ``NoAnswer``."""
+    async def exchange(
+        self, sealed: Sealed, word: str, answer_bytes_max: int, timeout_s: float
+    ) -> bytes:
+        """Sends one envelope, and returns the response body.
+        Raises ``PeerUnreachable`` or ``NoAnswer``."""
         if self._stopped:
             raise PeerUnreachable("this node is stopping")
         if self._outstanding >= OUTSTANDING_MAX:
@@ -120,16 +139,21 @@ class HttpPeers:
             self._outstanding -= 1
 
     async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
-        """Implements ``ports.ShowVoucher``. Skips TLS verification, as the voucher and the reply are signed and not secret."""
+        """Implements ``ports.ShowVoucher``.
+        Skips TLS verification, as the voucher and the reply are signed and not secret."""
         if to not in self._urls or self._stopped:
             raise PeerUnreachable(f"{to} is not a peer")
         async with aclosing(HttpPeer(to, self._urls[to], unverified_context)) as peer:
             return await peer.post(VOUCHER, voucher, VOUCHER_BYTES_MAX)
 
-    async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
+    async def download(
+        self, to: NodeId, message: AnyDownload, *, stall_s: float
+    ) -> AsyncIterator[bytes]:
         sealed = self._seal(to, message)
         wanted = message.size_bytes - message.offset
-        async with aclosing(self._connections[to].download(sealed.kind.word, sealed.data, stall_s)) as chunks:
+        async with aclosing(
+            self._connections[to].download(sealed.kind.word, sealed.data, stall_s)
+        ) as chunks:
             async for chunk in chunks:
                 wanted -= len(chunk)
                 if wanted < 0:
@@ -140,7 +164,9 @@ class HttpPeers:
 
     async def stop(self) -> None:
         self._stopped = True
-        await asyncio.shield(asyncio.gather(*self._closing, *(peer.aclose() for peer in self._connections.values())))
+        await asyncio.shield(
+            asyncio.gather(*self._closing, *(peer.aclose() for peer in self._connections.values()))
+        )
 
     # ------------------------------------------------------------ one request
 
@@ -160,11 +186,15 @@ class HttpPeers:
             if self._budget is not None and not self._budget.try_spend():
                 raise
         try:
-            return await self._connected(sealed.receiver).post(word, sealed.data, answer_bytes_max, retry=True)
+            return await self._connected(sealed.receiver).post(
+                word, sealed.data, answer_bytes_max, retry=True
+            )
         except (Dropped, PeerUnreachable) as error:
             # Even though the retry failed, the peer may have received the first request.
             said = f"{sealed.receiver} closed the connection, and the retry failed: {error}"
-            raise NoAnswer(said, wrong_version=isinstance(error, PeerUnreachable) and error.wrong_version) from error
+            raise NoAnswer(
+                said, wrong_version=isinstance(error, PeerUnreachable) and error.wrong_version
+            ) from error
 
     def _connected(self, to: NodeId) -> HttpPeer:
         if to not in self._connections:
@@ -172,12 +202,14 @@ class HttpPeers:
         return self._connections[to]
 
     def _open(self, sealed: Sealed, data: bytes) -> dict[str, DirectReply]:
-        """Returns the replies by id. Raises ``NoAnswer`` if the envelope is refused or does not match the request."""
+        """Returns the replies by id.
+        Raises ``NoAnswer`` if the envelope is refused or does not match the request."""
         try:
             opened = self.codec.open(data)
         except EnvelopeRefused as refusal:
             raise NoAnswer(
-                f"the answer of {sealed.receiver} was refused: {refusal}", wrong_version=refusal.reason == "wrong version"
+                f"the answer of {sealed.receiver} was refused: {refusal}",
+                wrong_version=refusal.reason == "wrong version",
             ) from refusal
         wrong = _mismatch(sealed, opened)
         if wrong:
@@ -189,11 +221,12 @@ class HttpPeers:
 class DirectTransport:
     """Implements ``ports.Transport`` without a broker.
 
-    One request carries messages in both directions. The receiver delays its response briefly, and puts its next envelope in it.
-    So a vote needs no separate request, and can reach a peer that this node cannot connect to.
+    One request carries messages in both directions. The receiver delays its response briefly, and
+    puts its next envelope in it. So a vote needs no separate request, and can reach a peer that
+    this node cannot connect to.
 
-    If the peer has disconnected, the messages in a response are lost without an error. Commits are never resent, so they are
-    never put in a response."""
+    If the peer has disconnected, the messages in a response are lost without an error. Commits are
+    never resent, so they are never put in a response."""
 
     name = "direct"
 
@@ -204,7 +237,8 @@ class DirectTransport:
         self._turned = asyncio.Event()
         self._sending: set[asyncio.Task[None]] = set()
         self._held: dict[NodeId, deque[asyncio.Future[bytes]]] = defaultdict(deque)
-        """The open responses to each peer, oldest first. Each response waits for an outgoing message."""
+        """The open responses to each peer, oldest first.
+        Each response waits for an outgoing message."""
 
     def __repr__(self) -> str:
         return f"<DirectTransport {self._codec.me}: {self.detail}>"
@@ -226,7 +260,8 @@ class DirectTransport:
         self._turned.set()
 
     async def stop(self) -> None:
-        """Leaves the connections open, because they belong to ``HttpPeers``, which outlives this transport."""
+        """Leaves the connections open, because they belong to ``HttpPeers``, which outlives this
+        transport."""
         self._sink = None
         self._turned.set()
         for held in self._held.values():
@@ -271,7 +306,8 @@ class DirectTransport:
                 self._sink.deliver(opened.sender, opened.messages)
 
     async def receive(self, opened: Opened) -> bytes:
-        """Delivers a peer's messages. Returns the next envelope for that peer, or ``b""`` if none is ready in ``HOLD_S``."""
+        """Delivers a peer's messages.
+        Returns the next envelope for that peer, or ``b""`` if none is ready in ``HOLD_S``."""
         if self._sink is None:
             raise PeerUnreachable("this node is stopping")
         self._sink.deliver(opened.sender, opened.messages)
@@ -291,7 +327,8 @@ class DirectTransport:
 
 
 def _mismatch(sealed: Sealed, opened: Opened) -> str:
-    """Returns why a reply is invalid: wrong sender, wrong request id, or wrong kind. Returns an empty string if it is valid."""
+    """Returns why a reply is invalid: wrong sender, wrong request id, or wrong kind.
+    Returns an empty string if it is valid."""
     if opened.sender != sealed.receiver:
         return f"it comes from {opened.sender}"
     asked = {tagged.id for tagged in sealed.messages}

@@ -1,9 +1,10 @@
-"""The server half of direct HTTP. It answers ``POST /replicate/{kind}`` with a signed envelope, pack bytes or an error.
-``DirectTransport`` posts its messages to ``/replicate/mail``.
+"""The server half of direct HTTP. It answers ``POST /replicate/{kind}`` with a signed envelope,
+pack bytes or an error. ``DirectTransport`` posts its messages to ``/replicate/mail``.
 
-This module needs no web framework. The front end reads the body (up to ``kinds.REQUEST_BYTES_MAX``), calls ``serve``, and sends
-the result. Any client can connect, but a non-member only gets a short ``application/problem+json`` error. The codec counts the
-refusal, and the request has no other effect.
+This module needs no web framework. The front end reads the body (up to
+``kinds.REQUEST_BYTES_MAX``), calls ``serve``, and sends the result. Any client can connect, but a
+non-member only gets a short ``application/problem+json`` error. The codec counts the refusal, and
+the request has no other effect.
 """
 
 import asyncio
@@ -19,7 +20,14 @@ from broker.direct import DirectTransport
 from broker.kinds import BY_MESSAGE, DIRECT_REQUESTS, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.ports.errors import NodeError
 from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectAnswer, Respondent, TaggedMessage
-from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, HistoryPage, Query, Status
+from node.protocol.messages import (
+    AnyDownload,
+    DirectReply,
+    DirectRequest,
+    HistoryPage,
+    Query,
+    Status,
+)
 
 SERVED_MAX = 1024
 """The limit on concurrent requests from peers. Further requests get 503."""
@@ -40,9 +48,12 @@ _log = logging.getLogger(__name__)
 
 
 class DirectServer:
-    """Implements ``ports.DirectEndpoint``: verifies a peer's request, and passes it to the respondent or the transport."""
+    """Implements ``ports.DirectEndpoint``: verifies a peer's request, and passes it to the
+    respondent or the transport."""
 
-    def __init__(self, codec: Codec, respondent: Respondent, *, transport: DirectTransport | None) -> None:
+    def __init__(
+        self, codec: Codec, respondent: Respondent, *, transport: DirectTransport | None
+    ) -> None:
         """Without a ``transport``, only direct requests are served."""
         self._codec = codec
         self._transport = transport
@@ -58,9 +69,13 @@ class DirectServer:
 
     async def serve(self, kind: str, body: bytes) -> DirectAnswer:
         if kind not in self._served:
-            return problem(HTTPStatus.NOT_FOUND, "this node does not accept this kind of message over HTTP")
+            return problem(
+                HTTPStatus.NOT_FOUND, "this node does not accept this kind of message over HTTP"
+            )
         if self._busy >= SERVED_MAX:
-            return problem(HTTPStatus.SERVICE_UNAVAILABLE, "too many concurrent requests from peers")
+            return problem(
+                HTTPStatus.SERVICE_UNAVAILABLE, "too many concurrent requests from peers"
+            )
         self._busy += 1
         try:
             return await self._serve(kind, body)
@@ -68,9 +83,14 @@ class DirectServer:
             return problem(_STATUS.get(refusal.reason, HTTPStatus.BAD_REQUEST), str(refusal))
         except NodeError as error:
             return problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
-        except Exception:  # handlers should not raise; if one does, the peer gets a 500 and the traceback is logged
+        except Exception:
+            # Handlers should not raise; if one does, the peer gets a 500 and the traceback is
+            # logged.
             _log.exception("handler of %s failed", kind)
-            return problem(HTTPStatus.INTERNAL_SERVER_ERROR, "the handler failed; the message may have been processed")
+            return problem(
+                HTTPStatus.INTERNAL_SERVER_ERROR,
+                "the handler failed; the message may have been processed",
+            )
         finally:
             self._busy -= 1
 
@@ -88,7 +108,9 @@ class DirectServer:
             return DirectAnswer(HTTPStatus.OK, await self._answer_all(opened))
         if more or word != kind:
             self._codec.refused["wrong path"] += 1
-            raise EnvelopeRefused("wrong path", f"{word} message was sent to the endpoint for {kind}")
+            raise EnvelopeRefused(
+                "wrong path", f"{word} message was sent to the endpoint for {kind}"
+            )
         message = cast(DirectRequest, opened.messages[0].message)
         if isinstance(message, AnyDownload):
             return await self._download(opened, message)
@@ -102,9 +124,12 @@ class DirectServer:
         return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")
 
     async def _answer_all(self, opened: Opened) -> bytes:
-        """Answers a batch of queries. Failed or slow queries get no answer, so the peer resends each one separately (M3)."""
+        """Answers a batch of queries.
+        Failed or slow queries get no answer, so the peer resends each one separately (M3)."""
         answers = {
-            tagged.id: asyncio.create_task(self._respondent.on_question(opened.sender, cast(Query, tagged.message)))
+            tagged.id: asyncio.create_task(
+                self._respondent.on_question(opened.sender, cast(Query, tagged.message))
+            )
             for tagged in opened.messages
         }
         try:
@@ -114,9 +139,12 @@ class DirectServer:
                 task.cancel()
             replies = await asyncio.gather(*answers.values(), return_exceptions=True)
         if all(isinstance(reply, NodeError) for reply in replies):
-            raise cast(NodeError, replies[0])  # the peer's circuit breaker must not count this as a success
+            # The peer's circuit breaker must not count this as a success.
+            raise cast(NodeError, replies[0])
         messages = [
-            TaggedMessage(number, reply) for number, reply in zip(answers, replies, strict=True) if isinstance(reply, Status)
+            TaggedMessage(number, reply)
+            for number, reply in zip(answers, replies, strict=True)
+            if isinstance(reply, Status)
         ]
         return next((sealed.data for sealed in self._codec.seal_all(opened.sender, messages)), b"")
 
@@ -127,23 +155,42 @@ class DirectServer:
         return DirectAnswer(HTTPStatus.OK, chunks, "application/octet-stream")
 
     def _seal(self, opened: Opened, reply: DirectReply) -> DirectAnswer:
-        """Signs the reply. An oversized history page is halved until it fits, and the peer then requests the rest."""
+        """Signs the reply.
+        An oversized history page is halved until it fits, and the peer then requests the rest."""
         while True:
             try:
-                sealed = self._codec.seal(opened.sender, TaggedMessage(opened.messages[0].id, reply))
+                sealed = self._codec.seal(
+                    opened.sender, TaggedMessage(opened.messages[0].id, reply)
+                )
             except EnvelopeRefused as refusal:
-                if isinstance(reply, HistoryPage) and refusal.reason == "oversize" and len(reply.entries) > 1:
-                    reply = replace(reply, entries=reply.entries[: len(reply.entries) // 2], packs=())
+                if (
+                    isinstance(reply, HistoryPage)
+                    and refusal.reason == "oversize"
+                    and len(reply.entries) > 1
+                ):
+                    reply = replace(
+                        reply, entries=reply.entries[: len(reply.entries) // 2], packs=()
+                    )
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
                 asked = BY_MESSAGE[type(opened.messages[0].message)].word
-                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # same text as in older releases
-                return problem(HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}")
+                # Same text as in older releases.
+                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)
+                return problem(
+                    HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}"
+                )
             return DirectAnswer(HTTPStatus.OK, sealed.data)
 
 
 def problem(status: HTTPStatus, detail: str) -> DirectAnswer:
     """Builds an RFC 9457 error response."""
-    body = {"type": "about:blank", "title": status.phrase, "status": int(status), "detail": detail[:500]}
+    body = {
+        "type": "about:blank",
+        "title": status.phrase,
+        "status": int(status),
+        "detail": detail[:500],
+    }
     retry_after_s = RETRY_AFTER_S if status is HTTPStatus.SERVICE_UNAVAILABLE else None
-    return DirectAnswer(int(status), msgspec.json.encode(body), "application/problem+json", retry_after_s)
+    return DirectAnswer(
+        int(status), msgspec.json.encode(body), "application/problem+json", retry_after_s
+    )

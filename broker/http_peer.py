@@ -1,6 +1,8 @@
-"""The keep-alive connections to one peer, over aiohttp. ``direct.py`` decides what is sent, and whether it is sent again.
+"""The keep-alive connections to one peer, over aiohttp. ``direct.py`` decides what is sent, and
+whether it is sent again.
 
-Each kind of traffic has a pool of its own, so that slow bulk requests do not keep a ping or a prepare waiting for a connection.
+Each kind of traffic has a pool of its own, so that slow bulk requests do not keep a ping or a
+prepare waiting for a connection.
 """
 
 import asyncio
@@ -18,12 +20,24 @@ from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
 from node.ports.errors import NoAnswer, PeerUnreachable
 
-CONNECTIONS = {"quick": 64, "bulk": 16, "delegate": 64, "stage-file": 48, "download": 16, "download-file": 48, "retry": 64}
-"""The size of each pool. ``retry`` never reuses a connection: if one idle connection was dead, the others may be too."""
-_POOLS = dict.fromkeys(("stage", "history", "make-copy"), "bulk") | {word: word for word in ("delegate", "stage-file")}
+CONNECTIONS = {
+    "quick": 64,
+    "bulk": 16,
+    "delegate": 64,
+    "stage-file": 48,
+    "download": 16,
+    "download-file": 48,
+    "retry": 64,
+}
+"""The size of each pool.
+``retry`` never reuses a connection: if one idle connection was dead, the others may be too."""
+_POOLS = dict.fromkeys(("stage", "history", "make-copy"), "bulk") | {
+    word: word for word in ("delegate", "stage-file")
+}
 CONNECT_TIMEOUT_S = 2.0
 IDLE_S = 12.0
-"""The idle timeout of a connection. It is below every ``Config.idle_timeout_s``, so this side closes first."""
+"""The idle timeout of a connection.
+It is below every ``Config.idle_timeout_s``, so this side closes first."""
 TURN_S = 60.0
 """How long a download waits for a free connection."""
 CHUNK_BYTES = 256 * 1024
@@ -38,10 +52,14 @@ class Dropped(NoAnswer):
 
 
 class HttpPeer:
-    """Its methods raise ``PeerUnreachable`` if the peer has certainly not acted on the request, and otherwise ``NoAnswer``."""
+    """Its methods raise ``PeerUnreachable`` if the peer has certainly not acted on the request, and
+    otherwise ``NoAnswer``."""
 
-    def __init__(self, name: str, url: str, tls: Callable[[], SSLContext], hints: Hints | None = None) -> None:
-        """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``. Connects on first use."""
+    def __init__(
+        self, name: str, url: str, tls: Callable[[], SSLContext], hints: Hints | None = None
+    ) -> None:
+        """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``.
+        Connects on first use."""
         self._name = name
         self._url = url
         self._tls = tls if url.startswith("https:") else None
@@ -49,16 +67,24 @@ class HttpPeer:
         self._hints = hints
         self._closed = False
 
-    async def post(self, word: str, body: bytes, answer_bytes_max: int, *, retry: bool = False) -> bytes:
-        """Returns the body of the response. The caller sets the time limit, and may cancel at any moment."""
+    async def post(
+        self, word: str, body: bytes, answer_bytes_max: int, *, retry: bool = False
+    ) -> bytes:
+        """Returns the body of the response.
+        The caller sets the time limit, and may cancel at any moment."""
         pool = "retry" if retry else _POOLS.get(word, "quick")
         answer = bytearray()
         try:
-            async with await self._send(pool, word, body, aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S)) as response:
+            async with await self._send(
+                pool, word, body, aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S)
+            ) as response:
                 while chunk := await response.content.readany():
                     answer += chunk
                     if len(answer) > answer_bytes_max:
-                        raise NoAnswer(f"{self._name} sent an invalid response: more than {answer_bytes_max} bytes")
+                        raise NoAnswer(
+                            f"{self._name} sent an invalid response: "
+                            f"more than {answer_bytes_max} bytes"
+                        )
         except aiohttp.ClientError as error:
             raise self._mapped(error) from error
         return bytes(answer)
@@ -66,21 +92,30 @@ class HttpPeer:
     async def download(self, word: str, body: bytes, stall_s: float) -> AsyncGenerator[bytes, None]:
         try:
             async with await self._start_download(word, body, stall_s) as response:
-                async for chunk, _ in response.content.iter_chunks():  # the other iterators copy to join and split chunks
+                # The other iterators copy to join and split chunks.
+                async for chunk, _ in response.content.iter_chunks():
                     if chunk:
                         yield chunk
         except (TimeoutError, aiohttp.ClientError) as error:
             raise self._mapped(error) from error
 
     async def aclose(self) -> None:
-        """Closes all connections, which ends the running requests. It does so even if the caller's time runs out."""
+        """Closes all connections, which ends the running requests.
+        It does so even if the caller's time runs out."""
         self._closed = True
-        await asyncio.shield(asyncio.gather(*(session.close() for session in self._sessions.values())))
+        await asyncio.shield(
+            asyncio.gather(*(session.close() for session in self._sessions.values()))
+        )
 
-    async def _start_download(self, word: str, body: bytes, stall_s: float) -> aiohttp.ClientResponse:
-        """Starts a download, and retries after a spurious timeout. aiohttp 3.14 may leave a read timer running on an idle
-        connection. That timer makes the next download on the connection fail at once, and the connection is then closed."""
-        timeout = aiohttp.ClientTimeout(connect=TURN_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=stall_s)
+    async def _start_download(
+        self, word: str, body: bytes, stall_s: float
+    ) -> aiohttp.ClientResponse:
+        """Starts a download, and retries after a spurious timeout. aiohttp 3.14 may leave a read
+        timer running on an idle connection. That timer makes the next download on the connection
+        fail at once, and the connection is then closed."""
+        timeout = aiohttp.ClientTimeout(
+            connect=TURN_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=stall_s
+        )
         clock = asyncio.get_running_loop().time
         due_at = clock() + stall_s
         for _ in range(CONNECTIONS[word]):
@@ -91,9 +126,12 @@ class HttpPeer:
                     raise
         return await self._send(word, word, body, timeout)
 
-    async def _send(self, pool: str, word: str, body: bytes, timeout: aiohttp.ClientTimeout) -> aiohttp.ClientResponse:
+    async def _send(
+        self, pool: str, word: str, body: bytes, timeout: aiohttp.ClientTimeout
+    ) -> aiohttp.ClientResponse:
         """Returns a response with status 200."""
-        data = body if len(body) <= CHUNK_BYTES else BytesIO(body)  # a file is sent only as fast as the peer reads it
+        # A file is sent only as fast as the peer reads it.
+        data = body if len(body) <= CHUNK_BYTES else BytesIO(body)
         try:
             response = await self._session(pool).post(
                 f"{self._url}/replicate/{word}",
@@ -102,9 +140,19 @@ class HttpPeer:
                 allow_redirects=False,
                 ssl=self._tls() if self._tls else True,
             )
-        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, aiohttp.InvalidURL) as error:
-            raise PeerUnreachable(f"{self._name} cannot be reached: {_why_not_connected(error)}") from error
-        except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError, aiohttp.ClientConnectionResetError) as error:
+        except (
+            aiohttp.ClientConnectorError,
+            aiohttp.ConnectionTimeoutError,
+            aiohttp.InvalidURL,
+        ) as error:
+            raise PeerUnreachable(
+                f"{self._name} cannot be reached: {_why_not_connected(error)}"
+            ) from error
+        except (
+            aiohttp.ServerDisconnectedError,
+            aiohttp.ClientOSError,
+            aiohttp.ClientConnectionResetError,
+        ) as error:
             raise Dropped(f"{self._name} did not answer: {error}") from error
         if (status := response.status) == 200:
             return response
@@ -117,7 +165,9 @@ class HttpPeer:
 
     def _session(self, pool: str) -> aiohttp.ClientSession:
         if self._closed:
-            raise PeerUnreachable(f"{self._name} cannot be reached: this node is stopping, or the address has changed")
+            raise PeerUnreachable(
+                f"{self._name} cannot be reached: this node is stopping, or the address has changed"
+            )
         if pool not in self._sessions:  # aiohttp must be built inside the loop that it works on
             idle_s = None if pool == "retry" else IDLE_S
             self._sessions[pool] = aiohttp.ClientSession(
@@ -141,24 +191,28 @@ class HttpPeer:
 
 
 def _why_not_connected(error: Exception) -> str:
-    """aiohttp's own message contains the ``repr`` of the TLS context, which differs for every connection."""
+    """aiohttp's own message contains the ``repr`` of the TLS context, which differs for every
+    connection."""
     if isinstance(error, aiohttp.ClientConnectorError) and error.__cause__:
         return f"cannot connect to {url_host(error.host, error.port)}: {error.__cause__}"
     return str(error)
 
 
 def _refusal(peer: str, word: str, status: int, body: bytes) -> PeerUnreachable | NoAnswer:
-    """Converts an HTTP status to an error. 4xx and 503 are definite refusals. Other statuses leave the outcome uncertain."""
+    """Converts an HTTP status to an error. 4xx and 503 are definite refusals.
+    Other statuses leave the outcome uncertain."""
     said = f"{peer} refused a {word}: {status} {body.decode(errors='replace')[:300]}"
     certain = 400 <= status < 500 or status == 503
-    # No release sends a code, and JSON escapes any quoted text. Some releases put a space after the colon.
+    # No release sends a code, and JSON escapes any quoted text. Some releases put a space after the
+    # colon.
     wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')
     return (PeerUnreachable if certain else NoAnswer)(said, wrong_version=wrong_version)
 
 
 class _Request(aiohttp.ClientRequest):
     async def send(self, conn: Connection) -> aiohttp.ClientResponse:
-        if conn.protocol and conn.protocol.should_close:  # aiohttp would take the data for this request's response
+        # aiohttp would take the data for this request's response.
+        if conn.protocol and conn.protocol.should_close:
             raise aiohttp.ClientConnectionResetError("data arrived on an idle connection")
         certificate = conn.transport and conn.transport.get_extra_info("peercert")
         if certificate and (expired := expired_on(certificate)):

@@ -1,20 +1,32 @@
-"""A table of all kinds of messages between nodes: each kind's class, wire name, size limit, and the kinds that answer it.
+"""A table of all kinds of messages between nodes: each kind's class, wire name, size limit, and the
+kinds that answer it.
 
-The codec, the AMQP topology and the direct HTTP endpoint read the same table, so they all support the same kinds. A kind's name
-carries its version: a node that does not know ``gitquorum.prepare.v2`` refuses it by name.
+The codec, the AMQP topology and the direct HTTP endpoint read the same table, so they all support
+the same kinds. A kind's name carries its version: a node that does not know
+``gitquorum.prepare.v2`` refuses it by name.
 """
 
 from dataclasses import dataclass
 from functools import cached_property
 
 from node.protocol import messages as m
-from node.protocol.queries import Latest, LatestPage, Locate, Locations, LockPage, LockQuery, UseQuery, UseReport
+from node.protocol.queries import (
+    Latest,
+    LatestPage,
+    Locate,
+    Locations,
+    LockPage,
+    LockQuery,
+    UseQuery,
+    UseReport,
+)
 
 _KIB = 1024
 _MIB = 1024 * 1024
 
 OBJECTS_BYTES_MAX = 12 * _MIB
-"""The size limit for messages that carry a change and its small packs. RabbitMQ 4 refuses bodies above 16 MiB."""
+"""The size limit for messages that carry a change and its small packs.
+RabbitMQ 4 refuses bodies above 16 MiB."""
 PAGE_BYTES_MAX = 48 * _MIB
 """The size limit for a page of history, which never goes through the broker."""
 HEADER_BYTES_MAX = 64 * _KIB
@@ -26,7 +38,8 @@ REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
 
 REQUESTS = "mail"
 REPLIES = "answers"
-"""These constants replace ``Kind.word`` when an envelope contains several requests or several replies."""
+"""These constants replace ``Kind.word`` when an envelope contains several requests or several
+replies."""
 MANY = "gitquorum.mail.v1"
 """The AMQP property ``type`` of an envelope with several messages."""
 
@@ -40,10 +53,12 @@ class Kind:
     """The last part of ``/replicate/{word}``, and of a routing key."""
     bytes_max: int
     answers: tuple[str, ...] = ()
-    """The possible reply kinds, each given by its ``word``. Empty for commits and for kinds that are themselves replies."""
+    """The possible reply kinds, each given by its ``word``.
+    Empty for commits and for kinds that are themselves replies."""
     from_newest_epoch: bool = False
-    """Whether the message must come from its sender's newest epoch (R4). This applies to reports of a repository's state.
-    Heartbeats and rejoin messages are accepted from any epoch, because nodes use them to compare epochs."""
+    """Whether the message must come from its sender's newest epoch (R4). This applies to reports of
+    a repository's state. Heartbeats and rejoin messages are accepted from any epoch, because nodes
+    use them to compare epochs."""
 
     @cached_property
     def name(self) -> str:

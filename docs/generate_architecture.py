@@ -1,4 +1,5 @@
-"""Fills in the table of ``architecture.md``: layers from the import contract in ``pyproject.toml``, words from the docstrings.
+"""Fills in the table of ``architecture.md``: layers from the import contract in ``pyproject.toml``,
+words from the docstrings.
 
 A test runs it with ``--check``. It fails for a file of ``node/`` that belongs to no layer.
 """
@@ -18,7 +19,9 @@ PAGE = ROOT / "docs/internals/architecture.md"
 
 def layers() -> list[list[str]]:
     """Modules from top to bottom."""
-    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"][
+        "contracts"
+    ]
     lines: list[str] = contracts[0]["layers"]
     return [re.split(r" [|:] ", line) for line in lines]
 
@@ -26,7 +29,9 @@ def layers() -> list[list[str]]:
 def unassigned() -> set[str]:
     """Returns the modules that belong to no layer."""
     known = {".".join(module.split(".")[:2]) for layer in layers() for module in layer}
-    found = {f"node.{path.stem}" for path in (*(ROOT / "node").glob("*.py"), *(ROOT / "node").glob("*/"))}
+    found = {
+        f"node.{path.stem}" for path in (*(ROOT / "node").glob("*.py"), *(ROOT / "node").glob("*/"))
+    }
     return found - known - {"node.__init__", "node.__pycache__"}
 
 
@@ -47,7 +52,11 @@ def _said(path: Path) -> str:
     """The first sentence of its docstring."""
     source = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
     said = ast.get_docstring(ast.parse(source.read_text())) or ""
-    return re.split(r"(?<=\w\w[.)`])\s", " ".join(said.split("\n\n")[0].split()))[0].replace("``", "`").rstrip(".")
+    return (
+        re.split(r"(?<=\w\w[.)`])\s", " ".join(said.split("\n\n")[0].split()))[0]
+        .replace("``", "`")
+        .rstrip(".")
+    )
 
 
 def main() -> int:

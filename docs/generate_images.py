@@ -1,4 +1,5 @@
-"""Makes the screenshots in docs/images/ again, from a cluster that it starts. Its repositories are made up.
+"""Makes the screenshots in docs/images/ again, from a cluster that it starts. Its repositories are
+made up.
 
 The times of pushes are real, so run it on a quiet machine.
 
@@ -57,7 +58,8 @@ def test_the_length_counts_itself():
     assert pkt(b"hello") == b"0009hello"
 """
 
-# Linux's own choice for system-ui is often DejaVu Sans, which is wider than what most readers will see.
+# Linux's own choice for system-ui is often DejaVu Sans, which is wider than what most readers will
+# see.
 FONTS = """<fontconfig>
 <alias binding="strong"><family>system-ui</family><prefer><family>Inter</family></prefer></alias>
 <alias binding="strong"><family>sans</family><prefer><family>Inter</family></prefer></alias>
@@ -69,12 +71,25 @@ def history() -> History:
     """Its code is this project's ``pkt.py``."""
     code = (ROOT / "api" / "git" / "pkt.py").read_text()
     made = History()
-    last = "Name the flush packet as git's documents do\n\nEND_PKT could be taken for the end of a response."
+    last = (
+        "Name the flush packet as git's documents do\n\n"
+        "END_PKT could be taken for the end of a response."
+    )
     for hours, by, message, files in (
         (2000, "Alice", "Begin", {"pyproject.toml": "", "README.md": "# wire\n"}),
-        (900, "Alice", "Parse pkt-lines in one place", {"src/pkt.py": code.replace("FLUSH_PKT", "END_PKT")}),
+        (
+            900,
+            "Alice",
+            "Parse pkt-lines in one place",
+            {"src/pkt.py": code.replace("FLUSH_PKT", "END_PKT")},
+        ),
         (500, "Carol", "Require Python 3.11", {"pyproject.toml": 'requires-python = ">=3.11"\n'}),
-        (130, "Bob", "Say what a pkt-line is", {"docs/format.md": "# The format\nA pkt-line begins with its length.\n"}),
+        (
+            130,
+            "Bob",
+            "Say what a pkt-line is",
+            {"docs/format.md": "# The format\nA pkt-line begins with its length.\n"},
+        ),
         (50, "Carol", "Show an example", {"README.md": README}),
         (3, "Bob", "Test that the length counts itself", {"tests/test_pkt.py": TEST}),
         (0.2, "Alice", last, {"src/pkt.py": code}),
@@ -97,14 +112,20 @@ def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
 
 
 def take(page: Page, name: str, path: str, scheme: str = "light") -> None:
-    """Saves a screenshot of the page, up to ``HEIGHT``, with as many colors as fit in ``BYTES_MAX``."""
+    """Saves a screenshot of the page, up to ``HEIGHT``, with as many colors as fit in
+    ``BYTES_MAX``."""
     page.emulate_media(color_scheme=scheme)
     assert page.goto(path).ok, path
-    height = min(HEIGHT, page.evaluate("document.querySelector('main').getBoundingClientRect().bottom"))
+    height = min(
+        HEIGHT, page.evaluate("document.querySelector('main').getBoundingClientRect().bottom")
+    )
     whole = page.screenshot(clip={"x": 0, "y": 0, "width": WIDTH, "height": height})
     for colours in ("256", "128", "64", "32"):
         small = subprocess.run(
-            ["pngquant", "--nofs", "--strip", colours, "-"], input=whole, capture_output=True, check=True
+            ["pngquant", "--nofs", "--strip", colours, "-"],
+            input=whole,
+            capture_output=True,
+            check=True,
         ).stdout
         if len(small) < BYTES_MAX:
             (IMAGES / f"{name}.png").write_bytes(small)
@@ -124,13 +145,20 @@ def take_all(page: Page, cluster: Lab, work: Path, bob: Person, push: str) -> No
     take(page, "settings", f"/{WIRE}/settings")
     take(page, "account", "/-/account", "dark")
     cluster.kill(3)
-    wait(lambda: page.goto("/-/cluster") and "2 of 3" in page.inner_text("main"), 60, "node-3 is missed", 0.5)
+    wait(
+        lambda: page.goto("/-/cluster") and "2 of 3" in page.inner_text("main"),
+        60,
+        "node-3 is missed",
+        0.5,
+    )
     bob.push(work, "acme/web")
     take(page, "cluster", "/-/cluster")
 
 
 def main() -> None:
-    if not (CHROMIUM and shutil.which("pngquant") and subprocess.check_output(["fc-list", "Inter"])):
+    if not (
+        CHROMIUM and shutil.which("pngquant") and subprocess.check_output(["fc-list", "Inter"])
+    ):
         sys.exit(f"Something is not installed.\n\n{__doc__}")
     IMAGES.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as folder, lab(access="tokens") as cluster:
@@ -138,7 +166,11 @@ def main() -> None:
         alice, bob, push = fill(cluster, work)
         fonts = Path(folder) / "fonts.conf"
         fonts.write_text(FONTS)
-        view = {"viewport": {"width": WIDTH, "height": HEIGHT}, "device_scale_factor": SCALE, "reduced_motion": "reduce"}
+        view = {
+            "viewport": {"width": WIDTH, "height": HEIGHT},
+            "device_scale_factor": SCALE,
+            "reduced_motion": "reduce",
+        }
         with (
             chromium({**os.environ, "FONTCONFIG_FILE": str(fonts)}) as browser,
             tab(browser, cluster.node(1).url, alice.cookie(), **view) as page,

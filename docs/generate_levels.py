@@ -1,4 +1,5 @@
-"""Fills in the levels in ``run/upgrading.md``, with the newest one's features. A test runs it with ``--check``."""
+"""Fills in the levels in ``run/upgrading.md``, with the newest one's features.
+A test runs it with ``--check``."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,5 @@
-"""Fills in the tables of ``metrics.md`` from ``node/telemetry/metrics.py``. A test runs it with ``--check``."""
+"""Fills in the tables of ``metrics.md`` from ``node/telemetry/metrics.py``.
+A test runs it with ``--check``."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,12 +13,18 @@ PAGE = Path(__file__).parent / "reference/metrics.md"
 def lines() -> Iterator[str]:
     for title, metrics in GROUPS.items():
         yield from (f"### {title}", "| Name | Type | Labels | Meaning |", "|---|---|---|---|")
-        yield from (f"| `{metric.name}` | {metric.kind} | {_labels(metric)} | {metric.help} |" for metric in metrics)
+        yield from (
+            f"| `{metric.name}` | {metric.kind} | {_labels(metric)} | {metric.help} |"
+            for metric in metrics
+        )
         yield ""
 
 
 def _labels(metric: Metric) -> str:
-    return "; ".join(f"`{name}`" + (f": {', '.join(values)}" if values else "") for name, values in metric.labels.items())
+    return "; ".join(
+        f"`{name}`" + (f": {', '.join(values)}" if values else "")
+        for name, values in metric.labels.items()
+    )
 
 
 def main() -> int:

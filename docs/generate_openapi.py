@@ -1,4 +1,5 @@
-"""Writes ``openapi.json`` from the application, or compares it with ``--check``. Nothing in the document depends on a node."""
+"""Writes ``openapi.json`` from the application, or compares it with ``--check``.
+Nothing in the document depends on a node."""
 
 from pathlib import Path
 

@@ -1,7 +1,8 @@
-"""Fills the generated parts of ``node/protocol/STATES.md``: diagrams from the machines' tables, numbers from ``quorum.py``.
+"""Fills the generated parts of ``node/protocol/STATES.md``: diagrams from the machines' tables,
+numbers from ``quorum.py``.
 
-``python docs/generate_protocol.py`` rewrites them, and ``tests/tidy/test_protocol_docs.py`` checks them. The text between each
-pair of markers is generated.
+``python docs/generate_protocol.py`` rewrites them, and ``tests/tidy/test_protocol_docs.py`` checks
+them. The text between each pair of markers is generated.
 """
 
 import re
@@ -30,7 +31,10 @@ def diagram(table: Mapping[S, Mapping[T, S]], first: S, last: S) -> str:
         arrows: dict[str, list[str]] = {}
         for trigger, after in row.items():
             arrows.setdefault(after.name, []).append(str(trigger.value))
-        lines += (f"    {state.name} --> {after}: {' / '.join(triggers)}" for after, triggers in arrows.items())
+        lines += (
+            f"    {state.name} --> {after}: {' / '.join(triggers)}"
+            for after, triggers in arrows.items()
+        )
     return "\n".join([*lines, f"    {last.name} --> [*]", "```"])
 
 
@@ -52,7 +56,10 @@ def source_of(module: ModuleType) -> str:
 def quorums() -> str:
     """Returns the table of quorum sizes for 1 to 7 voters."""
     lines = ["| Voters | Majority | Blocking set | Failures tolerated |", "|---|---|---|---|"]
-    lines += (f"| {voters} | {majority(voters)} | {blocking(voters)} | {voters - majority(voters)} |" for voters in range(1, 8))
+    lines += (
+        f"| {voters} | {majority(voters)} | {blocking(voters)} | {voters - majority(voters)} |"
+        for voters in range(1, 8)
+    )
     return "\n".join(lines)
 
 
@@ -75,14 +82,20 @@ def parts() -> dict[str, str]:
     return {
         "quorums": quorums(),
         "coordinator": diagram(
-            coordinator_states.TRANSITIONS, coordinator_states.State.IDLE, coordinator_states.State.SET_ASIDE
+            coordinator_states.TRANSITIONS,
+            coordinator_states.State.IDLE,
+            coordinator_states.State.SET_ASIDE,
         ),
         "coordinator-states": members(coordinator_states.State, source_of(coordinator_states)),
         "voter": diagram(session.TRANSITIONS, session.Phase.ARRIVED, session.Phase.ANSWERED),
         "voter-phases": members(session.Phase, source_of(session)),
         "membership-states": members(membership.State, source_of(membership)),
         "membership-behavior": membership_behavior(),
-        "rejoin": diagram(rejoin_states.TRANSITIONS, rejoin_states.RejoinStep.WAITING, rejoin_states.RejoinStep.DONE),
+        "rejoin": diagram(
+            rejoin_states.TRANSITIONS,
+            rejoin_states.RejoinStep.WAITING,
+            rejoin_states.RejoinStep.DONE,
+        ),
         "rejoin-steps": members(rejoin_states.RejoinStep, source_of(rejoin_states)),
     }
 

@@ -1,4 +1,5 @@
-"""Writes the tables in ``reference/settings.md`` from ``node.config.Config``; a test runs it with ``--check``."""
+"""Writes the tables in ``reference/settings.md`` from ``node.config.Config``; a test runs it with
+``--check``."""
 
 import json
 import re
@@ -23,13 +24,15 @@ SECTIONS = {
     "Monitoring": ("metrics_port",),
     "Testing": ("drills", "fault_points"),
 }
-"""A field that is not named here belongs to the same section as the field before it in ``Config``."""
+"""A field that is not named here belongs to the same section as the field before it in
+``Config``."""
 
 UNITS = {"GiB": 1024**3, "MiB": 1024**2, "KiB": 1024}
 
 
 def default(name: str, field: FieldInfo) -> str:
-    """Returns the default as it is written in TOML. A number of bytes is repeated in a readable unit."""
+    """Returns the default as it is written in TOML. A number of bytes is repeated in a readable
+    unit."""
     if field.is_required():
         return "required"
     value = field.default
@@ -49,7 +52,10 @@ def description(field: FieldInfo) -> str:
 
 def tables() -> str:
     """Returns one table for each section."""
-    sections = {title: f"## {title}\n| Setting | Default | Description |\n|---|---|---|\n" for title in SECTIONS}
+    sections = {
+        title: f"## {title}\n| Setting | Default | Description |\n|---|---|---|\n"
+        for title in SECTIONS
+    }
     starts = {name: title for title, names in SECTIONS.items() for name in names}
     title = ""
     for name, field in Config.model_fields.items():

@@ -1,7 +1,8 @@
-"""The command ``gitquorum`` (also ``python -m node``): reads the global options, and turns failures into exit codes.
+"""The command ``gitquorum`` (also ``python -m node``): reads the global options, and turns failures
+into exit codes.
 
-No other module imports this one. ``node.command.commands`` lists the commands. Only the one that runs is imported, so that
-``gitquorum status`` does not wait for a web framework to load.
+No other module imports this one. ``node.command.commands`` lists the commands. Only the one that
+runs is imported, so that ``gitquorum status`` does not wait for a web framework to load.
 """
 
 import gc
@@ -22,7 +23,10 @@ app = typer.Typer(
     name="gitquorum",
     cls=RootGroup,
     help="A replicated Git server. A push is acknowledged once a quorum of nodes has stored it.",
-    epilog="Exit codes: 0 done, 1 failed, 2 usage error, 3 not found, 4 unavailable or aborted, 5 outcome unknown.",
+    epilog=(
+        "Exit codes: 0 done, 1 failed, 2 usage error, 3 not found, 4 unavailable or aborted, "
+        "5 outcome unknown."
+    ),
     add_completion=False,
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
@@ -41,11 +45,17 @@ def settings(
     directory: Annotated[
         Path,
         typer.Option(
-            "--directory", "-C", envvar="GITQUORUM_HOME", help="Folder of the cluster: nodes, keys, repositories and logs."
+            "--directory",
+            "-C",
+            envvar="GITQUORUM_HOME",
+            help="Folder of the cluster: nodes, keys, repositories and logs.",
         ),
     ] = Path(FOLDER),
     version: Annotated[
-        bool, typer.Option("--version", help="Print the version and exit.", is_eager=True, callback=_print_version)
+        bool,
+        typer.Option(
+            "--version", help="Print the version and exit.", is_eager=True, callback=_print_version
+        ),
     ] = False,
 ) -> None:
     home = Home(directory)
@@ -53,7 +63,8 @@ def settings(
     named = source is None or source.name != "DEFAULT"
     if not named:
         home.check_found()
-    if context.invoked_subcommand != "serve":  # a node needs neither the user's credentials nor the command's HTTP client
+    # A node needs neither the user's credentials nor the command's HTTP client.
+    if context.invoked_subcommand != "serve":
         from node.command.machine_node import choose_home
         from node.command.own_folder import use_folder
 
@@ -62,9 +73,14 @@ def settings(
 
 @app.command()
 def serve(
-    config: Annotated[Path, typer.Option("--config", help="Configuration file of the node (TOML).")],
+    config: Annotated[
+        Path, typer.Option("--config", help="Configuration file of the node (TOML).")
+    ],
     log: Annotated[
-        Path | None, typer.Option("--log", help="Write the log to this file. At 16 MiB it is renamed to FILE.1.")
+        Path | None,
+        typer.Option(
+            "--log", help="Write the log to this file. At 16 MiB it is renamed to FILE.1."
+        ),
     ] = None,
 ) -> None:
     """Run one node in the foreground until SIGTERM or SIGINT."""
@@ -76,7 +92,8 @@ def serve(
 
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command. Every expected failure becomes one line on stderr and an exit code."""
-    if arguments is None:  # if arguments are passed, the process belongs to the caller, so the GC must stay on
+    # If arguments are passed, the process belongs to the caller, so the GC must stay on.
+    if arguments is None:
         gc.disable()  # ``resume_collection`` re-enables the GC after the imports
     try:
         app(arguments, standalone_mode=True)
@@ -92,7 +109,8 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _explained(error: Exception) -> tuple[str, Exit]:
-    """Returns the message and exit code of an expected error, and re-raises other errors. Imports are deferred for speed."""
+    """Returns the message and exit code of an expected error, and re-raises other errors.
+    Imports are deferred for speed."""
     from pydantic import ValidationError
 
     from node.client.rest import NodeSilent

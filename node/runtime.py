@@ -1,8 +1,10 @@
-"""The composition root: builds a node's components, starts them in order (``start``), and ends every task (``stop``).
+"""The composition root: builds a node's components, starts them in order (``start``), and ends
+every task (``stop``).
 
-``serve.py`` supplies the ``Adapters``. ``Runtime`` comes first, and the layers that it builds follow from the lowest to the
-highest. Each layer is built only from lower ones, and is complete when its constructor returns. The layers exist only in this
-module: a component is given the components that it uses. Calls to higher layers are listed in ``Runtime._subscribe``.
+``serve.py`` supplies the ``Adapters``. ``Runtime`` comes first, and the layers that it builds
+follow from the lowest to the highest. Each layer is built only from lower ones, and is complete
+when its constructor returns. The layers exist only in this module: a component is given the
+components that it uses. Calls to higher layers are listed in ``Runtime._subscribe``.
 """
 
 import asyncio
@@ -138,12 +140,14 @@ from node.telemetry.traces import Traces
 log = structlog.get_logger()
 
 JOURNAL_WATCH_S = 2.0
-"""The interval between checks that the journal's files still exist. Each transaction also checks this."""
+"""The interval between checks that the journal's files still exist.
+Each transaction also checks this."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Adapters:
-    """What connects a node to its machine and its network, and the state that the node shares with those adapters."""
+    """What connects a node to its machine and its network, and the state that the node shares with
+    those adapters."""
 
     clock: Clock
     entropy: Entropy
@@ -172,7 +176,8 @@ class Adapters:
 
 
 class Runtime:
-    """One node. The API calls ``service``, the transports call ``messages`` and ``serving``, and scrapes call ``readings``."""
+    """One node. The API calls ``service``, the transports call ``messages`` and ``serving``, and
+    scrapes call ``readings``."""
 
     def __init__(self, config: Config, adapters: Adapters, grace_s: float = 0.0) -> None:
         self.adapters = adapters
@@ -185,10 +190,19 @@ class Runtime:
         self.git = git = GitServices(base, replication, repairs, placement.access, adapters.bucket)
         self.admin = admin = Administration(base, replication, placement, git, adapters.probe)
         self.housekeeping = housekeeping = Housekeeping(base, replication, git)
-        self.service = _client_service(base, replication, repairs, placement, health, git, admin, housekeeping)
-        self.serving = _peer_service(base, replication, repairs, placement, health, git, housekeeping, adapters.host_keys)
+        self.service = _client_service(
+            base, replication, repairs, placement, health, git, admin, housekeeping
+        )
+        self.serving = _peer_service(
+            base, replication, repairs, placement, health, git, housekeeping, adapters.host_keys
+        )
         self.messages = PeerMessages(
-            self.cluster.peers.outbox, self.storage.fence, base.disk, replication.replicas, placement.read_replicas, base.tasks
+            self.cluster.peers.outbox,
+            self.storage.fence,
+            base.disk,
+            replication.replicas,
+            placement.read_replicas,
+            base.tasks,
         )
         self.nodes = self.cluster.nodes
         self.membership = replication.membership
@@ -196,11 +210,13 @@ class Runtime:
         self.integrity = repairs.scrub
         self.hooks = placement.hooks
         self.journal_abandoned = asyncio.Event()
-        """Set once the node has stopped using a journal that vanished. ``serve.py`` then starts over with a new journal."""
+        """Set once the node has stopped using a journal that vanished.
+        ``serve.py`` then starts over with a new journal."""
         self._subscribe()
 
     def _subscribe(self) -> None:
-        """Connects lower layers to higher ones. Subscribers are notified in the order given here, and not before ``start``."""
+        """Connects lower layers to higher ones.
+        Subscribers are notified in the order given here, and not before ``start``."""
         repairs = self.repairs
         placement = self.placement
         admin = self.admin
@@ -209,9 +225,24 @@ class Runtime:
         restorer = self.membership.restorer
         rebalancer = placement.rebalancer
 
-        fenced = replicas, restorer, repairs.large_files, repairs.scrub, self.activity.alarms, repairs.backfill, rebalancer
+        fenced = (
+            replicas,
+            restorer,
+            repairs.large_files,
+            repairs.scrub,
+            self.activity.alarms,
+            repairs.backfill,
+            rebalancer,
+        )
         self.storage.fence.subscribe(self.membership, restorer, self.readiness.arrival, *fenced)
-        for follower in peers, self.membership.upgrade, admin.node_list, admin.addresses, admin.outposts, rebalancer:
+        for follower in (
+            peers,
+            self.membership.upgrade,
+            admin.node_list,
+            admin.addresses,
+            admin.outposts,
+            rebalancer,
+        ):
             self.nodes.subscribe(follower.on_nodes_changed)
         self.nodes.subscribe(placement.last_uses.on_nodes_changed)
         self.cluster.catalog.subscribe(
@@ -228,13 +259,19 @@ class Runtime:
         peers.subscribe_to_pongs(self.membership.on_heartbeat)
         peers.subscribe_to_pongs(self.health.slow_disk.on_pong)
         peers.subscribe_to_pongs(self.readiness.arrival.on_pong)
-        for listener in self.adapters.host_keys, placement.access, placement.lag_detector, repairs.anti_entropy:
+        for listener in (
+            self.adapters.host_keys,
+            placement.access,
+            placement.lag_detector,
+            repairs.anti_entropy,
+        ):
             if listener is not None:
                 peers.subscribe_to_pongs(listener.on_pong)
 
     async def start(self) -> None:
-        """Replay the journal, remove leftover files, and connect to the peers. Then settle the changes that are in doubt.
-        A rejoining node restores its journal before it replays it. Raises ``StorageError``."""
+        """Replay the journal, remove leftover files, and connect to the peers. Then settle the
+        changes that are in doubt. A rejoining node restores its journal before it replays it.
+        Raises ``StorageError``."""
         if self.storage.journal.epochs.member_record.state is not MemberState.REJOINING:
             await self.replication.replicas.replay_once()
         peers = self.cluster.peers
@@ -272,21 +309,33 @@ class Runtime:
         spawn(supervisor("the webhooks", self.hooks.run))
         spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
         if certificate := self.adapters.certificate:
-            spawn(supervisor("the renewal of the certificate", lambda: keep_renewed(certificate, self.env.clock)))
+            spawn(
+                supervisor(
+                    "the renewal of the certificate",
+                    lambda: keep_renewed(certificate, self.env.clock),
+                )
+            )
         if self.env.config.otlp_url:
             spawn(supervisor("the traces", self.base.traces.run))
         await self.membership.start()
         self.readiness.started = True
         identity = self.storage.journal.identity
-        log.info("node started", node=identity.node, transport=peers.transport.name, journal=identity.journal)
+        log.info(
+            "node started",
+            node=identity.node,
+            transport=peers.transport.name,
+            journal=identity.journal,
+        )
 
     def drain(self) -> None:
-        """Fail the readiness probe, and forward new requests to other voters. The node keeps voting until ``stop``."""
+        """Fail the readiness probe, and forward new requests to other voters.
+        The node keeps voting until ``stop``."""
         self.readiness.stopping = self.service.routing.stopping = True
         self.readiness.balancers.leave()
 
     async def stop(self) -> None:
-        """Stop accepting requests, end every task, and close the journal last. Every step runs even if an earlier one fails."""
+        """Stop accepting requests, end every task, and close the journal last.
+        Every step runs even if an earlier one fails."""
         self.readiness.started = False
         service = self.service
         cluster = self.cluster
@@ -319,10 +368,14 @@ class Runtime:
         report = self.activity.report
         access = self.placement.access
         yield from readings.of_requests(report, self.service)
-        yield from readings.of_state(self.env, self.storage, self.readiness, self.membership, self.replication.replicas)
+        yield from readings.of_state(
+            self.env, self.storage, self.readiness, self.membership, self.replication.replicas
+        )
         yield from readings.of_credentials(access, self.adapters.certificate)
         yield from readings.of_peers(report, self.cluster.peers)
-        yield from readings.of_trouble(self.activity.alarms, access, self.readiness.ssh, self.base.traces)
+        yield from readings.of_trouble(
+            self.activity.alarms, access, self.readiness.ssh, self.base.traces
+        )
         yield from readings.of_data(config, report, self.health.data)
         yield from readings.of_sizes(config, self.housekeeping.usage)
         yield from readings.of_moves(self.activity.transfers)
@@ -338,7 +391,7 @@ class Runtime:
             self.journal_abandoned.set()
 
 
-# ---------------------------------------------------------------- the layers, from the lowest to the highest
+# ------------------------------------------------------- the layers, from the lowest to the highest
 
 
 class Base:
@@ -351,15 +404,26 @@ class Base:
         self.supervisor = Supervisor(adapters.clock)
         cluster = _cluster_view(config, adapters, self.supervisor)
         clock = cluster.peers.clock
-        env = Environment(config, clock, adapters.entropy, adapters.signer, Faults(config.fault_points))
-        storage = Storage(journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event())
+        env = Environment(
+            config, clock, adapters.entropy, adapters.signer, Faults(config.fault_points)
+        )
+        storage = Storage(
+            journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event()
+        )
         self.disk = Disk(config, journal, store)
         self.traces = Traces(env, journal)
         report = Report(debug=config.log_level == "debug")
-        transactions = Transactions(journal, clock, report, self.traces.add if config.otlp_url else None)
+        transactions = Transactions(
+            journal, clock, report, self.traces.add if config.otlp_url else None
+        )
         transfers = Transfers(config.move_bytes_per_s, clock, transactions)
         files = FileCopies(config, cluster.peers, store.files, transfers)
-        self.parts = env, storage, cluster, NodeActivity(transactions, transfers, files, report, Alarms())
+        self.parts = (
+            env,
+            storage,
+            cluster,
+            NodeActivity(transactions, transfers, files, report, Alarms()),
+        )
 
 
 def _cluster_view(config: Config, adapters: Adapters, supervisor: Supervisor) -> ClusterView:
@@ -369,7 +433,18 @@ def _cluster_view(config: Config, adapters: Adapters, supervisor: Supervisor) ->
     budget = adapters.budget or RetryBudget(clock)
     identity = adapters.identity or ClusterIdentity(journal.epochs)
     router = Router(clock, sorted(nodes.others), adapters.transport, adapters.fallback)
-    peers = Peers(config, nodes, clock, adapters.direct, router, journal, adapters.epochs, budget, supervisor, identity)
+    peers = Peers(
+        config,
+        nodes,
+        clock,
+        adapters.direct,
+        router,
+        journal,
+        adapters.epochs,
+        budget,
+        supervisor,
+        identity,
+    )
     majority = Majority(config.me, peers, peers.clock)
     catalog = Catalog(nodes)
     locator = Locator(config, peers, nodes, catalog)
@@ -386,7 +461,9 @@ class Replication:
         self.records = Records(storage.journal, cluster.peers, activity.transactions)
         self.distributor = Distributor(env, cluster)
         self.relays = Relays(env.config, storage.store, cluster, activity.files)
-        self.membership = Membership(env, storage, cluster, activity, self.replicas, base.tasks, show_voucher, grace_s)
+        self.membership = Membership(
+            env, storage, cluster, activity, self.replicas, base.tasks, show_voucher, grace_s
+        )
 
 
 class Repairs:
@@ -399,33 +476,68 @@ class Repairs:
         checker = ReplicaChecker(env, storage, replicas)
         repair = Repair(env, storage, cluster, activity.alarms, replicas, checker, membership)
         self.large_files = LfsReconciler(env, storage, activity.files)
-        self.scrub = Scrub(env, storage, cluster.catalog, activity.alarms, replicas, checker, repair, self.large_files)
+        self.scrub = Scrub(
+            env,
+            storage,
+            cluster.catalog,
+            activity.alarms,
+            replicas,
+            checker,
+            repair,
+            self.large_files,
+        )
         self.read_repair = ReadRepair(env.clock, storage, replicas, checker, self.scrub)
-        self.anti_entropy = AntiEntropy(env, storage.journal, cluster, replicas, membership, base.tasks)
+        self.anti_entropy = AntiEntropy(
+            env, storage.journal, cluster, replicas, membership, base.tasks
+        )
         self.backfill = Backfill(env, storage, cluster, activity.transfers, replicas)
 
 
 class Placement:
-    """The components that move repositories between nodes, after the access rights and webhooks that a move depends on."""
+    """The components that move repositories between nodes, after the access rights and webhooks
+    that a move depends on."""
 
-    def __init__(self, base: Base, replication: Replication, repairs: Repairs, adapters: Adapters) -> None:
+    def __init__(
+        self, base: Base, replication: Replication, repairs: Repairs, adapters: Adapters
+    ) -> None:
         env, storage, cluster, activity = base.parts
         replicas = replication.replicas
         followed = storage.journal.followed
-        self.access = Access(env, storage, cluster, replicas, repairs.read_repair, adapters.access_stamp, adapters.index_folder)
+        self.access = Access(
+            env,
+            storage,
+            cluster,
+            replicas,
+            repairs.read_repair,
+            adapters.access_stamp,
+            adapters.index_folder,
+        )
         self.last_uses = LastUses(self.access, cluster.peers, storage.journal, adapters.uses)
-        self.hooks = Sender(env, storage, cluster, replicas, self.access, self.access.changed, adapters.hooks)
-        self.copies = IncomingCopies(env, storage, activity, replicas, self.hooks.copy_cursors, base.tasks)
-        self.read_replicas = ReadReplicas(env.config, cluster, activity.transfers, replicas, self.copies)
+        self.hooks = Sender(
+            env, storage, cluster, replicas, self.access, self.access.changed, adapters.hooks
+        )
+        self.copies = IncomingCopies(
+            env, storage, activity, replicas, self.hooks.copy_cursors, base.tasks
+        )
+        self.read_replicas = ReadReplicas(
+            env.config, cluster, activity.transfers, replicas, self.copies
+        )
         self.rebalancer = Rebalancer(env, storage, cluster, activity, replicas, self.read_replicas)
-        self.lag_detector = LagDetector(cluster.peers, replicas, self.read_replicas, followed, env.clock, base.tasks)
+        self.lag_detector = LagDetector(
+            cluster.peers, replicas, self.read_replicas, followed, env.clock, base.tasks
+        )
 
 
 class Health:
     """What the node reports about itself."""
 
     def __init__(
-        self, base: Base, replication: Replication, repairs: Repairs, placement: Placement, adapters: Adapters
+        self,
+        base: Base,
+        replication: Replication,
+        repairs: Repairs,
+        placement: Placement,
+        adapters: Adapters,
     ) -> None:
         env, storage, cluster, activity = base.parts
         disk = base.disk
@@ -434,54 +546,110 @@ class Health:
         bucket = adapters.bucket
         self.slow_disk = SlowDisk(env.clock, storage.journal, cluster.peers, base.tasks)
         lag_detector = placement.lag_detector
-        self.degradation = degradation = Degradation(cluster.peers, disk, self.slow_disk, access, lag_detector)
+        self.degradation = degradation = Degradation(
+            cluster.peers, disk, self.slow_disk, access, lag_detector
+        )
         readiness = NodeReadiness(
-            env.config, storage.fence, cluster, activity.transfers, disk, access, lag_detector, degradation
+            env.config,
+            storage.fence,
+            cluster,
+            activity.transfers,
+            disk,
+            access,
+            lag_detector,
+            degradation,
         )
         problems = NodeProblems(
-            storage, cluster, activity, disk, membership, access, readiness, base.supervisor, adapters.certificate, bucket
+            storage,
+            cluster,
+            activity,
+            disk,
+            membership,
+            access,
+            readiness,
+            base.supervisor,
+            adapters.certificate,
+            bucket,
         )
         self.readiness = readiness
         self.data = DataStatus(disk, repairs.scrub, repairs.backfill, repairs.large_files, bucket)
         delivery = placement.hooks.delivery
         host_keys = adapters.host_keys
-        self.status = NodeStatus(*base.parts, membership, readiness, problems, self.data, delivery, host_keys)
+        self.status = NodeStatus(
+            *base.parts, membership, readiness, problems, self.data, delivery, host_keys
+        )
 
 
 class GitServices:
     """The reads and writes of repositories, on which all other services are built."""
 
-    def __init__(self, base: Base, replication: Replication, repairs: Repairs, access: Access, bucket: Bucket | None) -> None:
+    def __init__(
+        self,
+        base: Base,
+        replication: Replication,
+        repairs: Repairs,
+        access: Access,
+        bucket: Bucket | None,
+    ) -> None:
         env, storage, cluster, activity = base.parts
         disk = base.disk
         replicas = replication.replicas
         read_repair = repairs.read_repair
         self.directory = Directory(env, storage, cluster, replicas)
         self.reads = reads = Reads(env, cluster, replicas, read_repair)
-        self.fetches = Fetches(env.config.fetches_max, env.clock, storage.store, env.config.free_bytes_min)
-        self.contents = RepositoryContents(env, storage, cluster, replicas, read_repair, self.fetches)
+        self.fetches = Fetches(
+            env.config.fetches_max, env.clock, storage.store, env.config.free_bytes_min
+        )
+        self.contents = RepositoryContents(
+            env, storage, cluster, replicas, read_repair, self.fetches
+        )
         self.writes = writes = Writes(
-            env, storage, cluster, activity.transactions, replicas, replication.records, disk, read_repair, reads, access
+            env,
+            storage,
+            cluster,
+            activity.transactions,
+            replicas,
+            replication.records,
+            disk,
+            read_repair,
+            reads,
+            access,
         )
         self.quotas = quotas = QuotaService(env.clock, storage, cluster, access)
         relatives = Relatives(storage.journal, cluster.catalog, access, reads)
         files = activity.files
         relays = replication.relays
         distributor = replication.distributor
-        self.lfs = LargeFileService(env, storage, files, relays, bucket, disk, writes, access, quotas, relatives)
+        self.lfs = LargeFileService(
+            env, storage, files, relays, bucket, disk, writes, access, quotas, relatives
+        )
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
-        self.pushes = Pushes(env, storage, replicas, distributor, disk, read_repair, reads, writes, quotas, self.lfs)
-        self.metadata = MetadataStore(env, storage, distributor, self.contents, reads, writes, access, quotas)
+        self.pushes = Pushes(
+            env, storage, replicas, distributor, disk, read_repair, reads, writes, quotas, self.lfs
+        )
+        self.metadata = MetadataStore(
+            env, storage, distributor, self.contents, reads, writes, access, quotas
+        )
         self.protector = Protector(
-            env.config, storage.journal, replicas, access, RequiredStatuses(reads, self.metadata, access)
+            env.config,
+            storage.journal,
+            replicas,
+            access,
+            RequiredStatuses(reads, self.metadata, access),
         )
 
 
 class Administration:
-    """The components that write ``gitquorum/access``: rights, names, outposts and the list of nodes."""
+    """The components that write ``gitquorum/access``: rights, names, outposts and the list of
+    nodes."""
 
     def __init__(
-        self, base: Base, replication: Replication, placement: Placement, git: GitServices, probe: Probe | None
+        self,
+        base: Base,
+        replication: Replication,
+        placement: Placement,
+        git: GitServices,
+        probe: Probe | None,
     ) -> None:
         env, storage, cluster, activity = base.parts
         config = env.config
@@ -496,16 +664,26 @@ class Administration:
         self.edits = AccessEdits(access, reads, writes, writer, issuers, hooks, levels, base.tasks)
         self.part_removal = PartRemoval(config.me, cluster, access, writer)
         self.cleanup = Cleanup(access, self.edits, cluster.peers)
-        self.names = NameService(env, cluster, access, reads, writes, self.edits, writer, git.quotas)
+        self.names = NameService(
+            env, cluster, access, reads, writes, self.edits, writer, git.quotas
+        )
         distributor = replication.distributor
         relays = replication.relays
-        self.carrier = Carrier(env, storage.store, activity.files, replicas, distributor, relays, writes, git.pushes)
-        for_outposts = ReconcilerServices(replicas, access, reads, self.carrier, git.protector, self.names.transitions)
+        self.carrier = Carrier(
+            env, storage.store, activity.files, replicas, distributor, relays, writes, git.pushes
+        )
+        for_outposts = ReconcilerServices(
+            replicas, access, reads, self.carrier, git.protector, self.names.transitions
+        )
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
-        self.hook_upkeep = HookUpkeep(config.me, env.clock, cluster.peers, storage.journal.levels, access, writer)
+        self.hook_upkeep = HookUpkeep(
+            config.me, env.clock, cluster.peers, storage.journal.levels, access, writer
+        )
         self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
         self.shared_keys = SharedKeyService(config, cluster.nodes, env.signer, self.node_list)
-        self.probe = probe or (lambda node, _: cluster.peers.request(node, Ping(), timeout_s=config.suspect_after_s))
+        self.probe = probe or (
+            lambda node, _: cluster.peers.request(node, Ping(), timeout_s=config.suspect_after_s)
+        )
         self.addresses = AddressFinder(cluster, self.node_list, self.probe)
 
 
@@ -518,8 +696,12 @@ class Housekeeping:
         report = activity.report
         self.usage = Usage(env.clock, storage, base.tasks)
         self.old_history = HistoryCompaction(env, storage.journal, report, replicas)
-        self.replacing = replacing = PackReplacement(env, storage, cluster, replicas, replication.distributor)
-        self.packing = PackScheduler(env, storage, cluster, report, replicas, replacing, git.writes.limiter, base.tasks)
+        self.replacing = replacing = PackReplacement(
+            env, storage, cluster, replicas, replication.distributor
+        )
+        self.packing = PackScheduler(
+            env, storage, cluster, report, replicas, replacing, git.writes.limiter, base.tasks
+        )
 
 
 def _client_service(
@@ -532,7 +714,8 @@ def _client_service(
     admin: Administration,
     housekeeping: Housekeeping,
 ) -> Service:
-    """Builds the services that only the API calls, and lists them with those of the lower layers."""
+    """Builds the services that only the API calls, and lists them with those of the lower
+    layers."""
     env, storage, cluster, activity = base.parts
     journal = storage.journal
     disk = base.disk
@@ -553,16 +736,29 @@ def _client_service(
         status=health.status,
         access=access,
         last_uses=placement.last_uses,
-        routing=NodeRouting(env, storage.fence, cluster, transfers, replicas, writes.limiter, disk, health.degradation),
+        routing=NodeRouting(
+            env,
+            storage.fence,
+            cluster,
+            transfers,
+            replicas,
+            writes.limiter,
+            disk,
+            health.degradation,
+        ),
         reads=reads,
         fetches=FetchService(storage.store, replicas, repairs.read_repair, git.fetches),
-        bundles=BundleCache(env, storage.store, cluster.nodes, replicas, contents, repairs.read_repair),
+        bundles=BundleCache(
+            env, storage.store, cluster.nodes, replicas, contents, repairs.read_repair
+        ),
         contents=contents,
         directory=git.directory,
         sign_ins=SignIns(env.config, journal.levels, access, edits, git.directory, writer),
         inspector=Inspector(env.config, storage, cluster, replicas, reads),
         writes=writes,
-        pushes=ClientPushes(journal, cluster.catalog, access, git.protector, git.pushes, reads, writes),
+        pushes=ClientPushes(
+            journal, cluster.catalog, access, git.protector, git.pushes, reads, writes
+        ),
         outcomes=Outcomes(env, journal, cluster, replicas, records, access, reads.limiter),
         quotas=quotas,
         files=git.lfs,
@@ -572,19 +768,50 @@ def _client_service(
         metadata=git.metadata,
         locks=locks,
         names=names,
-        owners=OwnerRenames(env, cluster.catalog, journal.levels, access, writer, names.transitions),
-        forks=Forks(env, storage, cluster.catalog, replicas, distributor, reads, writes, access, names, quotas),
+        owners=OwnerRenames(
+            env, cluster.catalog, journal.levels, access, writer, names.transitions
+        ),
+        forks=Forks(
+            env,
+            storage,
+            cluster.catalog,
+            replicas,
+            distributor,
+            reads,
+            writes,
+            access,
+            names,
+            quotas,
+        ),
         sweeps=Sweeps(env, storage, cluster.peers, reads, writes, contents, housekeeping.replacing),
         snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),
         edits=edits,
-        departures=Departures(env.config, journal, cluster, access, edits, writer, git.directory, locks, admin.cleanup),
+        departures=Departures(
+            env.config, journal, cluster, access, edits, writer, git.directory, locks, admin.cleanup
+        ),
         access_log=AccessLogReader(journal, replicas, reads),
         hooks=HookService(env.clock, journal.levels, access, edits, placement.hooks),
-        overview=NodeOverview(env, journal, cluster, activity, replicas, records, disk, housekeeping.usage),
-        nodes=NodeService(env, storage, cluster, transfers, writer, admin.node_list, disk, health.readiness, admin.probe),
+        overview=NodeOverview(
+            env, journal, cluster, activity, replicas, records, disk, housekeeping.usage
+        ),
+        nodes=NodeService(
+            env,
+            storage,
+            cluster,
+            transfers,
+            writer,
+            admin.node_list,
+            disk,
+            health.readiness,
+            admin.probe,
+        ),
         upgrade=replication.membership.upgrade,
-        outposts=OutpostService(env.entropy, cluster, access, writer, names.transitions, admin.outposts),
-        recovery=RecoveryService(env, storage, cluster, transfers, replicas, access, reads, writes, writer, admin.carrier),
+        outposts=OutpostService(
+            env.entropy, cluster, access, writer, names.transitions, admin.outposts
+        ),
+        recovery=RecoveryService(
+            env, storage, cluster, transfers, replicas, access, reads, writes, writer, admin.carrier
+        ),
     )
 
 
@@ -615,10 +842,39 @@ def _peer_service(
     return PeerService(
         storage.fence,
         PeerHeartbeats(
-            journal, cluster, transfers, disk, replicas, membership, anti_entropy, access, readiness, degradation, host_keys
+            journal,
+            cluster,
+            transfers,
+            disk,
+            replicas,
+            membership,
+            anti_entropy,
+            access,
+            readiness,
+            degradation,
+            host_keys,
         ),
-        PeerHistory(config, storage, cluster, replicas, replication.records, anti_entropy, placement.last_uses, base.tasks),
-        PeerTransfers(config, storage, cluster.nodes, files, disk, replicas, distributor, replication.relays, packing),
+        PeerHistory(
+            config,
+            storage,
+            cluster,
+            replicas,
+            replication.records,
+            anti_entropy,
+            placement.last_uses,
+            base.tasks,
+        ),
+        PeerTransfers(
+            config,
+            storage,
+            cluster.nodes,
+            files,
+            disk,
+            replicas,
+            distributor,
+            replication.relays,
+            packing,
+        ),
         placement.copies,
         DelegatedWrites(env, storage, files, replicas, disk, base.tasks),
         git.directory,

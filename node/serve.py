@@ -1,10 +1,13 @@
-"""``gitquorum serve`` runs one node in the foreground. It builds the adapters and the front end around ``runtime.py``.
+"""``gitquorum serve`` runs one node in the foreground. It builds the adapters and the front end
+around ``runtime.py``.
 
-The order of startup matters. The node first locks the data directory and opens the journal, so a second process is refused
-before it touches anything. It then replays, starts the protocol, and starts the front end. Shutdown is in reverse order.
+The order of startup matters. The node first locks the data directory and opens the journal, so a
+second process is refused before it touches anything. It then replays, starts the protocol, and
+starts the front end. Shutdown is in reverse order.
 
-If the journal vanishes, the node repeats these steps with a new journal (``reopen.py``). The old front end keeps running until
-that journal is open, to report what the node is waiting for. Then all clients are disconnected, as in a crash.
+If the journal vanishes, the node repeats these steps with a new journal (``reopen.py``). The old
+front end keeps running until that journal is open, to report what the node is waiting for. Then all
+clients are disconnected, as in a crash.
 """
 
 import asyncio
@@ -84,20 +87,23 @@ from node.workers.pool import Workers
 log = structlog.get_logger()
 
 SWITCH_INTERVAL_S = 0.0001
-"""Stops a busy event loop from starving the journal's thread, which gives up the GIL at each SQLite call. With Python's
-default of 5 ms, a push took 41 s while the loop was saturated. With this value, it took 7 ms."""
+"""Stops a busy event loop from starving the journal's thread, which gives up the GIL at each SQLite
+call. With Python's default of 5 ms, a push took 41 s while the loop was saturated. With this value,
+it took 7 ms."""
 
 PROBE_S = 10.0
 LEARN_ACCESS_S = 3.0
 
 GRACE_HEARTBEATS = 3
-"""How many heartbeat intervals a node waits for proof of earlier membership before it founds a cluster or serves alone."""
+"""How many heartbeat intervals a node waits for proof of earlier membership before it founds a
+cluster or serves alone."""
 
 M_ARENA_MAX = -8
 """The ``mallopt`` parameter from malloc.h."""
 
 DESCRIPTORS = 8192
-"""The open file limit. Each client needs a descriptor, and perhaps another for its response. The usual default is 1,024."""
+"""The open file limit. Each client needs a descriptor, and perhaps another for its response.
+The usual default is 1,024."""
 
 
 def serve(config_path: Path, log_file: Path | None = None) -> None:
@@ -123,7 +129,8 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
 
 
 def one_heap() -> None:
-    """Limits glibc to one heap. Each per-thread heap wastes 2 MB, and Python's threads run one at a time anyway."""
+    """Limits glibc to one heap.
+    Each per-thread heap wastes 2 MB, and Python's threads run one at a time anyway."""
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt:
         mallopt(M_ARENA_MAX, 1)
@@ -143,14 +150,24 @@ async def _serve(config: Config) -> None:
         log.warning("node reset", kept=str(former))
     known = await asyncio.to_thread(load_nodes, config.data_dir, config.private_key)
     if known and config.me in known.having("removed"):
-        raise NodeError(f"{config.me} was removed from its cluster; to use this machine again, add it as a new node")
+        raise NodeError(
+            f"{config.me} was removed from its cluster; to use this machine again, "
+            "add it as a new node"
+        )
     keys = _Keys(config)
 
     def open_(lost: str) -> SqliteJournal:
-        members = None if config.existing_cluster or load_nodes(config.data_dir, config.private_key) else config.voters
-        if members and len(set(config.urls.values())) < len(config.members):  # otherwise one of the entries is merely stale
+        members = (
+            None
+            if config.existing_cluster or load_nodes(config.data_dir, config.private_key)
+            else config.voters
+        )
+        # Otherwise one of the entries is merely stale.
+        if members and len(set(config.urls.values())) < len(config.members):
             raise NodeError("two members share a URL")
-        return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, members=members, lost=lost)
+        return SqliteJournal.open(
+            config.data_dir, node=config.me, cluster=config.cluster, members=members, lost=lost
+        )
 
     following: SqliteJournal | None = await asyncio.to_thread(open_, "")
     again = False
@@ -160,7 +177,8 @@ async def _serve(config: Config) -> None:
         except (NodeError, OSError) as error:
             if not again:
                 raise
-            log.error("journal not reopened", reason=str(error))  # the journal was lost again before /health was available
+            # The journal was lost again before /health was available.
+            log.error("journal not reopened", reason=str(error))
             following = await reopen_journal(journal, open_, lambda wants: None)
         again = True
     log.info("node stopped", node=config.node_id)
@@ -170,16 +188,25 @@ class _Keys:
     """The node's keys. They are read once, and outlast a lost journal."""
 
     def __init__(self, config: Config) -> None:
-        if config.tls_certificate and config.tls_key and repair_pair(config.tls_certificate, config.tls_key):
+        if (
+            config.tls_certificate
+            and config.tls_key
+            and repair_pair(config.tls_certificate, config.tls_key)
+        ):
             log.warning("certificate repaired", key=str(config.tls_key))
         self.signer = _keyring(config)
         self.certificate = ServerCertificate.of(config)
-        self.hook_keys = HookKeys(config.hook_key).current if config.hook_targets else lambda: (b"",)
+        self.hook_keys = (
+            HookKeys(config.hook_key).current if config.hook_targets else lambda: (b"",)
+        )
         self.host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
 
-async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open) -> SqliteJournal | None:
-    """Run the node until its journal is lost. Returns the next journal, or ``None`` if the process was told to stop."""
+async def _live(
+    config: Config, keys: _Keys, journal: SqliteJournal, open_: Open
+) -> SqliteJournal | None:
+    """Run the node until its journal is lost.
+    Returns the next journal, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     epochs = SeenEpochs(journal.epochs)
     clock = SystemClock()
@@ -211,19 +238,25 @@ async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open
         probe=partial(_probe, config, keys.signer, epochs),
     )
     runtime = Runtime(config, adapters, grace_s=GRACE_HEARTBEATS * config.heartbeat_s)
-    runtime.cluster.peers.pod_addresses.announce(own_addresses(config.urls[config.me], await asyncio.to_thread(_hosts)))
+    runtime.cluster.peers.pod_addresses.announce(
+        own_addresses(config.urls[config.me], await asyncio.to_thread(_hosts))
+    )
     front = _FrontEnd(config, runtime, network, store)
 
     async def follow() -> SqliteJournal:
         await runtime.journal_abandoned.wait()
-        following = await reopen_journal(journal, open_, lambda wants: setattr(runtime.membership, "wants", wants))
+        following = await reopen_journal(
+            journal, open_, lambda wants: setattr(runtime.membership, "wants", wants)
+        )
         front.cut.set()
         return following
 
     task = asyncio.create_task(follow(), name="follow")
     told = True
     try:
-        told = await _run(runtime, front, _metrics(config, runtime, partial(front.readings, journal, store)))
+        told = await _run(
+            runtime, front, _metrics(config, runtime, partial(front.readings, journal, store))
+        )
     finally:
         await front.close()
         if not front.cut.is_set():
@@ -235,17 +268,32 @@ async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open
 
 
 class _Network:
-    """The paths to the other nodes. They follow the list of nodes, and a drill can cut them through ``isolation``."""
+    """The paths to the other nodes.
+    They follow the list of nodes, and a drill can cut them through ``isolation``."""
 
     def __init__(
-        self, config: Config, keys: _Keys, journal: SqliteJournal, nodes: Nodes, epochs: SeenEpochs, budget: RetryBudget
+        self,
+        config: Config,
+        keys: _Keys,
+        journal: SqliteJournal,
+        nodes: Nodes,
+        epochs: SeenEpochs,
+        budget: RetryBudget,
     ) -> None:
         signer = keys.signer
         signer.set_keys(nodes.public_keys, nodes.retired_keys)
         nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
-        self.codec = codec = Codec(config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels)
+        self.codec = codec = Codec(
+            config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels
+        )
         self.mutual = PeerTls(signer.private, signer.public_keys) if keys.certificate else None
-        self.http_peers = HttpPeers(codec, nodes.urls, budget, None if config.mutual_tls == "off" else self.mutual, nodes.hints)
+        self.http_peers = HttpPeers(
+            codec,
+            nodes.urls,
+            budget,
+            None if config.mutual_tls == "off" else self.mutual,
+            nodes.hints,
+        )
         nodes.subscribe(lambda: self.http_peers.set_urls(nodes.urls))
         self._over_http = DirectTransport(codec, self.http_peers)
         self.direct: Direct = self.http_peers
@@ -264,7 +312,10 @@ class _Network:
             )
         self.isolation = isolation = Isolation() if config.drills or config.drill_token else None
         if isolation is not None:
-            self.transport, self.direct = GatedTransport(self.transport, isolation), GatedPeers(self.direct, isolation)
+            self.transport, self.direct = (
+                GatedTransport(self.transport, isolation),
+                GatedPeers(self.direct, isolation),
+            )
             self.fallback = self.fallback and GatedTransport(self.fallback, isolation)
 
     def endpoint(self, respondent: Respondent) -> DirectEndpoint:
@@ -275,7 +326,9 @@ class _Network:
 class _FrontEnd:
     """The HTTP and SSH ports, and the worker processes behind them."""
 
-    def __init__(self, config: Config, runtime: Runtime, network: _Network, store: DiskObjects) -> None:
+    def __init__(
+        self, config: Config, runtime: Runtime, network: _Network, store: DiskObjects
+    ) -> None:
         self.cut = asyncio.Event()
         """Set to disconnect all clients at once."""
         self._config = config
@@ -290,7 +343,9 @@ class _FrontEnd:
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
         self._connections = Connections(Limits.of(config), request_log)
         upstream = Upstream(service.routing, network.http_peers.tls, runtime.nodes.hints)
-        ssh = SshContext(service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream)
+        ssh = SshContext(
+            service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream
+        )
         self._app = create_app(
             service,
             config,
@@ -310,7 +365,8 @@ class _FrontEnd:
         self._ssh = SshListener(ssh, runtime.adapters.host_keys, serves, readiness.on_ssh_changed)
 
     async def serve(self) -> bool:
-        """Serves clients until a signal arrives or ``cut`` is set. Returns whether the process was told to stop."""
+        """Serves clients until a signal arrives or ``cut`` is set.
+        Returns whether the process was told to stop."""
         async with self._ssh.open():
             return await serve_http(
                 self._app,
@@ -347,8 +403,11 @@ class _FrontEnd:
         yield Reading("build_info", 1, (VERSION, store.git_version, self._config.transport))
 
 
-async def _run(runtime: Runtime, front: _FrontEnd, metrics: AbstractAsyncContextManager[None]) -> bool:
-    """Runs the node, and returns whether it was told to stop. Metrics are served during the replay, which may take long."""
+async def _run(
+    runtime: Runtime, front: _FrontEnd, metrics: AbstractAsyncContextManager[None]
+) -> bool:
+    """Runs the node, and returns whether it was told to stop.
+    Metrics are served during the replay, which may take long."""
     try:
         async with metrics:
             await runtime.start()
@@ -359,8 +418,9 @@ async def _run(runtime: Runtime, front: _FrontEnd, metrics: AbstractAsyncContext
 
 
 async def _learn_access(runtime: Runtime) -> None:
-    """Waits briefly for the access records before the port opens, provided that the other nodes are up. After a quick restart,
-    a load balancer may send requests immediately, and the node needs the records to authorize them."""
+    """Waits briefly for the access records before the port opens, provided that the other nodes are
+    up. After a quick restart, a load balancer may send requests immediately, and the node needs the
+    records to authorize them."""
     give_up_at = asyncio.get_running_loop().time() + LEARN_ACCESS_S
     while runtime.readiness.ready("write") and asyncio.get_running_loop().time() < give_up_at:
         if await runtime.service.access.probe():
@@ -373,7 +433,9 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
         yield
         return
     with closing(Scrapes(config, (runtime.readings, adapters), runtime.nodes)) as scrapes:
-        async with MetricsPort(scrapes.text, runtime.readiness.passes_probe).open(config.metrics_host, config.metrics_port):
+        async with MetricsPort(scrapes.text, runtime.readiness.passes_probe).open(
+            config.metrics_host, config.metrics_port
+        ):
             yield
 
 
@@ -390,11 +452,18 @@ def _keyring(config: Config) -> Keyring:
     return Keyring(config.me, read_private(config.private_key), public, retired)
 
 
-async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord) -> Pong:
-    """Implements ``Probe``. It uses its own keys and connection, so that a wrong address does not affect other traffic."""
-    signer = Keyring(config.me, own.private, {config.me: [public_text(own.private)], node: record.public_keys})
+async def _probe(
+    config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord
+) -> Pong:
+    """Implements ``Probe``.
+    It uses its own keys and connection, so that a wrong address does not affect other traffic."""
+    signer = Keyring(
+        config.me, own.private, {config.me: [public_text(own.private)], node: record.public_keys}
+    )
     mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
-    peers = HttpPeers(Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual)
+    peers = HttpPeers(
+        Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual
+    )
     try:
         return cast(Pong, await peers.request(node, Ping(), timeout_s=PROBE_S))
     finally:

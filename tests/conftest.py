@@ -1,7 +1,8 @@
 """Configures the whole suite: options, logging, test order, parallelism and the final summary.
 
-``make test`` runs tests in several processes (pytest-xdist). Each worker collects all tests. The main process prints the
-summary but collects no tests, so the workers send it their notes about the collection.
+``make test`` runs tests in several processes (pytest-xdist). Each worker collects all tests. The
+main process prints the summary but collects no tests, so the workers send it their notes about the
+collection.
 """
 
 import fcntl
@@ -19,7 +20,8 @@ from hypothesis import HealthCheck, settings
 from tests.support import long_shares
 from tests.support.route_fields import sharing_route_fields
 
-# Hypothesis fails an example that takes over 0.2 s, but on a busy machine even correct code can be that slow.
+# Hypothesis fails an example that takes over 0.2 s, but on a busy machine even correct code can be
+# that slow.
 settings.register_profile("any speed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("any speed")
 
@@ -34,18 +36,28 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="write what happens now into tests/simulation/scenarios/*.txt; read the diff",
     )
     parser.addoption("--seed", default="0", help="the seed of the random sweeps")
-    parser.addoption("--long-share", metavar="COMMIT", help="of the long tests, run only the share that this commit ID chooses")
-    parser.addoption("--rewrite-seconds", action="store_true", help="record the durations of the long tests, for their shares")
+    parser.addoption(
+        "--long-share",
+        metavar="COMMIT",
+        help="of the long tests, run only the share that this commit ID chooses",
+    )
+    parser.addoption(
+        "--rewrite-seconds",
+        action="store_true",
+        help="record the durations of the long tests, for their shares",
+    )
 
 
 def pytest_configure() -> None:
-    """Keeps temporary folders in memory if there is room, because most tests would otherwise wait for fsync. Uses plain
-    tracebacks: by default structlog prints every local variable of every frame, which takes half a minute."""
+    """Keeps temporary folders in memory if there is room, because most tests would otherwise wait
+    for fsync. Uses plain tracebacks: by default structlog prints every local variable of every
+    frame, which takes half a minute."""
     if os.path.isdir("/dev/shm") and "TMPDIR" not in os.environ:
         memory = os.statvfs("/dev/shm")
         if memory.f_bavail * memory.f_frsize > 8 * 1024**3 and not memory.f_flag & os.ST_NOEXEC:
             os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
-    os.environ["GITQUORUM_SYSTEM_ROOT"] = "/nonexistent"  # no test may find a real node in this machine's /srv/gitquorum
+    # No test may find a real node in this machine's /srv/gitquorum.
+    os.environ["GITQUORUM_SYSTEM_ROOT"] = "/nonexistent"
     processors = structlog.get_config()["processors"]
     console = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
     structlog.configure(processors=[*processors[:-1], console])
@@ -53,20 +65,23 @@ def pytest_configure() -> None:
 
 @pytest.fixture
 def monkeypatch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> pytest.MonkeyPatch:
-    """Undoes the patches before the test's folder is removed, because some tests patch the functions that remove folders."""
+    """Undoes the patches before the test's folder is removed, because some tests patch the
+    functions that remove folders."""
     return monkeypatch
 
 
 @pytest.fixture
 def unpaced_queries(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Removes the pause between a node's queries of the access records. On a real clock, each edit or refusal waits for it."""
+    """Removes the pause between a node's queries of the access records.
+    On a real clock, each edit or refusal waits for it."""
     monkeypatch.setattr("node.service.access.authorizer.PAUSE_S", 0.001)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
-    """Exempts modules and tests from garbage collection. They are never freed, and scanning them costs 10 % of CPU time.
-    Also makes collections rarer, so that most objects are freed before the first one."""
+    """Exempts modules and tests from garbage collection. They are never freed, and scanning them
+    costs 10 % of CPU time. Also makes collections rarer, so that most objects are freed before the
+    first one."""
     gc.disable()
     try:
         return (yield)
@@ -87,7 +102,8 @@ def _shared_route_fields() -> Iterator[None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
-    """Lets only one process at a time import a test module, so that the other processes reuse the compiled bytecode."""
+    """Lets only one process at a time import a test module, so that the other processes reuse the
+    compiled bytecode."""
     if not isinstance(collector, pytest.Module):
         return (yield)
     with collector.path.open() as file:
@@ -97,7 +113,8 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
 
 @pytest.hookimpl(wrapper=True, specname="pytest_collection_modifyitems")
 def pytest_scan_constants_in_turn() -> Iterator[None]:
-    """Hypothesis scans the source for constants in this hook. One process does so at a time, and the others reuse its cache."""
+    """Hypothesis scans the source for constants in this hook.
+    One process does so at a time, and the others reuse its cache."""
     with Path(__file__).with_name("__init__.py").open() as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         return (yield)
@@ -105,26 +122,34 @@ def pytest_scan_constants_in_turn() -> Iterator[None]:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Marks a test as slow if it uses real git, servers or clusters. Smoke tests are exempt."""
-    real = folder_of(item.nodeid)[0].startswith(("tests/integration", "tests/cluster")) or item.get_closest_marker("cluster")
+    real = folder_of(item.nodeid)[0].startswith(
+        ("tests/integration", "tests/cluster")
+    ) or item.get_closest_marker("cluster")
     if real and not item.get_closest_marker("smoke"):
         item.add_marker(pytest.mark.slow)
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Starts slow tests early, so that the run does not end by waiting for a slow test. Other tests stay in random order."""
+    """Starts slow tests early, so that the run does not end by waiting for a slow test.
+    Other tests stay in random order."""
     commit = config.getoption("long_share")
     if commit:
         _notes.update(dict.fromkeys(long_shares.keep_share(items, commit)))
     items.sort(key=_turn)
-    twins = [nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1]
+    twins = [
+        nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1
+    ]
     if twins:
-        raise pytest.UsageError(f"several tests have the id {twins[0]}, and xdist would run only one of them")
+        raise pytest.UsageError(
+            f"several tests have the id {twins[0]}, and xdist would run only one of them"
+        )
 
 
 def _turn(item: pytest.Item) -> int:
-    """Returns a test's position in the run order. The container tests share one process, so running them last would leave
-    a core idle. They run alongside the fast tests instead, which are not sensitive to timing."""
+    """Returns a test's position in the run order. The container tests share one process, so running
+    them last would leave a core idle. They run alongside the fast tests instead, which are not
+    sensitive to timing."""
     marks = {mark.name for mark in item.iter_markers()}
     if "alone" in marks:
         return 4
@@ -137,7 +162,8 @@ def _turn(item: pytest.Item) -> int:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Runs each test under a file lock. Tests marked ``alone`` lock exclusively. Waiting does not count toward the timeout."""
+    """Runs each test under a file lock. Tests marked ``alone`` lock exclusively.
+    Waiting does not count toward the timeout."""
     with open(__file__) as file:
         fcntl.flock(file, fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH)
         return (yield)
@@ -151,7 +177,12 @@ def pytest_deselected(items: Sequence[pytest.Item]) -> None:
     slow = [item for item in items if item.get_closest_marker("slow")]
     if slow and slow[0].config.getoption("markexpr") == "not slow":
         for folder, number in sorted(Counter(folder_of(item.nodeid)[0] for item in slow).items()):
-            _notes[f"slow tests left out of {folder}: {number}; to run them: .venv/bin/pytest -m slow {folder}"] = None
+            _notes[
+                (
+                    f"slow tests left out of {folder}: {number}; to run them: "
+                    f".venv/bin/pytest -m slow {folder}"
+                )
+            ] = None
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
@@ -167,11 +198,17 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Fails the run if a test was skipped although ``GITQUORUM_TEST_REQUIRE_DOCKER`` is set. The summary names the test."""
+    """Fails the run if a test was skipped although ``GITQUORUM_TEST_REQUIRE_DOCKER`` is set.
+    The summary names the test."""
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["notes"] = list(_notes)
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
-    if skips_fail() and reporter is not None and reporter.stats.get("skipped") and session.exitstatus == pytest.ExitCode.OK:
+    if (
+        skips_fail()
+        and reporter is not None
+        and reporter.stats.get("skipped")
+        and session.exitstatus == pytest.ExitCode.OK
+    ):
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
@@ -189,7 +226,9 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Prints one line for each kind of test, so that a missing kind is easy to notice."""
     for report in terminalreporter.getreports("skipped") if skips_fail() else ():
         reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr
-        terminalreporter.write_line(f"skipped, which is a failure here: {report.nodeid}: {reason}", red=True)
+        terminalreporter.write_line(
+            f"skipped, which is a failure here: {report.nodeid}: {reason}", red=True
+        )
     counted: dict[str, Counter[str]] = {}
     for outcome in ("passed", "failed", "error", "skipped"):
         for report in terminalreporter.getreports(outcome):
@@ -199,16 +238,24 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(f"tests of kind {name}: {told}")
     for line in _notes:
         terminalreporter.write_line(line)
-    if terminalreporter.config.getoption("rewrite_seconds") and not hasattr(terminalreporter.config, "workeroutput"):
+    if terminalreporter.config.getoption("rewrite_seconds") and not hasattr(
+        terminalreporter.config, "workeroutput"
+    ):
         passed = {report.nodeid for report in terminalreporter.getreports("passed")}
-        phases = terminalreporter.getreports("passed") + terminalreporter.getreports("")  # set-up and teardown have no outcome
+        # Set-up and teardown have no outcome.
+        phases = terminalreporter.getreports("passed") + terminalreporter.getreports("")
         long_shares.write_seconds(report for report in phases if report.nodeid in passed)
 
 
 def kind(nodeid: str) -> str:
-    """Returns a test's kind, which is its folder under ``tests``. Compose tests are a separate kind."""
+    """Returns a test's kind, which is its folder under ``tests``.
+    Compose tests are a separate kind."""
     folder, file = folder_of(nodeid)
-    return "compose" if file == "test_compose.py" and folder == "tests/containers" else folder.removeprefix("tests/")
+    return (
+        "compose"
+        if file == "test_compose.py" and folder == "tests/containers"
+        else folder.removeprefix("tests/")
+    )
 
 
 def folder_of(nodeid: str) -> tuple[str, str]:

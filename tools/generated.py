@@ -1,4 +1,5 @@
-"""What the scripts ``docs/generate_*.py`` share: filling in the marked parts of a page, and writing or checking it."""
+"""What the scripts ``docs/generate_*.py`` share: filling in the marked parts of a page, and writing
+or checking it."""
 
 import sys
 from collections.abc import Mapping
@@ -8,7 +9,8 @@ MARKS = "<!-- generated: {} -->\n", "<!-- end: {} -->"
 
 
 def filled(page: Path, parts: Mapping[str, str], marks: tuple[str, str] = MARKS) -> str:
-    """Returns the page with each part between its markers. Raises ``ValueError`` if a marker is missing."""
+    """Returns the page with each part between its markers.
+    Raises ``ValueError`` if a marker is missing."""
     text = page.read_text()
     for name, part in parts.items():
         before, begin, rest = text.partition(marks[0].format(name))

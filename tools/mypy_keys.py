@@ -1,7 +1,9 @@
-"""A mypy plugin that reports an unknown key in ``answer.get("key")``, if ``answer`` is a ``TypedDict``.
+"""A mypy plugin that reports an unknown key in ``answer.get("key")``, if ``answer`` is a
+``TypedDict``.
 
-mypy itself checks only ``answer["key"]``. Commands use ``get`` for the fields that earlier releases lack, so after a rename
-they would silently treat every node as old. ``"key" in answer`` stays unchecked, because mypy discards a plugin's errors there.
+mypy itself checks only ``answer["key"]``. Commands use ``get`` for the fields that earlier releases
+lack, so after a rename they would silently treat every node as old. ``"key" in answer`` stays
+unchecked, because mypy discards a plugin's errors there.
 """
 
 from collections.abc import Callable
@@ -27,7 +29,9 @@ def _check_key(default: Hook | None, call: MethodContext) -> Type:
     if isinstance(call.type, TypedDictType) and call.args and call.args[0]:
         for key in try_getting_str_literals(call.args[0][0], call.arg_types[0][0]) or ():
             if key not in call.type.items:
-                call.api.fail(f'This TypedDict has no key "{key}"', call.context, code=TYPEDDICT_ITEM)
+                call.api.fail(
+                    f'This TypedDict has no key "{key}"', call.context, code=TYPEDDICT_ITEM
+                )
     return default(call) if default else call.default_return_type
 
 

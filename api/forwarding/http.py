@@ -1,11 +1,12 @@
 """Forwards HTTP requests: git, Git LFS, REST and pages alike.
 
-Every request starts on the node that received it. Its handler checks the client's rights, and raises ``Elsewhere`` if the
-repository is not stored here. The original request then goes to a voter, which runs the same handler and checks the same
-credential. The voter never forwards it again. The voter counts and logs the request; this node logs only a failure to forward.
+Every request starts on the node that received it. Its handler checks the client's rights, and
+raises ``Elsewhere`` if the repository is not stored here. The original request then goes to a
+voter, which runs the same handler and checks the same credential. The voter never forwards it
+again. The voter counts and logs the request; this node logs only a failure to forward.
 
-A degraded node forwards in the same way, also before it has checked the rights, and while a read is already waiting. If no
-stand-in accepts the request, the handler is run again and serves it here.
+A degraded node forwards in the same way, also before it has checked the rights, and while a read is
+already waiting. If no stand-in accepts the request, the handler is run again and serves it here.
 """
 
 import asyncio
@@ -20,7 +21,15 @@ import msgspec
 from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from api.forwarding.upstream import CONTEXT_HEADER, OFFER_HEADER, PATH, SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
+from api.forwarding.upstream import (
+    CONTEXT_HEADER,
+    OFFER_HEADER,
+    PATH,
+    SIGNATURE_HEADER,
+    Outgoing,
+    Upstream,
+    VoterLost,
+)
 from api.freshness import CONSISTENCY_HEADER
 from api.git.exchange import LINGER_S, NO_CACHE
 from api.git.pkt import FLUSH_PKT, pkt
@@ -41,18 +50,30 @@ KEPT_BYTES_MAX = 64 * 1024
 
 _HTTP = f"{PATH}http"
 _HOP_BY_HOP = frozenset(
-    (b"connection", b"keep-alive", b"te", b"trailer", b"transfer-encoding", b"upgrade", b"expect", b"host", b"date")
+    (
+        b"connection",
+        b"keep-alive",
+        b"te",
+        b"trailer",
+        b"transfer-encoding",
+        b"upgrade",
+        b"expect",
+        b"host",
+        b"date",
+    )
 ) | {b"x-request-id", CONTEXT_HEADER.encode(), SIGNATURE_HEADER.encode(), OFFER_HEADER.encode()}
 _PRINTABLE = bytes(range(0x21, 0x7F)).replace(b"#", b"")
 _IN_A_PATH = "/:@!$&'()*+,;=\\"
-"""The characters that stay unescaped in a forwarded path. They include the backslash, because voters refuse ``%5C``."""
+"""The characters that stay unescaped in a forwarded path.
+They include the backslash, because voters refuse ``%5C``."""
 _LOCAL_READ = CONSISTENCY_HEADER.lower().encode(), b"local"
 """A client that sends this header wants this node's copy, however old it is."""
 _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
 class _Context(msgspec.Struct, frozen=True):
-    """The parts of a client's request that would be lost in forwarding, and are therefore sent separately."""
+    """The parts of a client's request that would be lost in forwarding, and are therefore sent
+    separately."""
 
     method: str
     scheme: str
@@ -61,9 +82,11 @@ class _Context(msgspec.Struct, frozen=True):
     repository: RepoId | None = None
     consistency: str = ""
     unchecked: bool = False
-    """Whether the name is still unresolved. If so, ``repository`` is ``gitquorum/access``. Never sent to older releases."""
+    """Whether the name is still unresolved. If so, ``repository`` is ``gitquorum/access``.
+    Never sent to older releases."""
     site: str = ""
-    """The base URL for links, if the sender has a ``public_url``. Older releases neither send nor read this field."""
+    """The base URL for links, if the sender has a ``public_url``.
+    Older releases neither send nor read this field."""
 
 
 class HttpForwarding:
@@ -74,7 +97,8 @@ class HttpForwarding:
         self._config = config
 
     def around(self, app: ASGIApp) -> ASGIApp:
-        """Wraps an application that serves repositories. This middleware must run inside ``RequestMiddleware``."""
+        """Wraps an application that serves repositories.
+        This middleware must run inside ``RequestMiddleware``."""
 
         async def routed(scope: Scope, receive: Receive, send: Send) -> None:
             if scope["type"] != "http":
@@ -95,11 +119,15 @@ class HttpForwarding:
                     log_entry_of(scope).route = "peer"
                     raise problem("not-a-voter") from None
                 if body.lost:
-                    raise problem("body-too-large", f"The request body must be at most {KEPT_BYTES_MAX} bytes.") from None
+                    raise problem(
+                        "body-too-large",
+                        f"The request body must be at most {KEPT_BYTES_MAX} bytes.",
+                    ) from None
                 to = elsewhere.with_traceback(None)
             failure = await _Relay(self._upstream, self._config, scope, body, send).run(to)
             if failure:
-                if to.stand_ins:  # this node serves the request itself, unless it turns out to have no copy
+                # This node serves the request itself, unless it turns out to have no copy.
+                if to.stand_ins:
                     with suppress(Elsewhere), RoutedRequest(request.routing, stays=True):
                         return await app(scope, body.replay(), send)
                 with RoutedRequest(request.routing, failure=failure, stays=True):
@@ -108,7 +136,8 @@ class HttpForwarding:
         return routed
 
     def unwrap(self, scope: Scope, receive: Receive, send: Send) -> tuple[Scope, Receive, Send]:
-        """Restores the client's original request from one that a peer has forwarded. Raises ``Problem``."""
+        """Restores the client's original request from one that a peer has forwarded.
+        Raises ``Problem``."""
         request, txn, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
         request.repository = context.repository
@@ -128,8 +157,14 @@ class HttpForwarding:
 
         async def send_answer(message: Message) -> None:
             nonlocal answered
-            if message["type"] == "http.response.start" and message["status"] != HTTPStatus.MISDIRECTED_REQUEST:
-                message = {**message, "headers": [*message["headers"], (SIGNATURE_HEADER.encode(), b"accepted")]}
+            if (
+                message["type"] == "http.response.start"
+                and message["status"] != HTTPStatus.MISDIRECTED_REQUEST
+            ):
+                message = {
+                    **message,
+                    "headers": [*message["headers"], (SIGNATURE_HEADER.encode(), b"accepted")],
+                }
             answered = True
             await send(message)
 
@@ -152,8 +187,11 @@ def _only_reads(scope: Scope) -> bool:
     return scope["method"] in ("GET", "HEAD") or scope["path"].endswith(".git/git-upload-pack")
 
 
-async def _read_unless_degraded(app: ASGIApp, request: RoutedRequest, scope: Scope, body: "_Body", send: Send) -> None:
-    """Runs a read. Cancels it and raises ``Elsewhere`` if this node turns out to be degraded before the response has begun."""
+async def _read_unless_degraded(
+    app: ASGIApp, request: RoutedRequest, scope: Scope, body: "_Body", send: Send
+) -> None:
+    """Runs a read. Cancels it and raises ``Elsewhere`` if this node turns out to be degraded before
+    the response has begun."""
     clock = asyncio.get_running_loop().time
     began_at = clock()
     elsewhere: Elsewhere | None = None
@@ -183,7 +221,8 @@ async def _read_unless_degraded(app: ASGIApp, request: RoutedRequest, scope: Sco
 
 
 class _Body:
-    """Keeps a copy of a small request body. The create and fork handlers read the body before the request is forwarded."""
+    """Keeps a copy of a small request body.
+    The create and fork handlers read the body before the request is forwarded."""
 
     def __init__(self, receive: Receive) -> None:
         self.kept = bytearray()
@@ -208,7 +247,11 @@ class _Body:
 
     def replay(self) -> Receive:
         """Returns a ``receive`` function that yields the body from its start again."""
-        waiting = [{**_END, "body": bytes(self.kept), "more_body": not self.ended}] if self.kept or self.ended else []
+        waiting = (
+            [{**_END, "body": bytes(self.kept), "more_body": not self.ended}]
+            if self.kept or self.ended
+            else []
+        )
 
         async def receive() -> Message:
             return waiting.pop() if waiting else await self.next()
@@ -219,7 +262,9 @@ class _Body:
 class _Relay:
     """Streams one request to a voter, and the response to the client."""
 
-    def __init__(self, upstream: Upstream, config: Config, scope: Scope, body: _Body, send: Send) -> None:
+    def __init__(
+        self, upstream: Upstream, config: Config, scope: Scope, body: _Body, send: Send
+    ) -> None:
         self._upstream = upstream
         self._config = config
         self._scope = scope
@@ -232,8 +277,10 @@ class _Relay:
         """Set when the client's body has been read to its end, or the client has disconnected."""
 
     async def run(self, to: Elsewhere) -> Problem | ReadUnavailable | None:
-        """Returns the error to report, or ``None`` if the client has already received a response."""
-        if to.unchecked:  # a node that does not store the repository may read the body before it refuses the request
+        """Returns the error to report, or ``None`` if the client has already received a
+        response."""
+        # A node that does not store the repository may read the body before it refuses the request.
+        if to.unchecked:
             await self._body.keep_if_small(self._scope)
         self._scope["state"][RELAYED] = True
         relaying = asyncio.create_task(self._relay(self._outgoing(to)))
@@ -263,12 +310,18 @@ class _Relay:
         method = scope["method"]
         host = given.get(b"host")
         safe = method in ("GET", "HEAD")
-        has_body = not safe and bool(given.get(b"content-length", b"").strip(b"0") or b"transfer-encoding" in given)
+        has_body = not safe and bool(
+            given.get(b"content-length", b"").strip(b"0") or b"transfer-encoding" in given
+        )
         if not has_body:
             self._body.ended = True
             self._sent.set()
         dropped = _HOP_BY_HOP if has_body else _HOP_BY_HOP | {b"content-length"}
-        headers = [(name.decode(), value.decode(errors="replace")) for name, value in scope["headers"] if name not in dropped]
+        headers = [
+            (name.decode(), value.decode(errors="replace"))
+            for name, value in scope["headers"]
+            if name not in dropped
+        ]
         context = _Context(
             method,
             scope["scheme"],
@@ -301,7 +354,8 @@ class _Relay:
             message = await body.next()
             if message["type"] != "http.request":
                 self._sent.set()
-                await asyncio.Future()  # wait until ``run`` cancels this task, or the voter would see the body as complete
+                # Wait until ``run`` cancels this task, or the voter would see the body as complete.
+                await asyncio.Future()
             body.ended = not message.get("more_body")
             if message.get("body"):
                 yield message["body"]
@@ -317,18 +371,24 @@ class _Relay:
             await self._start(response.status, self._headers(response))
             async for piece in response.content.iter_any():
                 await self._send({"type": "http.response.body", "body": piece, "more_body": True})
-            if self._body.ended:  # finish now: once the client has read Content-Length bytes, it sends its next request
+            # Finish now: once the client has read Content-Length bytes, it sends its next request.
+            if self._body.ended:
                 await self._finish()
 
     def _headers(self, response: aiohttp.ClientResponse) -> list[tuple[bytes, bytes]]:
-        return [(name.lower(), value) for name, value in response.raw_headers if name.lower() not in _HOP_BY_HOP]
+        return [
+            (name.lower(), value)
+            for name, value in response.raw_headers
+            if name.lower() not in _HOP_BY_HOP
+        ]
 
     async def _start(self, status: int, headers: list[tuple[bytes, bytes]]) -> None:
         self._started = True
         await self._send({"type": "http.response.start", "status": status, "headers": headers})
 
     async def _finish(self) -> None:
-        """Drains the request, then ends the response. Draining avoids a connection reset while the client is still sending."""
+        """Drains the request, then ends the response.
+        Draining avoids a connection reset while the client is still sending."""
         in_band = self._pushes and self._log_entry.status == HTTPStatus.OK
         with suppress(TimeoutError):
             async with asyncio.timeout(PUSH_LINGER_S if in_band else LINGER_S):
@@ -338,18 +398,23 @@ class _Relay:
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
     def _failure(self, lost: VoterLost, to: Elsewhere) -> Problem | None:
-        if self._started:  # the server aborts an unfinished response, so the client notices the failure
+        # The server aborts an unfinished response, so the client notices the failure.
+        if self._started:
             self._log_entry.record("failed", str(lost))
             return None
         fetches = self._scope["path"].endswith(".git/git-upload-pack")
-        explains = fetches and not to.stand_ins  # with stand-ins, the handler would need the body again
+        # With stand-ins, the handler would need the body again.
+        explains = fetches and not to.stand_ins
         if explains or self._scope["method"] in ("GET", "HEAD"):
             return problem("no-answer", f"The node {lost}. Try again.")
         # Do not rerun the handler: after a deletion, it would answer 404.
-        raise problem("no-answer", f"The node {lost}. The request may or may not have taken effect.")
+        raise problem(
+            "no-answer", f"The node {lost}. The request may or may not have taken effect."
+        )
 
     async def _report_unknown(self, lost: VoterLost) -> None:
-        """Reports an unknown outcome on the error side-band, because git shows only the status code of an HTTP error."""
+        """Reports an unknown outcome on the error side-band, because git shows only the status code
+        of an HTTP error."""
         self._log_entry.transaction = lost.txn
         self._log_entry.record("unknown", str(lost))
         if not self._started:

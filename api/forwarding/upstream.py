@@ -1,12 +1,15 @@
-"""Sends a signed, streaming request to a voter, and fails over to other voters as long as a retry is safe.
+"""Sends a signed, streaming request to a voter, and fails over to other voters as long as a retry
+is safe.
 
-The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or replaced never gets the body, and
-the next voter can be tried. Once a body has been sent, the outcome is unknown unless the voter answers.
+The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or
+replaced never gets the body, and the next voter can be tried. Once a body has been sent, the
+outcome is unknown unless the voter answers.
 
-A request is first sent as an offer. A voter that is cut off from the others, or degraded, declines the offer before reading or
-doing anything. If no voter accepts, the request goes to the first voter that declined, unless this node has a copy itself. That
-voter can still serve a local read, or report which nodes are missing from the quorum. Release 0.3.0 ignores the offer header
-and never sends it.
+A request is first sent as an offer. A voter that is cut off from the others, or degraded, declines
+the offer before reading or doing anything. If no voter accepts, the request goes to the first voter
+that declined, unless this node has a copy itself. That voter can still serve a local read, or
+report which nodes are missing from the quorum. Release 0.3.0 ignores the offer header and never
+sends it.
 """
 
 import asyncio
@@ -32,7 +35,8 @@ PATH = "/replicate/forward/"
 CONTEXT_HEADER = "x-gitquorum-forwarded"
 SIGNATURE_HEADER = "x-gitquorum-signature"
 OFFER_HEADER = "x-gitquorum-offer"
-"""Marks a request that the voter may decline. The value is ``read`` or ``write``, or ``declined`` in the voter's response."""
+"""Marks a request that the voter may decline.
+The value is ``read`` or ``write``, or ``declined`` in the voter's response."""
 
 CONNECT_S = 2.0
 IDLE_S = 12.0
@@ -42,7 +46,8 @@ STALL_S = 3600.0
 """How long to wait for data from a live voter after the whole request has been sent."""
 PIECE_BYTES = 256 * 1024
 HEADER_BYTES_MAX = 128 * 1024
-"""The limit on one header of a voter's response. A ``Link`` header can repeat the request's URL four times, escaped."""
+"""The limit on one header of a voter's response.
+A ``Link`` header can repeat the request's URL four times, escaped."""
 
 _ERRORS = (aiohttp.ClientError, OSError)
 
@@ -55,14 +60,18 @@ class VoterLost(Exception):
         self.txn = txn
 
     def for_push(self, url: str) -> str:
-        return f"outcome unknown, transaction {self.txn}; see {url}/transactions/{self.txn}, or fetch ({self})"
+        return (
+            f"outcome unknown, transaction {self.txn}; see {url}/transactions/{self.txn}, "
+            f"or fetch ({self})"
+        )
 
 
 @dataclass(slots=True)
 class Outgoing:
     repository: RepoId
     method: str
-    """GET or HEAD if the request is safe to repeat, and otherwise POST. aiohttp would automatically retry a PUT or DELETE."""
+    """GET or HEAD if the request is safe to repeat, and otherwise POST. aiohttp would automatically
+    retry a PUT or DELETE."""
     target: str
     """Percent-encoded path below ``PATH``, with the query."""
     context: str
@@ -72,7 +81,8 @@ class Outgoing:
     headers: Sequence[tuple[str, str]] = ()
     body: Callable[[], AsyncIterator[bytes]] | None = None
     buffered: bool = False
-    """Whether ``body`` can be resent to the next voter after a voter reports that it did not process the request."""
+    """Whether ``body`` can be resent to the next voter after a voter reports that it did not
+    process the request."""
     node: NodeId | None = None
     """If set, the only node to try."""
     stand_ins: Sequence[NodeId] = ()
@@ -80,16 +90,21 @@ class Outgoing:
 
 
 class Upstream:
-    """The connections over which this node forwards requests. Each client request uses at most one connection."""
+    """The connections over which this node forwards requests.
+    Each client request uses at most one connection."""
 
     def __init__(
-        self, routing: NodeRouting, tls: Callable[[NodeId], ssl.SSLContext | None], hints: Hints | None = None
+        self,
+        routing: NodeRouting,
+        tls: Callable[[NodeId], ssl.SSLContext | None],
+        hints: Hints | None = None,
     ) -> None:
         self.routing = routing
         self._tls = tls
         self._hints = hints
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
-        """The client sessions, keyed by whether the session opens a new connection for every request."""
+        """The client sessions, keyed by whether the session opens a new connection for every
+        request."""
 
     async def close(self) -> None:
         for session in list(self._sessions.values()):
@@ -101,7 +116,8 @@ class Upstream:
 
         Raises:
             ReadUnavailable: no voter accepted the request, and nothing was changed.
-            VoterLost: the voter may have acted on the request. Also raised while the response is read.
+            VoterLost: the voter may have acted on the request. Also raised while the response is
+                read.
         """
         failures: list[str] = []
         async with aclosing(self._attempts(request)) as attempts:
@@ -120,7 +136,10 @@ class Upstream:
                     if attempt.accepted or attempt.may_have_acted(error):
                         raise VoterLost(node, attempt.txn) from error
                     failures.append(f"{node} did not answer")
-        raise ReadUnavailable(f"no node that stores this repository accepted the request ({', '.join(failures)}); try again")
+        raise ReadUnavailable(
+            f"no node that stores this repository accepted the request ({', '.join(failures)}); "
+            "try again"
+        )
 
     async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
         for node in request.stand_ins:
@@ -128,7 +147,9 @@ class Upstream:
         last = request.node
         if last is None and not request.stand_ins:
             try:
-                async with aclosing(self.routing.voters(request.repository, write=request.write)) as voters:
+                async with aclosing(
+                    self.routing.voters(request.repository, write=request.write)
+                ) as voters:
                     async for node in voters:
                         yield (attempt := _Attempt(self.routing, node, request, offer=True))
                         last = last or (node if attempt.declined else None)
@@ -139,7 +160,8 @@ class Upstream:
             yield _Attempt(self.routing, last, request, offer=False)
 
     def accept(self, scope: Scope) -> tuple[RoutedRequest, TxnId, bytes]:
-        """Returns the state, transaction ID and context of a request. Raises ``Problem`` unless a member has signed it."""
+        """Returns the state, transaction ID and context of a request.
+        Raises ``Problem`` unless a member has signed it."""
         headers: Mapping[bytes, bytes] = dict(scope["headers"])
         context = headers.get(CONTEXT_HEADER.encode(), b"")
         signature = headers.get(SIGNATURE_HEADER.encode(), b"")
@@ -151,7 +173,8 @@ class Upstream:
         return RoutedRequest(self.routing, via), txn, context
 
     async def consider(self, scope: Scope, repository: RepoId) -> None:
-        """Declines an offered request by raising ``Problem`` if this node is cut off or degraded. Call it after ``accept``."""
+        """Declines an offered request by raising ``Problem`` if this node is cut off or degraded.
+        Call it after ``accept``."""
         offer = dict(scope["headers"]).get(OFFER_HEADER.encode())
         if offer is None:
             return
@@ -165,8 +188,9 @@ class Upstream:
         raise problem("not-a-voter", reason, headers={OFFER_HEADER: "declined"})
 
     def _connections(self, *, fresh: bool) -> aiohttp.ClientSession:
-        """Returns the client session. Writes without a body need a ``fresh`` connection: a voter that is shutting down may
-        close a reused connection at any moment, which would leave the outcome of the write unknown."""
+        """Returns the client session. Writes without a body need a ``fresh`` connection: a voter
+        that is shutting down may close a reused connection at any moment, which would leave the
+        outcome of the write unknown."""
         self._sessions[fresh] = self._sessions.get(fresh) or aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(
                 limit=0,
@@ -188,7 +212,8 @@ class Upstream:
 
 
 class _Request(aiohttp.ClientRequest):
-    """Ignores connection errors while sending, such as a close before ``100 Continue``. The next read reports the failure."""
+    """Ignores connection errors while sending, such as a close before ``100 Continue``.
+    The next read reports the failure."""
 
     async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
         with suppress(ConnectionError):
@@ -198,8 +223,12 @@ class _Request(aiohttp.ClientRequest):
 class _Attempt:
     """One request to one voter."""
 
-    def __init__(self, routing: NodeRouting, node: NodeId, request: Outgoing, *, offer: bool) -> None:
-        self._signature, self.txn = routing.sign(node, f"{request.target} {request.context}".encode())
+    def __init__(
+        self, routing: NodeRouting, node: NodeId, request: Outgoing, *, offer: bool
+    ) -> None:
+        self._signature, self.txn = routing.sign(
+            node, f"{request.target} {request.context}".encode()
+        )
         self.accepted = False
         """Whether the voter has asked for the body, or has answered."""
         self.declined = False
@@ -208,12 +237,22 @@ class _Attempt:
         self._routing = routing
         self._request = request
 
-    async def send(self, session: aiohttp.ClientSession, tls: ssl.SSLContext | None) -> aiohttp.ClientResponse:
+    async def send(
+        self, session: aiohttp.ClientSession, tls: ssl.SSLContext | None
+    ) -> aiohttp.ClientResponse:
         request = self._request
         return await session.request(
             request.method,
-            URL(f"{str(URL(self._routing.url(self.node))).rstrip('/')}{PATH}{request.target}", encoded=True),
-            headers=[*request.headers, *self._offer, (CONTEXT_HEADER, request.context), (SIGNATURE_HEADER, self._signature)],
+            URL(
+                f"{str(URL(self._routing.url(self.node))).rstrip('/')}{PATH}{request.target}",
+                encoded=True,
+            ),
+            headers=[
+                *request.headers,
+                *self._offer,
+                (CONTEXT_HEADER, request.context),
+                (SIGNATURE_HEADER, self._signature),
+            ],
             data=request.body and self._body(request.body),
             expect100=request.body is not None,
             allow_redirects=False,
@@ -226,17 +265,22 @@ class _Attempt:
             yield piece
 
     def refused(self, response: aiohttp.ClientResponse) -> bool:
-        """Whether to try another voter. A response with the signature header is final, because the voter's handler sent it."""
+        """Whether to try another voter.
+        A response with the signature header is final, because the voter's handler sent it."""
         if SIGNATURE_HEADER in response.headers:
             return False
         certain = response.status == HTTPStatus.MISDIRECTED_REQUEST
-        if (self.accepted and not (certain and self._request.buffered)) or (self.acts_at_once and not certain):
+        if (self.accepted and not (certain and self._request.buffered)) or (
+            self.acts_at_once and not certain
+        ):
             raise VoterLost(self.node, self.txn)
         self.declined = OFFER_HEADER in response.headers
         return True
 
     def may_have_acted(self, error: Exception) -> bool:
-        return self.acts_at_once and not isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
+        return self.acts_at_once and not isinstance(
+            error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError
+        )
 
     @property
     def acts_at_once(self) -> bool:
@@ -244,7 +288,8 @@ class _Attempt:
 
     @asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
-        """Raises ``TimeoutError`` when the voter's heartbeats stop. A slow request to a live voter has no deadline."""
+        """Raises ``TimeoutError`` when the voter's heartbeats stop.
+        A slow request to a live voter has no deadline."""
 
         async def watch() -> None:
             await self._routing.silence(self.node, 0)

@@ -1,11 +1,12 @@
 """Builds ref advertisements from the register, without starting a process or reading the disk.
 
-The fetch capabilities are byte for byte those of ``git upload-pack`` 2.39, except for the agent (a test compares them). They
-assume that ``uploadpack`` sets ``allowFilter``, ``allowReachableSHA1InWant`` and ``allowSidebandAll``. ``object-info`` is
-omitted, because a node's git version may not offer it by default. Large repositories also advertise ``bundle-uri``. The push
-capabilities are those that ``receive_pack.py`` and the node implement. Advertisements are generated in pieces, so that 100,000
-refs never form one string. For speed, the loops make no function call per ref. git orders refs by the bytes of their names;
-for UTF-8, ``sorted`` produces the same order.
+The fetch capabilities are byte for byte those of ``git upload-pack`` 2.39, except for the agent (a
+test compares them). They assume that ``uploadpack`` sets ``allowFilter``,
+``allowReachableSHA1InWant`` and ``allowSidebandAll``. ``object-info`` is omitted, because a node's
+git version may not offer it by default. Large repositories also advertise ``bundle-uri``. The push
+capabilities are those that ``receive_pack.py`` and the node implement. Advertisements are generated
+in pieces, so that 100,000 refs never form one string. For speed, the loops make no function call
+per ref. git orders refs by the bytes of their names; for UTF-8, ``sorted`` produces the same order.
 """
 
 import asyncio
@@ -24,8 +25,9 @@ from node.protocol.model.register import Register
 AGENT = f"agent=gitquorum/{__version__}".encode()
 
 UPLOAD_PACK = (
-    b"multi_ack thin-pack side-band side-band-64k ofs-delta shallow deepen-since deepen-not deepen-relative no-progress "
-    b"include-tag multi_ack_detailed allow-reachable-sha1-in-want no-done"
+    b"multi_ack thin-pack side-band side-band-64k ofs-delta shallow deepen-since deepen-not "
+    b"deepen-relative no-progress include-tag multi_ack_detailed "
+    b"allow-reachable-sha1-in-want no-done"
 )
 """The v0 capabilities that precede ``symref=``."""
 
@@ -35,48 +37,67 @@ UPLOAD_PACK_V2 = (
     b"server-option",
 )
 
-RECEIVE_PACK = b"report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options"
+RECEIVE_PACK = (
+    b"report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options"
+)
 
 _OLD_GIT = re.compile(rb"git/2\.(29|3[0-9]|40)\.")
-"""These git versions cannot push from a SHA-256 clone if an empty SHA-1 repository advertises the usual placeholder line."""
+"""These git versions cannot push from a SHA-256 clone if an empty SHA-1 repository advertises the
+usual placeholder line."""
 
 PIECE_BYTES = 64 * 1024
-"""The size of one piece of an advertisement. Annotated tags can double it. A stalled client ties up a few pieces of memory."""
+"""The size of one piece of an advertisement. Annotated tags can double it.
+A stalled client ties up a few pieces of memory."""
 _FRAMING_BYTES = 6
 """The length of a line without its object ID and ref name."""
 
 Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
 
-async def prepared(advertise: Callable[[Register], Iterator[bytes]], register: Register) -> Iterator[bytes]:
-    """Calls ``advertise`` to list and sort the refs. The call runs in a thread if the refs must be read from disk (N7)."""
-    return advertise(register) if register.refs.resident is register.refs else await asyncio.to_thread(advertise, register)
+async def prepared(
+    advertise: Callable[[Register], Iterator[bytes]], register: Register
+) -> Iterator[bytes]:
+    """Calls ``advertise`` to list and sort the refs.
+    The call runs in a thread if the refs must be read from disk (N7)."""
+    return (
+        advertise(register)
+        if register.refs.resident is register.refs
+        else await asyncio.to_thread(advertise, register)
+    )
 
 
 def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
-    """Advertises refs for a v0 fetch. HEAD comes first if its branch exists. Each annotated tag is followed by its peeled
-    value. ``before`` is the HTTP preamble, which precedes the refs."""
+    """Advertises refs for a v0 fetch. HEAD comes first if its branch exists. Each annotated tag is
+    followed by its peeled value. ``before`` is the HTTP preamble, which precedes the refs."""
     head = register.refs.get(register.head)
     symref = b" symref=HEAD:" + register.head.encode() if head else b""
     offered = UPLOAD_PACK + symref + b" filter %b %b" % (_capability(register.object_format), AGENT)
     first = [f"{head.oid} HEAD"] if head else []
     names = visible(register.refs)
-    if not names and register.object_format is not ObjectFormat.SHA1:  # the client must learn the format, or it assumes SHA-1
+    # The client must learn the format, or it assumes SHA-1.
+    if not names and register.object_format is not ObjectFormat.SHA1:
         first = [f"{register.object_format.zero} capabilities^{{}}"]
     return _pieces(first, register, names, _peeled_below, before, offered)
 
 
 def upload_pack_v2(register: Register, *, bundles: bool = False) -> bytes:
-    """Advertises the capabilities of protocol v2. The client requests the refs separately, with ``ls-refs``."""
-    lines = b"".join(pkt(line + b"\n") for line in (b"version 2", AGENT, *UPLOAD_PACK_V2, _capability(register.object_format)))
+    """Advertises the capabilities of protocol v2. The client requests the refs separately, with
+    ``ls-refs``."""
+    lines = b"".join(
+        pkt(line + b"\n")
+        for line in (b"version 2", AGENT, *UPLOAD_PACK_V2, _capability(register.object_format))
+    )
     return lines + (pkt(b"bundle-uri\n") if bundles else b"") + FLUSH_PKT
 
 
-def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"") -> Iterator[bytes]:
-    """Advertises refs for a push, without HEAD or peeled values. An empty repository sends one placeholder line.
+def receive_pack(
+    register: Register, before: bytes = b"", user_agent: bytes = b""
+) -> Iterator[bytes]:
+    """Advertises refs for a push, without HEAD or peeled values. An empty repository sends one
+    placeholder line.
 
-    Kept refs (``unadvertised_refs.py``) appear as ``.have`` lines, so a mirror push neither deletes them nor resends
-    their objects."""
+    Kept refs (``unadvertised_refs.py``) appear as ``.have`` lines, so a mirror push neither deletes
+    them nor resends their objects."""
     refs = register.refs
     names = visible(register.refs)
     first = []
@@ -94,12 +115,14 @@ def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"
 
 
 def _other_formats(register: Register) -> bytes:
-    """Advertises the other object formats, so that git sends the first push in any format. The node then either adopts the
-    push's format or explains why it refuses the push.
+    """Advertises the other object formats, so that git sends the first push in any format. The node
+    then either adopts the push's format or explains why it refuses the push.
 
-    The separator is a tab, because go-git refuses a repeated capability. git splits capabilities at tabs, whereas other
-    clients treat the text after a tab as part of the agent string."""
-    return b"".join(b"\t" + _capability(each) for each in ObjectFormat if each is not register.object_format)
+    The separator is a tab, because go-git refuses a repeated capability. git splits capabilities at
+    tabs, whereas other clients treat the text after a tab as part of the agent string."""
+    return b"".join(
+        b"\t" + _capability(each) for each in ObjectFormat if each is not register.object_format
+    )
 
 
 def _capability(object_format: ObjectFormat) -> bytes:
@@ -113,7 +136,12 @@ def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
     if (head or (asked.unborn and asked.symrefs)) and asked.wanted([RefName("HEAD")]):
         target = f" symref-target:{register.head}" if asked.symrefs else ""
         first.append(f"{head.oid if head else 'unborn'} HEAD{target}")
-    return _pieces(first, register, asked.wanted(visible(register.refs)), _peeled_beside if asked.peel else _plain)
+    return _pieces(
+        first,
+        register,
+        asked.wanted(visible(register.refs)),
+        _peeled_beside if asked.peel else _plain,
+    )
 
 
 def _plain(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
@@ -121,7 +149,12 @@ def _plain(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
 
 
 def _peeled_beside(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
-    return [f"{ref.oid} {name} peeled:{ref.peeled}" if (ref := refs[name]).peeled else f"{ref.oid} {name}" for name in names]
+    return [
+        f"{ref.oid} {name} peeled:{ref.peeled}"
+        if (ref := refs[name]).peeled
+        else f"{ref.oid} {name}"
+        for name in names
+    ]
 
 
 def _peeled_below(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
@@ -135,10 +168,18 @@ def _peeled_below(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list
 
 
 def _pieces(
-    first: list[str], register: Register, names: Sequence[RefName], lines_of: Lines, head: bytes = b"", offered: bytes = b""
+    first: list[str],
+    register: Register,
+    names: Sequence[RefName],
+    lines_of: Lines,
+    head: bytes = b"",
+    offered: bytes = b"",
 ) -> Iterator[bytes]:
-    """Yields the advertisement. Its first line carries the capabilities. An empty advertisement is just a flush packet."""
-    page = PIECE_BYTES // (_FRAMING_BYTES + register.object_format.oid_digits + max(map(len, names), default=0))
+    """Yields the advertisement. Its first line carries the capabilities.
+    An empty advertisement is just a flush packet."""
+    page = PIECE_BYTES // (
+        _FRAMING_BYTES + register.object_format.oid_digits + max(map(len, names), default=0)
+    )
     lines = first + lines_of(register.refs, names[:page])
     if lines and offered:
         lines[0] += f"\0{offered.decode()}"

@@ -1,8 +1,9 @@
 """Streams and decompresses a request body, with limits on time, size and compression ratio.
 
-A client may be silent for at most ``Config.body_timeout_s``, and must sustain a minimum average rate: otherwise one byte every
-29 seconds could keep a push open for years. Delays caused by this node (back-pressure) are not counted.
-This module reads ASGI events; the HTTP server handles framing (chunked, content-length, and conflicts between the two).
+A client may be silent for at most ``Config.body_timeout_s``, and must sustain a minimum average
+rate: otherwise one byte every 29 seconds could keep a push open for years. Delays caused by this
+node (back-pressure) are not counted. This module reads ASGI events; the HTTP server handles framing
+(chunked, content-length, and conflicts between the two).
 
     BodyRefused
     ├── ClientGone          the client disconnected, so no response can be sent
@@ -27,11 +28,13 @@ RATIO_FREE_BYTES = 1024**2
 """The decompressed size up to which the compression ratio is not checked."""
 
 PACE_BYTES_S = 256
-"""The minimum average rate after the first ``body_timeout_s``: a tenth of the speed of a 2G connection."""
+"""The minimum average rate after the first ``body_timeout_s``: a tenth of the speed of a 2G
+connection."""
 
 
 class BodyRefused(Exception):
-    """The body was rejected, and none of it was used. Retrying with the same body helps only if the cause was a timeout."""
+    """The body was rejected, and none of it was used.
+    Retrying with the same body helps only if the cause was a timeout."""
 
 
 class ClientGone(BodyRefused):
@@ -62,9 +65,11 @@ class RequestBody:
         self._received = 0
         self.ended = not self._declared.strip(b"0") and b"transfer-encoding" not in headers
 
-    async def pieces(self, bytes_max: int, what: str, advice: str = "") -> AsyncGenerator[bytes, None]:
-        """Yields the decoded body, which may be at most ``bytes_max`` long. ``what`` names the body in error messages,
-        and ``advice`` is added to the message for a body that is too long.
+    async def pieces(
+        self, bytes_max: int, what: str, advice: str = ""
+    ) -> AsyncGenerator[bytes, None]:
+        """Yields the decoded body, which may be at most ``bytes_max`` long. ``what`` names the body
+        in error messages, and ``advice`` is added to the message for a body that is too long.
 
         Raises:
             BodyRefused: always raised as one of its subclasses.
@@ -95,7 +100,8 @@ class RequestBody:
         return bytes(body)
 
     async def skip(self, bytes_max: int, time_s: float) -> None:
-        """Discards the rest of the body, until it ends, a limit is reached, or the client disconnects."""
+        """Discards the rest of the body, until it ends, a limit is reached, or the client
+        disconnects."""
         if self.ended:
             return
         skipped = 0
@@ -128,7 +134,9 @@ class RequestBody:
         self._received += len(body)
         self.ended = not message.get("more_body", False)
         if self._waited_s > patience_s + self._received / PACE_BYTES_S and not self.ended:
-            raise BodyTimeout(f"the request body is arriving at less than {PACE_BYTES_S} bytes a second")
+            raise BodyTimeout(
+                f"the request body is arriving at less than {PACE_BYTES_S} bytes a second"
+            )
         return body
 
     def _inflater(self) -> "_Inflater | None":
@@ -158,8 +166,13 @@ class _Inflater:
             except zlib.error as error:
                 raise BodyMalformed(f"the compressed request body is damaged ({error})") from None
             self._output_bytes += len(part)
-            if self._output_bytes > RATIO_FREE_BYTES and self._output_bytes > self._ratio_max * self._input_bytes:
-                raise BodyTooLarge(f"the request body decompresses to more than {self._ratio_max} times its size")
+            if (
+                self._output_bytes > RATIO_FREE_BYTES
+                and self._output_bytes > self._ratio_max * self._input_bytes
+            ):
+                raise BodyTooLarge(
+                    f"the request body decompresses to more than {self._ratio_max} times its size"
+                )
             if self._stream.unused_data:
                 raise BodyMalformed("there is extra data after the compressed request body")
             yield part

@@ -1,11 +1,16 @@
-"""A memory budget for the parts of requests that must be buffered: lists of wants and haves, and push commands.
+"""A memory budget for the parts of requests that must be buffered: lists of wants and haves, and
+push commands.
 
-Each request has its own limit, but five hundred large ones at once would still use too much memory. So they share one budget:
+Each request has its own limit, but five hundred large ones at once would still use too much memory.
+So they share one budget:
 
-- Small requests are not counted, so large requests cannot starve them. The connection limit bounds their total memory.
-- A request that grows large waits, in FIFO order, until it can reserve its maximum size. It never waits a second time,
-  so half-read requests cannot deadlock. Once the request is complete, it releases the unused part of its reservation.
-- Identical requests share one copy. Concurrent clones of a repository with 20,000 tags cost 1 MB in total, not 1 MB each.
+- Small requests are not counted, so large requests cannot starve them. The connection limit bounds
+  their total memory.
+- A request that grows large waits, in FIFO order, until it can reserve its maximum size. It never
+  waits a second time, so half-read requests cannot deadlock. Once the request is complete, it
+  releases the unused part of its reservation.
+- Identical requests share one copy. Concurrent clones of a repository with 20,000 tags cost 1 MB in
+  total, not 1 MB each.
 
 Limitation: four clients that send large requests very slowly can block all other large requests.
 """
@@ -21,10 +26,12 @@ SMALL_BYTES = 64 * 1024
 
 BYTES_MAX = 64 * 1024**2
 AT_ONCE_MIN = 4
-"""The budget always fits this many requests of the maximum size. It grows if a larger maximum is configured."""
+"""The budget always fits this many requests of the maximum size.
+It grows if a larger maximum is configured."""
 
 WAIT_S = 45.0
-"""How long a request may wait for memory. No keepalives are sent meanwhile, and proxies time out after 60 idle seconds."""
+"""How long a request may wait for memory.
+No keepalives are sent meanwhile, and proxies time out after 60 idle seconds."""
 
 
 @dataclass(slots=True)
@@ -37,7 +44,8 @@ class Budget:
     """The memory that all large requests share."""
 
     def __init__(self, request_bytes_max: int, waiting_max: int) -> None:
-        """``waiting_max`` limits the queue. The connection limit is not enough, as requests stay queued after a disconnect."""
+        """``waiting_max`` limits the queue.
+        The connection limit is not enough, as requests stay queued after a disconnect."""
         self.held = 0
         self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
         self._queue_slots = waiting_max
@@ -46,10 +54,13 @@ class Budget:
         self._copies: dict[Hashable, _Copy] = {}
 
     def _busy(self) -> Busy:
-        return Busy(f"too many large requests at this moment (they share {self._bytes_max >> 20} MiB)")
+        return Busy(
+            f"too many large requests at this moment (they share {self._bytes_max >> 20} MiB)"
+        )
 
     async def reserve(self, size: int) -> None:
-        """Reserves ``size`` bytes. Raises ``Busy`` at once if the queue is full, or after waiting for ``WAIT_S``."""
+        """Reserves ``size`` bytes.
+        Raises ``Busy`` at once if the queue is full, or after waiting for ``WAIT_S``."""
         if not self._queue_slots:
             raise self._busy()
         self._queue_slots -= 1
@@ -69,7 +80,8 @@ class Budget:
         self._freed.set()
 
     def keep(self, key: Hashable, body: bytes) -> bytes:
-        """Returns the shared body for ``key``, storing ``body`` if there is none. The last ``drop`` releases its memory."""
+        """Returns the shared body for ``key``, storing ``body`` if there is none.
+        The last ``drop`` releases its memory."""
         if key in self._copies:
             self.release(len(body))
         copy = self._copies.setdefault(key, _Copy(body))
@@ -84,7 +96,8 @@ class Budget:
 
 
 class Share:
-    """One request's share of the budget. As a context manager, it releases the whole share on exit."""
+    """One request's share of the budget.
+    As a context manager, it releases the whole share on exit."""
 
     def __init__(self, budget: Budget, bytes_max: int) -> None:
         """``bytes_max`` is the request's maximum size."""
@@ -103,7 +116,8 @@ class Share:
             self._budget.drop(self._key)
 
     async def charge(self, size: int) -> None:
-        """Adds ``size`` bytes to the request's total. Reserves memory if the total exceeds ``SMALL_BYTES``. Raises ``Busy``."""
+        """Adds ``size`` bytes to the request's total.
+        Reserves memory if the total exceeds ``SMALL_BYTES``. Raises ``Busy``."""
         self._size += size
         if self._size > SMALL_BYTES and not self._held:
             await self._budget.reserve(self._bytes_max)
@@ -114,7 +128,8 @@ class Share:
         self._hold(self._size)
 
     def one_copy(self, key: Hashable, body: bytes) -> bytes:
-        """Deduplicates a complete body. Returns the body of an earlier request with the same ``key``, or else ``body``."""
+        """Deduplicates a complete body.
+        Returns the body of an earlier request with the same ``key``, or else ``body``."""
         if not self._held:
             return body
         self._held = 0

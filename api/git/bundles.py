@@ -1,10 +1,12 @@
-"""Bundle URIs (git's ``Documentation/technical/bundle-uri``): a clone downloads most objects as one cacheable file.
+"""Bundle URIs (git's ``Documentation/technical/bundle-uri``): a clone downloads most objects as one
+cacheable file.
 
     command=bundle-uri                   returns the URL of the newest bundle, if there is one
     GET bundles/KEEPER-SHA256.bundle     returns the bundle, from the node that stores it
 
-Voters forward the command to the first voter, so a cluster normally has one bundle URL per repository. A failed download is
-harmless: git warns and clones as usual. But an error in response to the command would abort the clone.
+Voters forward the command to the first voter, so a cluster normally has one bundle URL per
+repository. A failed download is harmless: git warns and clones as usual. But an error in response
+to the command would abort the clone.
 """
 
 import re
@@ -29,50 +31,71 @@ from node.service.routing import require_first
 PATH = re.compile(r"bundles/([0-9a-f]{8})-([0-9a-f]{64})\.bundle")
 
 CACHED_S = 300
-"""How long a shared cache may serve a bundle before checking that the bundle is still public and has not been withdrawn."""
+"""How long a shared cache may serve a bundle before checking that the bundle is still public and
+has not been withdrawn."""
 
 _SHARED: Header = (b"cache-control", b"public, max-age=%d, must-revalidate" % CACHED_S)
 _PRIVATE: Header = (b"cache-control", b"private, no-store")
 
 
 def offered(service: Service, config: Config, name: RepositoryName, register: Register) -> bool:
-    """Whether to advertise bundles. All nodes must be able to forward requests, so the cluster level must be at least 2."""
+    """Whether to advertise bundles.
+    All nodes must be able to forward requests, so the cluster level must be at least 2."""
     fits = config.bundle_bytes_min <= register.pack_bytes < config.bundles_bytes_max
     return fits and service.access.state.lists.enabled and not region_of(name)
 
 
-async def bundle_list(service: Service, config: Config, name: RepositoryName, base_url: str, register: Register) -> bytes:
-    """Answers ``bundle-uri`` with an absolute URL. A relative URL would inherit the password, which git prints on errors."""
+async def bundle_list(
+    service: Service, config: Config, name: RepositoryName, base_url: str, register: Register
+) -> bytes:
+    """Answers ``bundle-uri`` with an absolute URL. A relative URL would inherit the password, which
+    git prints on errors."""
     lines = ["bundle.version=1", "bundle.mode=all"]
     if offered(service, config, name, register):
         require_first(register.repository)
         with suppress(NodeError):
             bundle = await service.bundles.for_clone(register.repository)
             if bundle:
-                base_url = config.bundle_url if config.bundle_url and await _is_public(service, name) else base_url
+                base_url = (
+                    config.bundle_url
+                    if config.bundle_url and await _is_public(service, name)
+                    else base_url
+                )
                 file = f"{service.bundles.keeper_tag(register.repository)}-{bundle.sha256}.bundle"
                 lines.append(f"bundle.all.uri={base_url}/{name}.git/bundles/{file}")
     return pkt_lines(lines) + FLUSH_PKT
 
 
-async def send_bundle(exchange: GitExchange, service: Service, name: RepositoryName, register: Register, sha256: str) -> None:
+async def send_bundle(
+    exchange: GitExchange, service: Service, name: RepositoryName, register: Register, sha256: str
+) -> None:
     bundle = await service.bundles.find(register.repository, sha256)
     if bundle is None:
         raise git_problem("bundle-absent")
-    exchange.position = exchange.consistency = None  # omit the version and consistency headers, which a cache would store
+    # Omit the version and consistency headers, which a cache would store.
+    exchange.position = exchange.consistency = None
     etag = f'"{sha256}"'
     headers = [_SHARED if await _is_public(service, name) else _PRIVATE, (b"etag", etag.encode())]
     if names_etag(exchange.headers.get(b"if-none-match", b"").decode("latin-1"), etag):
         await exchange.start(HTTPStatus.NOT_MODIFIED, b"application/octet-stream", headers)
     else:
-        await _send_bytes(exchange, bundle, part_of(exchange.headers, bundle.size_bytes, etag), headers)
+        await _send_bytes(
+            exchange, bundle, part_of(exchange.headers, bundle.size_bytes, etag), headers
+        )
     await exchange.end()
 
 
-async def _send_bytes(exchange: GitExchange, bundle: SpooledBundle, part: Part, headers: list[Header]) -> None:
-    async with aclosing(bundle.read(part.first, part.first if exchange.method == "HEAD" else part.end)) as pieces:
-        piece = await anext(pieces, b"")  # read before sending headers, so that a failure can still set the status
-        await exchange.start(part.status, b"application/octet-stream", [*headers, *UNTRUSTED, *part.headers])
+async def _send_bytes(
+    exchange: GitExchange, bundle: SpooledBundle, part: Part, headers: list[Header]
+) -> None:
+    async with aclosing(
+        bundle.read(part.first, part.first if exchange.method == "HEAD" else part.end)
+    ) as pieces:
+        # Read before sending headers, so that a failure can still set the status.
+        piece = await anext(pieces, b"")
+        await exchange.start(
+            part.status, b"application/octet-stream", [*headers, *UNTRUSTED, *part.headers]
+        )
         while piece:
             await exchange.write(piece)
             piece = await anext(pieces, b"")

@@ -1,13 +1,15 @@
 """One smart HTTP request and its response, as raw ASGI events.
 
-Starlette's StreamingResponse is not used: it calls ``receive()`` and would consume a request body that is still being read,
-and a push is answered while its pack is arriving. A send waits only until earlier output is written, with a timeout, so a
-client that stops reading does not tie up a process.
-If a response starts before the request has been read completely, the rest of the request is drained, within limits, before the
-response ends and the connection closes. Otherwise a client that is still sending would see a reset instead of the response.
+Starlette's StreamingResponse is not used: it calls ``receive()`` and would consume a request body
+that is still being read, and a push is answered while its pack is arriving. A send waits only until
+earlier output is written, with a timeout, so a client that stops reading does not tie up a process.
+If a response starts before the request has been read completely, the rest of the request is
+drained, within limits, before the response ends and the connection closes. Otherwise a client that
+is still sending would see a reset instead of the response.
 
-An error (``problems.Problem``) can replace a response that has not started. On its first request, stock git prints only
-plain-text errors (``remote: …``), so it gets plain text; all other clients get RFC 9457. ``refusals.py`` covers later requests.
+An error (``problems.Problem``) can replace a response that has not started. On its first request,
+stock git prints only plain-text errors (``remote: …``), so it gets plain text; all other clients
+get RFC 9457. ``refusals.py`` covers later requests.
 """
 
 import asyncio
@@ -40,7 +42,8 @@ NO_CACHE: tuple[Header, ...] = (
 
 LINGER_BYTES_MAX = 1024**2
 LINGER_S = 2.0
-"""Limits on draining the request after an error response. Git stops sending when it receives an error."""
+"""Limits on draining the request after an error response.
+Git stops sending when it receives an error."""
 
 
 class ClientStalled(Exception):
@@ -55,7 +58,9 @@ class GitExchange:
         self.method: str = scope["method"]
         self.headers: dict[bytes, bytes] = {}
         for name, value in scope["headers"]:
-            self.headers[name] = self.headers[name] + b"," + value if name in self.headers else value
+            self.headers[name] = (
+                self.headers[name] + b"," + value if name in self.headers else value
+            )
         self.body = RequestBody(receive, self.headers, config)
         self.position: Position | None = None
         """The repository's position, once it has been read. Every response includes it."""
@@ -66,7 +71,8 @@ class GitExchange:
         self.warning = ""
         """A warning about the client's token, shown during a push."""
         self.moved = ""
-        """The notice for a client that used the repository's former name (``moved.py``). Set only after authorization."""
+        """The notice for a client that used the repository's former name (``moved.py``).
+        Set only after authorization."""
         self.may_be_repeat = False
         """Whether the request may have arrived before, as every push over HTTP may (D1)."""
         self.log_entry = log_entry_of(scope)
@@ -82,9 +88,16 @@ class GitExchange:
         """The base URL for links in messages."""
         return chosen_site(self.config, self._scope) or self.config.client_url
 
-    async def answer(self, status: HTTPStatus, content_type: bytes, body: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
+    async def answer(
+        self,
+        status: HTTPStatus,
+        content_type: bytes,
+        body: bytes,
+        headers: Sequence[Header] = NO_CACHE,
+    ) -> None:
         if not self.body.ended:
-            # Delay the end of the response. Otherwise curl would stop sending, and git would send the rest as a new request.
+            # Delay the end of the response. Otherwise curl would stop sending, and git would send
+            # the rest as a new request.
             await self.start(status, content_type, headers)
             await self.write(body)
             await self.end()
@@ -92,10 +105,14 @@ class GitExchange:
         await self.start(status, content_type, (*headers, (b"content-length", b"%d" % len(body))))
         await self._send({"type": "http.response.body", "body": body, "more_body": False})
 
-    async def start(self, status: HTTPStatus, content_type: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
+    async def start(
+        self, status: HTTPStatus, content_type: bytes, headers: Sequence[Header] = NO_CACHE
+    ) -> None:
         """Sends the status and headers. Without ``content-length``, the body is chunked."""
         sent = [(b"content-type", content_type), *headers]
-        freshness = position_headers(self.position) | (consistency_headers(self.consistency) if self.consistency else {})
+        freshness = position_headers(self.position) | (
+            consistency_headers(self.consistency) if self.consistency else {}
+        )
         sent += [(name.lower().encode(), value.encode()) for name, value in freshness.items()]
         if not self.body.ended:
             sent.append((b"connection", b"close"))
@@ -118,7 +135,8 @@ class GitExchange:
         await self._bounded({"type": "http.response.body", "body": b"", "more_body": False})
 
     async def until_gone(self, answering: Coroutine[None, None, None]) -> None:
-        """Runs ``answering``, and cancels it when the client hangs up. Nothing else may read the body meanwhile."""
+        """Runs ``answering``, and cancels it when the client hangs up.
+        Nothing else may read the body meanwhile."""
         sending = asyncio.create_task(answering)
         watching = asyncio.create_task(self.body.gone())
         try:
@@ -136,16 +154,20 @@ class GitExchange:
 
     @property
     def resends(self) -> bool:
-        """Whether the client reads the refs before each push, and silently sends a POST again if its connection dies."""
+        """Whether the client reads the refs before each push, and silently sends a POST again if
+        its connection dies."""
         return self.headers.get(b"user-agent", b"").startswith((b"git/", b"JGit/"))
 
     async def refuse(self, problem: Problem, *, in_band: tuple[bytes, bytes] | None = None) -> None:
-        """Sends an error response. ``in_band`` is a content type and a body to send with status 200 instead."""
+        """Sends an error response.
+        ``in_band`` is a content type and a body to send with status 200 instead."""
         kind = problem.kind
         self.log_entry.refuse(problem)
         request_id = self.log_entry.request_id
         headers = [*NO_CACHE, (b"x-request-id", request_id.encode())]
-        headers += ((name.lower().encode(), value.encode()) for name, value in problem.headers.items())
+        headers += (
+            (name.lower().encode(), value.encode()) for name, value in problem.headers.items()
+        )
         if kind.retry_after_s is not None:
             headers.append((b"retry-after", b"%d" % kind.retry_after_s))
         said = printable_lines(problem.detail or kind.advice)
@@ -165,10 +187,13 @@ class GitExchange:
             async with asyncio.timeout(self.config.body_timeout_s):
                 await self._send(message)
         except TimeoutError:
-            raise ClientStalled(f"the client read nothing for {self.config.body_timeout_s:g} s") from None
+            raise ClientStalled(
+                f"the client read nothing for {self.config.body_timeout_s:g} s"
+            ) from None
 
 
 def take_txn(scope: Scope) -> TxnId | None:
-    """Returns the push's transaction ID, if a forwarding node chose one. Later calls return ``None``, to prevent reuse."""
+    """Returns the push's transaction ID, if a forwarding node chose one.
+    Later calls return ``None``, to prevent reuse."""
     txn: TxnId | None = scope.get("state", {}).pop("txn", None)
     return txn

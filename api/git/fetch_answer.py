@@ -1,8 +1,9 @@
 """The response to a fetch: progress messages while the client is queued, then git's output.
 
-Messages travel in side-band 2 (``remote: …``), which may be used only after the response's first lines (``Objects.opening``).
-So this module sends those lines itself and strips them from git's output. A waiting client gets a packet every few seconds, so
-that no proxy closes the connection as idle. Where the protocol allows no messages, the client waits in silence.
+Messages travel in side-band 2 (``remote: …``), which may be used only after the response's first
+lines (``Objects.opening``). So this module sends those lines itself and strips them from git's
+output. A waiting client gets a packet every few seconds, so that no proxy closes the connection as
+idle. Where the protocol allows no messages, the client waits in silence.
 """
 
 import os
@@ -19,7 +20,8 @@ from node.service.read.shared_answer import Waiting
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000
 ONCE, OVERWRITTEN = b"\n\n", b"\r"
-"""Line endings for messages. ``ONCE`` has two newlines, because git before 2.44 strips one and prints only complete lines."""
+"""Line endings for messages.
+``ONCE`` has two newlines, because git before 2.44 strips one and prints only complete lines."""
 
 _ERR = b"ERR "
 
@@ -30,14 +32,17 @@ class FetchAnswer:
         self._request = request
         self._notice = NoticeInserter(exchange.moved)
         self._left_out = b""
-        """The opening bytes that this node has already sent. They must be stripped from the start of git's output."""
+        """The opening bytes that this node has already sent.
+        They must be stripped from the start of git's output."""
         self.waited = False
-        """Whether the client was told to wait. If so, the HTTP status has been sent and can no longer report an error."""
+        """Whether the client was told to wait.
+        If so, the HTTP status has been sent and can no longer report an error."""
         self.begun = False
         """Whether any of git's output has been sent."""
 
     async def wait(self, waiting: Waiting) -> None:
-        """Reports the client's position in the queue. A client that disabled progress gets the message only once."""
+        """Reports the client's position in the queue.
+        A client that disabled progress gets the message only once."""
         opening = self._request.opening
         again = self.waited
         if opening is None:
@@ -47,7 +52,11 @@ class FetchAnswer:
             self._left_out = opening
             await self._exchange.start(HTTPStatus.OK, RESULT)
         end = ONCE if self._request.quiet else OVERWRITTEN
-        words = b"" if self._request.quiet and again else b"waiting for a turn, %d before you%b" % (waiting.before, end)
+        words = (
+            b""
+            if self._request.quiet and again
+            else b"waiting for a turn, %d before you%b" % (waiting.before, end)
+        )
         await self._exchange.write((b"" if again else opening) + pkt(b"\x02" + words))
 
     async def write(self, piece: bytes | Stored) -> None:
@@ -56,22 +65,28 @@ class FetchAnswer:
             await self._exchange.start(HTTPStatus.OK, RESULT)
         if not self.begun and self._left_out:
             assert isinstance(piece, bytes), "an answer begins with bytes"
-            if not piece.startswith(self._left_out):  # git reported an error before the side-bands began
+            # git reported an error before the side-bands began.
+            if not piece.startswith(self._left_out):
                 await self.refuse(piece[4:].removeprefix(_ERR).decode("utf-8", "replace").strip())
                 return
             piece = piece.removeprefix(self._left_out)
         self.begun = True
         if self._notice.pending and not (isinstance(piece, Stored) and piece.file.closed):
             piece = self._notice.feed(
-                piece if isinstance(piece, bytes) else os.pread(piece.file.fileno(), piece.size, piece.at)
+                piece
+                if isinstance(piece, bytes)
+                else os.pread(piece.file.fileno(), piece.size, piece.at)
             )
         if piece:
             await self._exchange.write(piece)
 
     async def refuse(self, said: str) -> None:
-        """Sends an error to a queued client, in the error side-band. Git prints the error and exits."""
+        """Sends an error to a queued client, in the error side-band.
+        Git prints the error and exits."""
         self.begun = True
-        await self._exchange.write(pkt(b"\x03" + printable_lines(said).encode()[:ERROR_BYTES_MAX] + b"\n") + FLUSH_PKT)
+        await self._exchange.write(
+            pkt(b"\x03" + printable_lines(said).encode()[:ERROR_BYTES_MAX] + b"\n") + FLUSH_PKT
+        )
 
     async def end(self) -> None:
         if not self._exchange.started:

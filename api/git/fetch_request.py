@@ -1,8 +1,9 @@
-"""Validates a fetch's request body before any process is spawned: v0's want/have list, or one protocol v2 command.
+"""Validates a fetch's request body before any process is spawned: v0's want/have list, or one
+protocol v2 command.
 
-Only the syntax is validated, so that garbage is cheap to reject; ``git upload-pack`` checks whether the wanted objects exist.
-``ls-refs`` is parsed in full, because it is answered in process (``advertise.py``).
-Reference: gitprotocol-v2(5), gitprotocol-http(5).
+Only the syntax is validated, so that garbage is cheap to reject; ``git upload-pack`` checks whether
+the wanted objects exist. ``ls-refs`` is parsed in full, because it is answered in process
+(``advertise.py``). Reference: gitprotocol-v2(5), gitprotocol-http(5).
 """
 
 import re
@@ -25,13 +26,33 @@ if TYPE_CHECKING:
 REF_PREFIXES_MAX = 65_536
 """As in git, a request with this many prefixes or more matches all refs."""
 
-_V0_WORDS = (b"want ", b"have ", b"shallow ", b"deepen ", b"deepen-since ", b"deepen-not ", b"deepen-relative", b"filter ")
+_V0_WORDS = (
+    b"want ",
+    b"have ",
+    b"shallow ",
+    b"deepen ",
+    b"deepen-since ",
+    b"deepen-not ",
+    b"deepen-relative",
+    b"filter ",
+)
 _MALFORMED = re.compile(rf"shallow (?!{OID_PATTERN}\Z)|deepen(-since)? (?![0-9]+\Z)".encode())
-"""Matches malformed lines. git would echo such a line in its error output, so a client could use it to forge git errors."""
+"""Matches malformed lines. git would echo such a line in its error output, so a client could use it
+to forge git errors."""
 _V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
 _WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
-"""Matches the client's agent or session ID. It must be printable, because git stops parsing at a NUL and splits at a tab."""
-_PACK_AT_ONCE = {b"want", b"have", b"done", b"thin-pack", b"no-progress", b"include-tag", b"ofs-delta", b"filter"}
+"""Matches the client's agent or session ID. It must be printable, because git stops parsing at a
+NUL and splits at a tab."""
+_PACK_AT_ONCE = {
+    b"want",
+    b"have",
+    b"done",
+    b"thin-pack",
+    b"no-progress",
+    b"include-tag",
+    b"ofs-delta",
+    b"filter",
+}
 """If a v2 fetch has only these arguments, the pack is the only section of the response."""
 
 
@@ -57,16 +78,20 @@ class LsRefs:
     symrefs: bool = False
     unborn: bool = False
     prefixes: tuple[str, ...] = ()
-    """The ref prefixes to list; empty means all refs. Invariant: they are sorted, and no prefix starts with another prefix."""
+    """The ref prefixes to list; empty means all refs.
+    Invariant: they are sorted, and no prefix starts with another prefix."""
     object_format: ObjectFormat = ObjectFormat.SHA1
 
     def wanted(self, names: Sequence[RefName]) -> Sequence[RefName]:
-        """Filters the sorted ``names`` by the requested prefixes. Uses binary search, because there may be 65,000 prefixes."""
+        """Filters the sorted ``names`` by the requested prefixes.
+        Uses binary search, because there may be 65,000 prefixes."""
         found: list[RefName] = []
         for prefix in self.prefixes:
             at = bisect_left(names, prefix)
             if at < len(names) and names[at].startswith(prefix):
-                found += names[at : bisect_right(names, prefix, at, key=itemgetter(slice(len(prefix))))]
+                found += names[
+                    at : bisect_right(names, prefix, at, key=itemgetter(slice(len(prefix))))
+                ]
         return found if self.prefixes else names
 
 
@@ -75,9 +100,11 @@ class Objects:
     """A well-formed request for ``git upload-pack``."""
 
     same: bytes
-    """A digest of the request. It ignores the client's identity, so equal requests from different clients match."""
+    """A digest of the request.
+    It ignores the client's identity, so equal requests from different clients match."""
     opening: bytes | None
-    """The exact bytes that must precede any progress message in git's response, or ``None`` if they are unknown."""
+    """The exact bytes that must precede any progress message in git's response, or ``None`` if they
+    are unknown."""
     quiet: bool
     """Whether the client has disabled progress messages."""
     kind: ReadKind
@@ -107,14 +134,18 @@ def read_request(body: bytes, version: int) -> FetchRequest:
 
 
 def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
-    """Parses a v0 request. After ``done`` without haves, git sends a NAK, then side-band packets if the client allows it."""
+    """Parses a v0 request. After ``done`` without haves, git sends a NAK, then side-band packets if
+    the client allows it."""
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
         raise BadFetchRequest("a fetch must begin with a want line")
     want, oid, *capabilities = first.split(b" ")
     asked = sha256()
     words = set[bytes]()
     last = b""
-    _add(asked, b" ".join((want, oid, *(word for word in capabilities if not _WHO_ASKS.fullmatch(word)))))
+    _add(
+        asked,
+        b" ".join((want, oid, *(word for word in capabilities if not _WHO_ASKS.fullmatch(word)))),
+    )
     for line in lines:
         if isinstance(line, bytes):
             if _MALFORMED.match(line) or (not line.startswith(_V0_WORDS) and line != b"done"):
@@ -124,10 +155,16 @@ def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
         elif line is not Special.FLUSH:
             raise BadPktLine("a v0 fetch must not contain delimiter packets")
         _add(asked, line)
-    plain = last == b"done" and words <= {b"want", b"done", b"filter"} and b"side-band-64k" in capabilities
+    plain = (
+        last == b"done"
+        and words <= {b"want", b"done", b"filter"}
+        and b"side-band-64k" in capabilities
+    )
     opening = pkt(b"NAK\n") if plain else None
     kind = _kind(words, complete=b"done" in words)
-    return Objects(asked.digest(), opening, b"no-progress" in capabilities, kind, _is_limited(words))
+    return Objects(
+        asked.digest(), opening, b"no-progress" in capabilities, kind, _is_limited(words)
+    )
 
 
 def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri | LsRefs | Objects:
@@ -146,12 +183,16 @@ def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri |
         if arguments:
             raise BadFetchRequest(f"unexpected line: {arguments[0][:100]!r}")
         return BundleUri()
-    return replace(_ls_refs(arguments) if command == b"ls-refs" else _fetch(arguments), object_format=object_format)
+    return replace(
+        _ls_refs(arguments) if command == b"ls-refs" else _fetch(arguments),
+        object_format=object_format,
+    )
 
 
 def _fetch(arguments: list[bytes]) -> Objects:
-    """Parses a v2 fetch. With ``sideband-all``, progress may be sent at any time. Otherwise progress must follow the
-    ``packfile`` line. That line opens the response if no other section is needed (gitprotocol-v2(5), "output = …")."""
+    """Parses a v2 fetch. With ``sideband-all``, progress may be sent at any time. Otherwise
+    progress must follow the ``packfile`` line. That line opens the response if no other section is
+    needed (gitprotocol-v2(5), "output = …")."""
     asked = sha256()
     words = set[bytes]()
     for line in arguments:
@@ -159,13 +200,22 @@ def _fetch(arguments: list[bytes]) -> Objects:
             raise BadFetchRequest(f"unexpected line: {line[:100]!r}")
         _add(asked, line)
         words.add(line.partition(b" ")[0])
-    plain = b"want" in words and words <= _PACK_AT_ONCE and (b"done" in words or b"have" not in words)
+    plain = (
+        b"want" in words and words <= _PACK_AT_ONCE and (b"done" in words or b"have" not in words)
+    )
     opening = b"" if b"sideband-all" in words else pkt(b"packfile\n") if plain else None
-    return Objects(asked.digest(), opening, b"no-progress" in words, _kind(words, complete=True), _is_limited(words))
+    return Objects(
+        asked.digest(),
+        opening,
+        b"no-progress" in words,
+        _kind(words, complete=True),
+        _is_limited(words),
+    )
 
 
 def _kind(words: set[bytes], *, complete: bool) -> ReadKind:
-    """Classifies a request by the first words of its lines. A shallow v0 clone begins with an incomplete request."""
+    """Classifies a request by the first words of its lines.
+    A shallow v0 clone begins with an incomplete request."""
     if b"have" in words:
         return "fetch"
     return "clone" if complete else "negotiation"
@@ -176,13 +226,15 @@ def _is_limited(words: set[bytes]) -> bool:
 
 
 def _add(asked: "_Hash", line: bytes | Special) -> None:
-    """Hashes the line with its framing, so that two different lists of lines never produce the same hash input."""
+    """Hashes the line with its framing, so that two different lists of lines never produce the same
+    hash input."""
     asked.update(framed(line))
 
 
 def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, ObjectFormat, Special | None]:
-    """Returns the command, the client's object format, and the packet that ends the capabilities. Like git's own server
-    (``serve.c``), it accepts the lines in any order, because git 2.30 sends the object format before the command."""
+    """Returns the command, the client's object format, and the packet that ends the capabilities.
+    Like git's own server (``serve.c``), it accepts the lines in any order, because git 2.30 sends
+    the object format before the command."""
     command = b""
     object_format = ObjectFormat.SHA1
     end: Special | None = None

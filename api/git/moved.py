@@ -1,7 +1,8 @@
 """Reports a repository's new location to a client that uses its former name.
 
-The notice reveals the current name, which may be private, so callers send it only after they have authorized the request. An
-HTTP redirect is not used: git drops a URL's credentials when it follows a redirect, and some clients do not follow redirects.
+The notice reveals the current name, which may be private, so callers send it only after they have
+authorized the request. An HTTP redirect is not used: git drops a URL's credentials when it follows
+a redirect, and some clients do not follow redirects.
 """
 
 from api.git.pkt import BadPktLine, packet_size, pkt
@@ -19,20 +20,25 @@ def notice(name: RepositoryName, base_url: str) -> str:
     if not isinstance(name, Resolved) or name.asked.key == str(name).lower():
         return ""
     return (
-        f"gitquorum: {name.asked} has moved to {name}. Update your remote:\n  git remote set-url origin {base_url}/{name}.git"
+        f"gitquorum: {name.asked} has moved to {name}. Update your remote:\n"
+        f"  git remote set-url origin {base_url}/{name}.git"
     )
 
 
 class NoticeInserter:
-    """Inserts a notice into the response to a fetch, just before the side-band packets that carry the pack.
+    """Inserts a notice into the response to a fetch, just before the side-band packets that carry
+    the pack.
 
     The earlier rounds of a negotiation have no pack, so the user sees the notice once.
     """
 
     def __init__(self, text: str) -> None:
-        self._packets = b"".join(pkt(b"\x02" + line.encode()[:LINE_BYTES_MAX] + b"\n") for line in text.splitlines())
+        self._packets = b"".join(
+            pkt(b"\x02" + line.encode()[:LINE_BYTES_MAX] + b"\n") for line in text.splitlines()
+        )
         self.held = b""
-        """The start of an incomplete packet. If the response ends early, the caller must send these bytes."""
+        """The start of an incomplete packet.
+        If the response ends early, the caller must send these bytes."""
 
     @property
     def pending(self) -> bool:

@@ -1,8 +1,9 @@
-"""pkt-lines, git's framing: four hexadecimal digits give the packet's total length, and the payload follows.
+"""pkt-lines, git's framing: four hexadecimal digits give the packet's total length, and the payload
+follows.
 
-The parser is sans-IO: the caller feeds it bytes and takes packets. Leftover bytes, such as a push's pack, belong to the next
-reader. No packet may be longer than git allows, and each parser has a limit on the total size of its packets.
-Reference: gitprotocol-common(5).
+The parser is sans-IO: the caller feeds it bytes and takes packets. Leftover bytes, such as a push's
+pack, belong to the next reader. No packet may be longer than git allows, and each parser has a
+limit on the total size of its packets. Reference: gitprotocol-common(5).
 """
 
 from binascii import Error as NotHex
@@ -51,7 +52,8 @@ def pkt_lines(lines: list[str]) -> bytes:
 
 
 class PktParser:
-    """An incremental parser: call ``feed``, then ``next_packet`` until it returns ``None``, and repeat."""
+    """An incremental parser: call ``feed``, then ``next_packet`` until it returns ``None``, and
+    repeat."""
 
     __slots__ = ("_buffer", "_bytes_max", "_consumed")
 
@@ -61,7 +63,8 @@ class PktParser:
         self._consumed = 0
 
     def feed(self, data: bytes) -> None:
-        """Appends input. The caller must first read all complete packets, so that at most one partial packet is buffered."""
+        """Appends input. The caller must first read all complete packets, so that at most one
+        partial packet is buffered."""
         self._buffer += data
 
     def next_packet(self) -> bytes | Special | None:
@@ -115,7 +118,8 @@ def packets(body: bytes) -> Iterator[bytes | Special]:
 
 
 def packet_size(digits: bytes) -> int:
-    """Parses the four digits that begin a packet. Sizes below 4 are those of ``Special``. Raises ``BadPktLine``."""
+    """Parses the four digits that begin a packet. Sizes below 4 are those of ``Special``.
+    Raises ``BadPktLine``."""
     try:
         high, low = unhexlify(digits)
     except (NotHex, ValueError):

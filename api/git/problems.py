@@ -1,4 +1,5 @@
-"""Maps errors to the problems that git clients receive. Some types are specific to git; the others come from ``KINDS``."""
+"""Maps errors to the problems that git clients receive.
+Some types are specific to git; the others come from ``KINDS``."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -32,11 +33,33 @@ GIT_KINDS: Mapping[str, ProblemType] = MappingProxyType(
     {
         kind.slug: kind
         for kind in (
-            ProblemType("malformed-git-request", 400, "Malformed git request", "Use a stock git client."),
-            ProblemType("dumb-http", 403, "Dumb HTTP is not served", "Use git 2.25 or newer: only smart HTTP is served here."),
-            ProblemType("unsupported-service", 403, "Unsupported service", "Ask for git-upload-pack or git-receive-pack."),
-            ProblemType("bundle-absent", 404, "Bundle does not exist", "It has expired or was withdrawn. Clone without it."),
-            ProblemType("git-media-type", 415, "Unsupported media type", "Send the content type that git sends."),
+            ProblemType(
+                "malformed-git-request", 400, "Malformed git request", "Use a stock git client."
+            ),
+            ProblemType(
+                "dumb-http",
+                403,
+                "Dumb HTTP is not served",
+                "Use git 2.25 or newer: only smart HTTP is served here.",
+            ),
+            ProblemType(
+                "unsupported-service",
+                403,
+                "Unsupported service",
+                "Ask for git-upload-pack or git-receive-pack.",
+            ),
+            ProblemType(
+                "bundle-absent",
+                404,
+                "Bundle does not exist",
+                "It has expired or was withdrawn. Clone without it.",
+            ),
+            ProblemType(
+                "git-media-type",
+                415,
+                "Unsupported media type",
+                "Send the content type that git sends.",
+            ),
         )
     }
 )
@@ -54,12 +77,19 @@ def problem_of(error: Exception) -> Problem:
             return error
         case AccessRefused():
             what = refusal(error.decision)
-            asks = {"WWW-Authenticate": 'Basic realm="gitquorum"'} if what.kind.slug == "unauthenticated" else {}
+            asks = (
+                {"WWW-Authenticate": 'Basic realm="gitquorum"'}
+                if what.kind.slug == "unauthenticated"
+                else {}
+            )
             return replace(what, detail=error.decision.reason, headers=asks)
         case BadRepositoryName():
             return problem("bad-name", str(error))
         case RepositoryAbsent():
-            return problem("repository-absent", f"{error}; an admin of its owner can create it with gitquorum repo create")
+            return problem(
+                "repository-absent",
+                f"{error}; an admin of its owner can create it with gitquorum repo create",
+            )
         case VersionNotReached():
             return problem("version-not-reached", str(error))
         case ReadUnavailable():

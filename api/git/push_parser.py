@@ -1,8 +1,9 @@
-"""Parses the part of a push before its pack: shallow lines, ref commands with the client's capabilities, and push options.
+"""Parses the part of a push before its pack: shallow lines, ref commands with the client's
+capabilities, and push options.
 
-It is sans-IO, like ``pkt.py``: feed bytes until it returns a ``CommandList``; ``rest()`` is then the start of the pack. Only
-the syntax is validated here; ``node/service/write/push.py`` decides which refs may be written.
-Reference: gitprotocol-pack(5), "Reference Update Request".
+It is sans-IO, like ``pkt.py``: feed bytes until it returns a ``CommandList``; ``rest()`` is then
+the start of the pack. Only the syntax is validated here; ``node/service/write/push.py`` decides
+which refs may be written. Reference: gitprotocol-pack(5), "Reference Update Request".
 """
 
 import re
@@ -16,9 +17,12 @@ from node.service.write.command import Command
 PUSH_OPTIONS_MAX = 256
 PUSH_OPTION_BYTES_MAX = 4096
 SHALLOW_LINES_MAX = 20_000
-"""Far more than any real shallow clone sends. Each line names a commit at which the client's history is cut off."""
+"""Far more than any real shallow clone sends.
+Each line names a commit at which the client's history is cut off."""
 
-_COMMAND = re.compile(rf"({OID_PATTERN}) ({OID_PATTERN}) ([^\x00\n]+)(?:\x00(.*))?".encode(), re.DOTALL)
+_COMMAND = re.compile(
+    rf"({OID_PATTERN}) ({OID_PATTERN}) ([^\x00\n]+)(?:\x00(.*))?".encode(), re.DOTALL
+)
 _SHALLOW = re.compile(f"shallow ({OID_PATTERN})".encode())
 _GIT_AGENT = re.compile(rb"agent=git/(\d{1,4})\.(\d{1,4})\.")
 
@@ -36,7 +40,8 @@ class CommandList:
     shallow: tuple[Oid, ...] = ()
     options: tuple[bytes, ...] = ()
     refusal: str = ""
-    """Describes the exceeded limit, if any. The text goes into the push report, because git hides the text of HTTP errors."""
+    """Describes the exceeded limit, if any.
+    The text goes into the push report, because git hides the text of HTTP errors."""
     object_format: ObjectFormat = ObjectFormat.SHA1
 
     @property
@@ -57,14 +62,15 @@ class CommandList:
 
     @property
     def shows_missing_status(self) -> bool:
-        """Whether the client reports a ref without a status as a remote failure. git does so over HTTP from version 2.34. Some
-        libraries take such a ref for written."""
+        """Whether the client reports a ref without a status as a remote failure. git does so over
+        HTTP from version 2.34. Some libraries take such a ref for written."""
         versions = filter(None, map(_GIT_AGENT.match, self.capabilities))
         return any((int(version[1]), int(version[2])) >= (2, 34) for version in versions)
 
     @property
     def sends_pack(self) -> bool:
-        """Whether a pack follows. git sends one, possibly empty, unless every command deletes a ref."""
+        """Whether a pack follows. git sends one, possibly empty, unless every command deletes a
+        ref."""
         return not all(command.deletes for command in self.commands)
 
 
@@ -91,7 +97,11 @@ class PushRequestParser:
         self._packets.feed(data)
         while (packet := self._packets.next_packet()) is not None:
             if packet is Special.FLUSH:
-                if self._in_options or not self._commands or b"push-options" not in self._capabilities:
+                if (
+                    self._in_options
+                    or not self._commands
+                    or b"push-options" not in self._capabilities
+                ):
                     return self._request()
                 self._in_options = True
             elif isinstance(packet, Special):
@@ -109,12 +119,16 @@ class PushRequestParser:
     def _on_line(self, line: bytes) -> None:
         if match := _COMMAND.fullmatch(line):
             old, new, ref, capabilities = match.groups()
-            self._commands.append(Command(ref.decode("utf-8", "surrogateescape"), self._oid(old), self._oid(new)))
+            self._commands.append(
+                Command(ref.decode("utf-8", "surrogateescape"), self._oid(old), self._oid(new))
+            )
             if capabilities is not None:
                 self._on_capabilities(capabilities)
         elif match := _SHALLOW.fullmatch(line):
             if len(self._shallow) >= SHALLOW_LINES_MAX:
-                self._refusal = f"at most {SHALLOW_LINES_MAX} shallow commits: run git fetch --unshallow"
+                self._refusal = (
+                    f"at most {SHALLOW_LINES_MAX} shallow commits: run git fetch --unshallow"
+                )
             else:
                 self._shallow.append(self._oid(match[1]))
         elif line.startswith(b"push-cert"):
@@ -147,7 +161,9 @@ class PushRequestParser:
 
     def _on_option(self, option: bytes) -> None:
         if len(self._options) >= PUSH_OPTIONS_MAX or len(option) > PUSH_OPTION_BYTES_MAX:
-            self._refusal = f"at most {PUSH_OPTIONS_MAX} push options of {PUSH_OPTION_BYTES_MAX} bytes each"
+            self._refusal = (
+                f"at most {PUSH_OPTIONS_MAX} push options of {PUSH_OPTION_BYTES_MAX} bytes each"
+            )
         else:
             self._options.append(option)
 

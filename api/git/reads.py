@@ -1,4 +1,5 @@
-"""Chooses the read consistency for each step of git's protocol. Each read records the repository version in ``GitExchange``."""
+"""Chooses the read consistency for each step of git's protocol.
+Each read records the repository version in ``GitExchange``."""
 
 from dataclasses import replace
 
@@ -17,42 +18,56 @@ _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
 _MIN_VERSION = MIN_VERSION_HEADER.lower().encode()
 
 
-async def read(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Reads the repository at the requested consistency. Every request that shows refs or objects does its own read, even a
-    fetch that follows an advertisement. A request must not rely on the result of an earlier request (R5), and git can fetch
-    exact IDs without listing refs first."""
+async def read(
+    service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness
+) -> Register:
+    """Reads the repository at the requested consistency. Every request that shows refs or objects
+    does its own read, even a fetch that follows an advertisement. A request must not rely on the
+    result of an earlier request (R5), and git can fetch exact IDs without listing refs first."""
     exchange.consistency = fresh.consistency
-    register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=exchange.client)
+    register = await service.reads.read(
+        name, fresh.consistency, fresh.at_least, client=exchange.client
+    )
     exchange.position = register.position
     return register
 
 
-async def to_fetch(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
+async def to_fetch(
+    service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness
+) -> Register:
     """Like ``read``, but refuses a repository that is half restored or half imported."""
     register = await read(service, exchange, name, fresh)
     require_complete(register)
     return register
 
 
-async def for_capabilities(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Reads the local copy, because the v2 capabilities reveal only that the repository exists. If the later read of the
-    refs is certain to fail, this function raises the error early, because git displays errors best at this step."""
+async def for_capabilities(
+    service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness
+) -> Register:
+    """Reads the local copy, because the v2 capabilities reveal only that the repository exists. If
+    the later read of the refs is certain to fail, this function raises the error early, because git
+    displays errors best at this step."""
     register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
-    if register.takes_any_format:  # this node may have missed the first push, which sets the object format to advertise
+    # This node may have missed the first push, which sets the object format to advertise.
+    if register.takes_any_format:
         return await read(service, exchange, name, fresh)
     exchange.position = register.position
     exchange.consistency = Consistency.LOCAL
     return register
 
 
-async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Returns the refs to advertise for a push, and lets the node prepare for that push. Raises ``Busy`` if too many wait.
+async def to_push(
+    service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness
+) -> Register:
+    """Returns the refs to advertise for a push, and lets the node prepare for that push. Raises
+    ``Busy`` if too many wait.
 
-    git says "up to date" on the strength of these refs alone. So a majority must confirm them, whatever the node's default
-    consistency is, unless the client itself asks for less (D1).
+    git says "up to date" on the strength of these refs alone. So a majority must confirm them,
+    whatever the node's default consistency is, unless the client itself asks for less (D1).
 
-    The claim starts before the read, so that the two share a round trip. If the previous push was still in doubt here, the
-    claim can start only after the read, which has waited for its outcome."""
+    The claim starts before the read, so that the two share a round trip. If the previous push was
+    still in doubt here, the claim can start only after the read, which has waited for its
+    outcome."""
     if _CONSISTENCY not in exchange.headers:
         fresh = replace(fresh, consistency=Consistency.LINEARIZABLE)
     service.writes.check(name)
@@ -80,8 +95,8 @@ def _no_quorum(exchange: GitExchange, reason: str) -> Problem:
 
 
 async def find(service: Service, exchange: GitExchange, name: RepositoryName) -> None:
-    """Checks that the target repository of a push exists. A local copy is sufficient, because the coordinator rechecks
-    everything else. The peers are asked only if this node has no copy."""
+    """Checks that the target repository of a push exists. A local copy is sufficient, because the
+    coordinator rechecks everything else. The peers are asked only if this node has no copy."""
     try:
         register = await service.reads.read(name, Consistency.LOCAL)
     except RepositoryAbsent:
@@ -90,7 +105,8 @@ async def find(service: Service, exchange: GitExchange, name: RepositoryName) ->
 
 
 def freshness(exchange: GitExchange) -> Freshness:
-    """Parses the freshness headers. A repeated header is refused, because ``GitExchange`` joins its values with commas."""
+    """Parses the freshness headers.
+    A repeated header is refused, because ``GitExchange`` joins its values with commas."""
     consistency = exchange.headers.get(_CONSISTENCY)
     min_version = exchange.headers.get(_MIN_VERSION)
     return freshness_of(

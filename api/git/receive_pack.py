@@ -1,7 +1,7 @@
 """Serves a push: reads its commands, passes them and the pack to the node, and reports the outcome.
 
-The node decides everything (``node/service/write/push.py``). dulwich's own receive-pack handler must not be used: it says "ok"
-for updates whose compare-and-swap failed, and has no quarantine.
+The node decides everything (``node/service/write/push.py``). dulwich's own receive-pack handler
+must not be used: it says "ok" for updates whose compare-and-swap failed, and has no quarantine.
 """
 
 import asyncio
@@ -47,16 +47,19 @@ from node.service.write.repeats import digest_of_client, key_of
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0
-"""Limits on discarding the unread request body. They apply when a push is refused or needs no pack."""
+"""Limits on discarding the unread request body.
+They apply when a push is refused or needs no pack."""
 
 LINGER_S = 600.0
-"""How long the rest of a large body is drained after the report, because git sends its whole pack before it starts to read."""
+"""How long the rest of a large body is drained after the report, because git sends its whole pack
+before it starts to read."""
 LINGER_BYTES = 1024**4
-"""The drain limit is effectively infinite, so that even a client far above ``pack_bytes_max`` sees why its push failed."""
+"""The drain limit is effectively infinite, so that even a client far above ``pack_bytes_max`` sees
+why its push failed."""
 
 USE_IMPORT = (
-    "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO, "
-    "which copies all refs of PATH and its default branch, so use a clone without private branches or stashes"
+    "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO, which copies all refs "
+    "of PATH and its default branch, so use a clone without private branches or stashes"
 )
 
 _NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
@@ -70,10 +73,17 @@ _RESULTS: Mapping[OutcomeKind, RequestResult] = {
 
 
 async def receive_pack(
-    exchange: GitExchange, service: Service, config: Config, budget: Budget, name: RepositoryName, by: Credential
+    exchange: GitExchange,
+    service: Service,
+    config: Config,
+    budget: Budget,
+    name: RepositoryName,
+    by: Credential,
 ) -> None:
     """Answer ``POST …/git-receive-pack`` for a repository that exists."""
-    pieces = exchange.body.pieces(config.push_commands_bytes_max + config.pack_bytes_max, "the pack", USE_IMPORT)
+    pieces = exchange.body.pieces(
+        config.push_commands_bytes_max + config.pack_bytes_max, "the pack", USE_IMPORT
+    )
     with Share(budget, config.push_commands_bytes_max) as share:
         async with aclosing(pieces):
             request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
@@ -86,9 +96,15 @@ async def receive_pack(
 
 
 async def answer_repeat(
-    exchange: GitExchange, service: Service, config: Config, budget: Budget, name: RepositoryName, by: Credential
+    exchange: GitExchange,
+    service: Service,
+    config: Config,
+    budget: Budget,
+    name: RepositoryName,
+    by: Credential,
 ) -> bool:
-    """Answers a client that may no longer push, if its request repeats a committed push. Returns whether it did."""
+    """Answers a client that may no longer push, if its request repeats a committed push.
+    Returns whether it did."""
     with Share(budget, config.push_commands_bytes_max) as share:
         outcome = None
         bytes_max = config.push_commands_bytes_max + config.pack_bytes_max
@@ -112,7 +128,8 @@ async def answer_push(
     head: bytes,
     pieces: AsyncIterator[bytes],
 ) -> None:
-    """Runs the push and sends the report. ``head`` is the part of the pack already read, and ``pieces`` is the rest."""
+    """Runs the push and sends the report.
+    ``head`` is the part of the pack already read, and ``pieces`` is the rest."""
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
     pack = _pack(exchange, request, head, pieces, band)
     outcome, written_as = await _push(exchange, service, name, by, request, pack, band)
@@ -132,23 +149,44 @@ async def _answer(
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         exchange.linger = (LINGER_BYTES, LINGER_S)
     url = exchange.site_url
-    notice = unknown_notice(outcome, url) if request.side_band and request.shows_missing_status else ""
-    said = report(request.commands, outcome, atomic=request.atomic, url=url, written_as=written_as, omit_unknown=bool(notice))
+    notice = (
+        unknown_notice(outcome, url) if request.side_band and request.shows_missing_status else ""
+    )
+    said = report(
+        request.commands,
+        outcome,
+        atomic=request.atomic,
+        url=url,
+        written_as=written_as,
+        omit_unknown=bool(notice),
+    )
     result = f"gitquorum: {notice}" if notice else remark(outcome, region_of(name))
-    lines = (_missing(request.commands, written_as), result, _renamed(outcome, written_as), exchange.warning, exchange.moved)
+    lines = (
+        _missing(request.commands, written_as),
+        result,
+        _renamed(outcome, written_as),
+        exchange.warning,
+        exchange.moved,
+    )
     remarks = "\n".join(filter(None, lines))
     await band.finish(said if request.wants_report else b"", remarks)
 
 
 async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
-    """Refuses a push on the error side-band. git would hide an HTTP error's text, and a push report must list every ref."""
+    """Refuses a push on the error side-band. git would hide an HTTP error's text, and a push report
+    must list every ref."""
     exchange.log_entry.refuse(what)
     exchange.linger = (LINGER_BYTES, LINGER_S)
-    await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
+    await exchange.answer(
+        HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT
+    )
 
 
-async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[CommandList, bytes]:
-    """Reads the push commands. Also returns any pack bytes that were read along with the commands."""
+async def read_commands(
+    pieces: AsyncIterator[bytes], bytes_max: int, share: Share
+) -> tuple[CommandList, bytes]:
+    """Reads the push commands.
+    Also returns any pack bytes that were read along with the commands."""
     parser = PushRequestParser(bytes_max)
     try:
         async for piece in pieces:
@@ -158,14 +196,21 @@ async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Sha
                 return request, parser.rest()
             await share.charge(len(piece))
     except TooManyBytes:
-        raise TooManyBytes(f"the list of refs exceeds {bytes_max} bytes: push fewer refs at a time") from None
+        raise TooManyBytes(
+            f"the list of refs exceeds {bytes_max} bytes: push fewer refs at a time"
+        ) from None
     raise BadPushRequest("the request ends in the middle of its commands")
 
 
 async def _pack(
-    exchange: GitExchange, request: CommandList, head: bytes, pieces: AsyncIterator[bytes], band: SideBand
+    exchange: GitExchange,
+    request: CommandList,
+    head: bytes,
+    pieces: AsyncIterator[bytes],
+    band: SideBand,
 ) -> AsyncIterator[bytes]:
-    """Yields the pack that follows the commands. Afterwards it starts sending keepalives, because the client is waiting."""
+    """Yields the pack that follows the commands.
+    Afterwards it starts sending keepalives, because the client is waiting."""
     if request.sends_pack:
         yield head
         async for piece in pieces:
@@ -186,8 +231,9 @@ async def _push(
     pack: AsyncIterator[bytes],
     band: SideBand,
 ) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
-    """Returns the outcome or error, and ``Translated.written_as``. If the response has not started, most errors are raised
-    instead. For stock git they are always returned, because stock git hides the text of an HTTP error."""
+    """Returns the outcome or error, and ``Translated.written_as``. If the response has not started,
+    most errors are raised instead. For stock git they are always returned, because stock git hides
+    the text of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
     repeats = service.writes.repeats
@@ -198,8 +244,12 @@ async def _push(
         if any(map(needs_translation, commands)):
             try:
                 async with repeats.receiving(arrival):
-                    register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
-                    commands, written_as = await asyncio.to_thread(translate, commands, register.refs)
+                    register = await service.reads.read(
+                        name, Consistency.LINEARIZABLE, client=exchange.client
+                    )
+                    commands, written_as = await asyncio.to_thread(
+                        translate, commands, register.refs
+                    )
             except NodeError as error:
                 if not exchange.may_be_repeat:
                     raise
@@ -223,9 +273,13 @@ async def _push(
         )
         outcome = await service.pushes.push(push, by)
     except ClientLeft:
-        raise ClientGone("the client hung up while its push was waiting; nothing was written") from None
+        raise ClientGone(
+            "the client hung up while its push was waiting; nothing was written"
+        ) from None
     except PackRefused as error:
-        return (PackRefused(f"{error}; {USE_IMPORT}") if isinstance(error, PackTooLarge) else error), {}
+        return (
+            PackRefused(f"{error}; {USE_IMPORT}") if isinstance(error, PackTooLarge) else error
+        ), {}
     except (DiskRefused, PreReceiveFailed) as error:
         return error, {}
     except NodeError as error:
@@ -238,7 +292,9 @@ async def _push(
     return outcome, written_as
 
 
-def _arrival(exchange: GitExchange, name: RepositoryName, by: Credential, request: CommandList) -> Arrival:
+def _arrival(
+    exchange: GitExchange, name: RepositoryName, by: Credential, request: CommandList
+) -> Arrival:
     """The key covers the commands before their translation, which depends on the refs."""
     client = digest_of_client(by)
     key = key_of(client, request.commands, (*sorted(request.capabilities), b"", *request.options))
@@ -246,32 +302,45 @@ def _arrival(exchange: GitExchange, name: RepositoryName, by: Credential, reques
 
 
 def _missing(commands: Sequence[Command], written_as: Mapping[str, str | None]) -> str:
-    """Returns git's warning if the client deletes a ref that does not exist. Otherwise returns an empty string."""
+    """Returns git's warning if the client deletes a ref that does not exist.
+    Otherwise returns an empty string."""
     deletes_missing = any(command.deletes and command.ref in written_as for command in commands)
     return "warning: deleting a non-existent ref" if deletes_missing else ""
 
 
 def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None]) -> str:
-    """Returns a notice for the user if conflict refs were stored under new names. Otherwise returns an empty string."""
+    """Returns a notice for the user if conflict refs were stored under new names.
+    Otherwise returns an empty string."""
     if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.COMMITTED:
         return ""
     copies = set(filter(None, written_as.values())).difference(ref for ref, _ in outcome.rejections)
-    return f"gitquorum: conflict refs that this repository lacked are stored below {RECOVERED_PREFIX}" if copies else ""
+    return (
+        f"gitquorum: conflict refs that this repository lacked are stored below {RECOVERED_PREFIX}"
+        if copies
+        else ""
+    )
 
 
 def _note(log_entry: RequestLogEntry, outcome: Outcome | NodeError) -> None:
-    """Records the reported outcome in the request log (W1). A push counts as ok if any of its refs was written."""
+    """Records the reported outcome in the request log (W1).
+    A push counts as ok if any of its refs was written."""
     log_entry.answered_at = monotonic()
     match outcome:
         case Outcome():
             log_entry.transaction = outcome.txn
             if outcome.kind is not OutcomeKind.COMMITTED:
                 log_entry.record(
-                    _RESULTS[outcome.kind], outcome.reason or next((reason for _, reason in outcome.rejections), "")
+                    _RESULTS[outcome.kind],
+                    outcome.reason or next((reason for _, reason in outcome.rejections), ""),
                 )
         case AccessRefused():
-            log_entry.record("failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome))
+            log_entry.record(
+                "failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome)
+            )
         case _:
             log_entry.record(
-                "refused" if isinstance(outcome, PackRefused | LimitExceeded | RepositoryAbsent) else "failed", str(outcome)
+                "refused"
+                if isinstance(outcome, PackRefused | LimitExceeded | RepositoryAbsent)
+                else "failed",
+                str(outcome),
             )

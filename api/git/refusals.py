@@ -1,7 +1,7 @@
 """Sends a refusal in a form that stock git prints.
 
-If a POST fails, git shows only the status code. So it gets status 200, with the reason in an ``ERR`` packet for a fetch, or on
-the error side-band for a push. Other clients get the real status.
+If a POST fails, git shows only the status code. So it gets status 200, with the reason in an
+``ERR`` packet for a fetch, or on the error side-band for a push. Other clients get the real status.
 """
 
 from http import HTTPStatus
@@ -16,7 +16,8 @@ from node.common.text.printable import printable_lines
 REASON_BYTES_MAX = 1000
 
 OVERSIZED_LINGER = (1024**3, 60.0)
-"""How many bytes of an oversized fetch are drained, and for how long. Git reads no response until it has sent its request."""
+"""How many bytes of an oversized fetch are drained, and for how long.
+Git reads no response until it has sent its request."""
 
 
 async def refuse(exchange: GitExchange, path: str, problem: Problem) -> None:
@@ -31,7 +32,10 @@ async def refuse(exchange: GitExchange, path: str, problem: Problem) -> None:
     elif in_band and oversized:
         await refuse_oversized(exchange, problem)
     elif in_band and path.endswith(".git/git-receive-pack"):
-        # No ref is reported as rejected, because an earlier copy of this request may have been committed.
-        await exchange.refuse(problem, in_band=(side_band.RESULT, pkt(b"\x03%b\n" % reason) + FLUSH_PKT))
+        # No ref is reported as rejected, because an earlier copy of this request may have been
+        # committed.
+        await exchange.refuse(
+            problem, in_band=(side_band.RESULT, pkt(b"\x03%b\n" % reason) + FLUSH_PKT)
+        )
     else:
         await exchange.refuse(problem)

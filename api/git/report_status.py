@@ -1,7 +1,8 @@
 """Formats the result of a push for each ref. Does no I/O.
 
-The format is "Report Status" in gitprotocol-pack(5), with git's own messages where they exist. Version 2 of the format only
-adds optional lines for refs that the server has renamed, and this server does not send such lines.
+The format is "Report Status" in gitprotocol-pack(5), with git's own messages where they exist.
+Version 2 of the format only adds optional lines for refs that the server has renamed, and this
+server does not send such lines.
 """
 
 from collections.abc import Mapping, Sequence
@@ -34,18 +35,24 @@ def report(
     written_as: Mapping[str, str | None] = MappingProxyType({}),
     omit_unknown: bool = False,
 ) -> bytes:
-    """Returns the unpack status, then one line per command. If the outcome is unknown, the user is told to look it up at
-    ``url``, this node's URL. ``written_as`` maps pushed refs to their stored names (``unadvertised_refs.py``).
+    """Returns the unpack status, then one line per command. If the outcome is unknown, the user is
+    told to look it up at ``url``, this node's URL. ``written_as`` maps pushed refs to their stored
+    names (``unadvertised_refs.py``).
 
-    The format has only "ok" and "ng", and git prints "remote rejected" for the latter. With ``omit_unknown``, a ref whose
-    outcome is unknown gets no line, so that git prints "remote failure". The caller must then show ``unknown_notice``."""
+    The format has only "ok" and "ng", and git prints "remote rejected" for the latter. With
+    ``omit_unknown``, a ref whose outcome is unknown gets no line, so that git prints "remote
+    failure". The caller must then show ``unknown_notice``."""
     match outcome:
         case Outcome():
             unpack = "ok"
             reasons = _reasons(commands, outcome, atomic=atomic, url=url)
             rejected: dict[str, str] = dict(outcome.rejections)
-            reasons |= {ref: rejected[copy] for ref, copy in written_as.items() if copy and copy in rejected}
-            reasons |= {ref: None for ref, copy in written_as.items() if copy is None and not atomic}
+            reasons |= {
+                ref: rejected[copy] for ref, copy in written_as.items() if copy and copy in rejected
+            }
+            reasons |= {
+                ref: None for ref, copy in written_as.items() if copy is None and not atomic
+            }
             if omit_unknown and (notice := unknown_notice(outcome, url)):
                 commands = [command for command in commands if reasons[command.ref] != notice]
         case Busy():
@@ -61,16 +68,25 @@ def report(
     for command in commands:
         ref = command.ref.encode("utf-8", "surrogateescape")
         reason = reasons[command.ref]
-        lines.append(pkt(b"ok " + ref + b"\n" if reason is None else b"ng " + ref + b" " + _one_line(reason) + b"\n"))
+        lines.append(
+            pkt(
+                b"ok " + ref + b"\n"
+                if reason is None
+                else b"ng " + ref + b" " + _one_line(reason) + b"\n"
+            )
+        )
     return b"".join((*lines, FLUSH_PKT))
 
 
-def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url: str) -> dict[str, str | None]:
+def _reasons(
+    commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url: str
+) -> dict[str, str | None]:
     """Maps each ref to the reason why it was not written, or to None if it was."""
     rejected: dict[str, str] = dict(outcome.rejections)
     if outcome.kind is OutcomeKind.COMMITTED:
         others = None
-    elif outcome.kind is OutcomeKind.UNKNOWN:  # never report "failed" for a push that may still be committed
+    elif outcome.kind is OutcomeKind.UNKNOWN:
+        # Never report "failed" for a push that may still be committed.
         others = unknown_notice(outcome, url)
     elif outcome.kind is OutcomeKind.REJECTED and atomic and rejected:
         others = ATOMIC_FAILED
@@ -80,25 +96,36 @@ def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url
 
 
 def unknown_notice(outcome: Outcome | NodeError, url: str) -> str:
-    """Tells the user how to learn an unknown outcome. Returns an empty string for any other outcome."""
+    """Tells the user how to learn an unknown outcome.
+    Returns an empty string for any other outcome."""
     if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.UNKNOWN:
         return ""
     if not (outcome.txn and outcome.sent):  # there is nothing to look up
         return f"outcome unknown: {outcome.reason}"
-    notice = f"outcome unknown, transaction {outcome.txn}; it is being settled, see {url}{transaction_path(outcome)}"
+    notice = (
+        f"outcome unknown, transaction {outcome.txn}; it is being settled, "
+        f"see {url}{transaction_path(outcome)}"
+    )
     return f"{notice} ({outcome.reason})" if outcome.reason else notice
 
 
 def remark(outcome: Outcome | NodeError, outpost: str = "") -> str:
     """Returns a line that tells the user how many voters committed the push, or an empty string."""
-    if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.COMMITTED or outcome.position is None:
+    if (
+        not isinstance(outcome, Outcome)
+        or outcome.kind is not OutcomeKind.COMMITTED
+        or outcome.position is None
+    ):
         return ""
     where = f"taken by the outpost {outpost}, not home yet: " if outpost else ""
     return (
-        f"gitquorum: {where}version {outcome.position.version} committed on {outcome.confirmed}/{outcome.voters} "
-        f"(quorum {outcome.quorum}) tx {outcome.txn}"
+        f"gitquorum: {where}version {outcome.position.version} committed on "
+        f"{outcome.confirmed}/{outcome.voters} (quorum {outcome.quorum}) tx {outcome.txn}"
     )
 
 
 def _one_line(text: str) -> bytes:
-    return printable(" ".join(text.split())[:REASON_LENGTH_MAX]).encode("utf-8", "replace") or b"refused"
+    return (
+        printable(" ".join(text.split())[:REASON_LENGTH_MAX]).encode("utf-8", "replace")
+        or b"refused"
+    )

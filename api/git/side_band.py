@@ -1,9 +1,10 @@
 """Streams the response to a push: progress lines, keepalives, and finally the report.
 
-In git's side-band-64k, band 1 carries the report and band 2 carries messages for the user (``remote: …``). Nothing is sent
-until there is output, so a quick push is answered in one piece. A slow push says every second what it waits for. A quiet client
-gets an empty packet instead, as with git's ``receive.keepAlive``. These writes keep proxies connected, and reveal that the
-client has left. If the client only stops reading, the response is dropped and the push continues.
+In git's side-band-64k, band 1 carries the report and band 2 carries messages for the user
+(``remote: …``). Nothing is sent until there is output, so a quick push is answered in one piece. A
+slow push says every second what it waits for. A quiet client gets an empty packet instead, as with
+git's ``receive.keepAlive``. These writes keep proxies connected, and reveal that the client has
+left. If the client only stops reading, the response is dropped and the push continues.
 """
 
 import asyncio
@@ -19,19 +20,23 @@ from node.service.write.client_wait import ClientWait
 RESULT = b"application/x-git-receive-pack-result"
 PROGRESS_S = 1.0
 KEEPALIVE_S = 5.0
-"""The interval for clients other than git. They may use the status and the headers, which the first packet fixes too early."""
+"""The interval for clients other than git.
+They may use the status and the headers, which the first packet fixes too early."""
 KEEPALIVE_PKT = b"0005\x01"
 LINE_BYTES_MAX = 1000
 PENDING_BYTES_MAX = 64 * 1024
-"""Messages are dropped once this much output is waiting for a slow client. The report is never dropped."""
+"""Messages are dropped once this much output is waiting for a slow client.
+The report is never dropped."""
 
 _DATA_MAX = PACKET_BYTES_MAX - 5
 _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
-"""Matches color codes, the only control sequences allowed in the output of an operator's ``pre_receive`` program."""
+"""Matches color codes, the only control sequences allowed in the output of an operator's
+``pre_receive`` program."""
 
 
 class SideBand:
-    """The response to one push. If the client did not request side-bands (``enabled``), only the plain report is sent."""
+    """The response to one push.
+    If the client did not request side-bands (``enabled``), only the plain report is sent."""
 
     def __init__(self, exchange: GitExchange, *, enabled: bool, quiet: bool) -> None:
         self.wait = ClientWait()
@@ -56,13 +61,15 @@ class SideBand:
         self._flush_soon()
 
     def keep_alive(self) -> None:
-        """Starts sending progress or keepalive packets, and watching for a disconnect. The request must have been read."""
+        """Starts sending progress or keepalive packets, and watching for a disconnect.
+        The request must have been read."""
         if self._timer is None:
             loop = asyncio.get_running_loop()
             self._timer = loop.call_later(self._interval_s, self._tick, loop.time())
 
     async def finish(self, report: bytes, remark: str) -> None:
-        """Sends pending output, then ``remark``, then the report. git shows ``remark`` as hook output, even in quiet mode.
+        """Sends pending output, then ``remark``, then the report. git shows ``remark`` as hook
+        output, even in quiet mode.
 
         Raises:
             ClientStalled: the client has stopped reading.
@@ -70,7 +77,10 @@ class SideBand:
         await self.close()
         self._add(remark)
         if self._enabled:
-            self._pending += b"".join(pkt(b"\x01" + report[at : at + _DATA_MAX]) for at in range(0, len(report), _DATA_MAX))
+            self._pending += b"".join(
+                pkt(b"\x01" + report[at : at + _DATA_MAX])
+                for at in range(0, len(report), _DATA_MAX)
+            )
             self._pending += FLUSH_PKT
         else:
             self._pending += report
@@ -98,7 +108,9 @@ class SideBand:
         for line in text.splitlines():
             parts = _COLOR.split(line[:LINE_BYTES_MAX])
             parts[::2] = map(printable_lines, parts[::2])
-            packet = pkt(b"\x02" + "".join(parts).encode("utf-8", "replace")[:LINE_BYTES_MAX] + b"\n")
+            packet = pkt(
+                b"\x02" + "".join(parts).encode("utf-8", "replace")[:LINE_BYTES_MAX] + b"\n"
+            )
             if len(self._pending) + len(packet) <= PENDING_BYTES_MAX:
                 self._pending += packet
 
@@ -109,7 +121,10 @@ class SideBand:
             self._watcher = loop.create_task(self._watch())
         if self._enabled and not self._pending:
             # After a carriage return, git's next line replaces this one.
-            line = f"\x02gitquorum: the push waits for {self.wait.what} ({loop.time() - began_at:.0f} s)\r"
+            line = (
+                f"\x02gitquorum: the push waits for {self.wait.what} "
+                f"({loop.time() - began_at:.0f} s)\r"
+            )
             self._pending += KEEPALIVE_PKT if self._quiet else pkt(line.encode())
             self._flush_soon()
 

@@ -7,8 +7,8 @@
     GET  bundles/…                             bundles.py        cacheable bundle files
 
 This module handles paths and headers. It leaves all access to disk and git to the node's services.
-Other paths under ``.git/`` belong to the dumb protocol, which is not served: it would expose the files of a lagging replica.
-References: gitprotocol-http(5), git-http-backend(1).
+Other paths under ``.git/`` belong to the dumb protocol, which is not served: it would expose the
+files of a lagging replica. References: gitprotocol-http(5), git-http-backend(1).
 """
 
 import re
@@ -54,7 +54,10 @@ class SmartHttp:
         self._service = service
         self._config = config
         self.rate_limiter = RateLimiter(config)
-        self.budget = Budget(max(config.fetch_request_bytes_max, config.push_commands_bytes_max), config.connections_max)
+        self.budget = Budget(
+            max(config.fetch_request_bytes_max, config.push_commands_bytes_max),
+            config.connections_max,
+        )
         """The memory budget for requests. SSH shares both this budget and the rate limiter."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -66,7 +69,8 @@ class SmartHttp:
                 if isinstance(error, ClientGone):
                     exchange.log_entry.record("left", str(error))
                     return
-                if exchange.started:  # leave the response truncated, so that the client detects the failure
+                # Leave the response truncated, so that the client detects the failure.
+                if exchange.started:
                     exchange.log_entry.alias = "answer cut short"
                     exchange.log_entry.refuse(problem_of(error))
                     return
@@ -112,10 +116,15 @@ class SmartHttp:
         else:
             raise git_problem("dumb-http")
 
-    async def _answer_repeat(self, exchange: GitExchange, scope: Scope, name: RepositoryName, refused: AccessRefused) -> bool:
-        """Answers the repeat of a committed push whose client may now only read, as in an archived repository. Returns False
-        for any other request."""
-        if not (exchange.may_be_repeat and exchange.stock_git) or refused.decision.answer is not Ruling.FORBIDDEN:
+    async def _answer_repeat(
+        self, exchange: GitExchange, scope: Scope, name: RepositoryName, refused: AccessRefused
+    ) -> bool:
+        """Answers the repeat of a committed push whose client may now only read, as in an archived
+        repository. Returns False for any other request."""
+        if (
+            not (exchange.may_be_repeat and exchange.stock_git)
+            or refused.decision.answer is not Ruling.FORBIDDEN
+        ):
             return False
         access = self._service.access
         by = await self._credential(scope)
@@ -125,7 +134,9 @@ class SmartHttp:
         await require_local(name.key)
         return await answer_repeat(exchange, self._service, self._config, self.budget, name, by)
 
-    async def _serve_bundle(self, exchange: GitExchange, scope: Scope, name: RepositoryName, tag: str, sha256: str) -> None:
+    async def _serve_bundle(
+        self, exchange: GitExchange, scope: Scope, name: RepositoryName, tag: str, sha256: str
+    ) -> None:
         try:
             name, _ = await self._admit(exchange, scope, name, "git-upload-pack", "bundle")
         except Elsewhere as elsewhere:
@@ -133,7 +144,9 @@ class SmartHttp:
             raise
         self._require_keeper(name.key, tag)
         register = await reads.to_fetch(self._service, exchange, name, reads.freshness(exchange))
-        await exchange.until_gone(bundles.send_bundle(exchange, self._service, name, register, sha256))
+        await exchange.until_gone(
+            bundles.send_bundle(exchange, self._service, name, register, sha256)
+        )
 
     def _require_keeper(self, repository: RepoId, tag: str) -> None:
         keeper = self._service.bundles.keeper(repository, tag)
@@ -141,10 +154,16 @@ class SmartHttp:
             require_node(repository, keeper)
 
     async def _admit(
-        self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, kind: ReadKind | None
+        self,
+        exchange: GitExchange,
+        scope: Scope,
+        name: RepositoryName,
+        service: str,
+        kind: ReadKind | None,
     ) -> tuple[RepositoryName, Credential]:
-        """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. Without a
-        ``kind``, the access is not logged. That suits the v2 capability advertisement, which reveals no refs or objects."""
+        """Authorizes the request, and returns the resolved name and the credential. Raises
+        ``AccessRefused``. Without a ``kind``, the access is not logged. That suits the v2
+        capability advertisement, which reveals no refs or objects."""
         access = self._service.access
         by = await self._credential(scope)
         name = nearest(access, await access.resolve(name, by), scope)
@@ -153,41 +172,64 @@ class SmartHttp:
         exchange.warning = warning(who, access.now)
         self.rate_limiter.count(exchange.client)
         if kind:
-            note(access, who, service, name.key, scope, reads=service == "git-upload-pack", kind=kind)
+            note(
+                access, who, service, name.key, scope, reads=service == "git-upload-pack", kind=kind
+            )
         return name, by
 
     async def _credential(self, scope: Scope) -> Credential:
-        given = [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"]
+        given = [
+            value.decode("latin-1")
+            for header, value in scope["headers"]
+            if header == b"authorization"
+        ]
         return await self._service.access.credential(secret_of(given, basic=True))
 
-    async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str, by: Credential) -> None:
+    async def _advertise(
+        self, exchange: GitExchange, name: RepositoryName, service: str, by: Credential
+    ) -> None:
         fresh = reads.freshness(exchange)
         head = pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
             register = await reads.to_push(self._service, exchange, name, fresh)
             self._service.writes.repeats.advertised(register, by)
-            pieces = advertise.receive_pack(register, head, exchange.headers.get(b"user-agent", b""))
+            pieces = advertise.receive_pack(
+                register, head, exchange.headers.get(b"user-agent", b"")
+            )
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)
             offered = bundles.offered(self._service, self._config, name, register)
             pieces = iter((head + advertise.upload_pack_v2(register, bundles=offered),))
         else:
             register = await reads.to_fetch(self._service, exchange, name, fresh)
-            pieces = await advertise.prepared(lambda each: advertise.upload_pack_v0(each, head), register)
+            pieces = await advertise.prepared(
+                lambda each: advertise.upload_pack_v0(each, head), register
+            )
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
 
-    async def _serve(self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential) -> None:
+    async def _serve(
+        self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential
+    ) -> None:
         fresh = reads.freshness(exchange)
         if what == "git-upload-pack":
             version = _protocol_version(exchange)
 
             async def read() -> Register:
-                """Checks access again, because access may have been revoked while the client was slowly sending its request."""
+                """Checks access again, because access may have been revoked while the client was
+                slowly sending its request."""
                 await self._service.access.require(await self._credential(scope), GIT[what], name)
                 return await reads.to_fetch(self._service, exchange, name, fresh)
 
-            bundle_list = partial(bundles.bundle_list, self._service, self._config, name, base_url(self._config, scope))
-            await upload_pack(exchange, self._service, self._config, self.budget, version, read, bundle_list)
+            bundle_list = partial(
+                bundles.bundle_list,
+                self._service,
+                self._config,
+                name,
+                base_url(self._config, scope),
+            )
+            await upload_pack(
+                exchange, self._service, self._config, self.budget, version, read, bundle_list
+            )
             return
         await reads.find(self._service, exchange, name)
         await receive_pack(exchange, self._service, self._config, self.budget, name, by)
@@ -208,7 +250,9 @@ def _check_media_type(exchange: GitExchange, service: str) -> None:
 @lru_cache(maxsize=16)
 def _service(query: bytes) -> str:
     try:
-        fields = parse_qs(query.decode("ascii"), keep_blank_values=True, max_num_fields=QUERY_FIELDS_MAX)
+        fields = parse_qs(
+            query.decode("ascii"), keep_blank_values=True, max_num_fields=QUERY_FIELDS_MAX
+        )
     except ValueError:
         raise git_problem("unsupported-service", "invalid query string") from None
     match fields.get("service"):
@@ -221,6 +265,7 @@ def _service(query: bytes) -> str:
 
 
 def _protocol_version(exchange: GitExchange) -> int:
-    """Parses ``Git-Protocol``, a colon-separated list. Version 1 only adds a version line, and is served as version 0."""
+    """Parses ``Git-Protocol``, a colon-separated list.
+    Version 1 only adds a version line, and is served as version 0."""
     words = exchange.headers.get(b"git-protocol", b"").split(b":")
     return 2 if b"version=2" in words else 0

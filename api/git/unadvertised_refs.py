@@ -1,11 +1,13 @@
-"""Translates push commands for refs that were not advertised: missing refs that the client deletes, and kept refs.
+"""Translates push commands for refs that were not advertised: missing refs that the client deletes,
+and kept refs.
 
 Deleting a missing ref succeeds with a warning and writes nothing, as in git.
 
 A kept ref is a conflict ref, or a copy of one below ``refs/recovered/``.
-``git push --mirror`` and ``--prune`` delete every advertised ref that the client lacks, and a kept ref may be the only ref to
-an acknowledged push. So kept refs are not advertised to pushes (``advertise.py``). git then sends zero as the old value when it
-deletes or pushes a kept ref. The old value is not needed, because a kept ref's name ends in the object id that it points to.
+``git push --mirror`` and ``--prune`` delete every advertised ref that the client lacks, and a kept
+ref may be the only ref to an acknowledged push. So kept refs are not advertised to pushes
+(``advertise.py``). git then sends zero as the old value when it deletes or pushes a kept ref. The
+old value is not needed, because a kept ref's name ends in the object id that it points to.
 """
 
 from collections import Counter
@@ -24,7 +26,8 @@ class Translated(NamedTuple):
 
     commands: Sequence[Command]
     written_as: Mapping[str, str | None]
-    """Maps each pushed ref to the name that is actually written, or to ``None`` if the pushed value is already stored."""
+    """Maps each pushed ref to the name that is actually written, or to ``None`` if the pushed value
+    is already stored."""
 
 
 def needs_translation(command: Command) -> bool:
@@ -32,10 +35,11 @@ def needs_translation(command: Command) -> bool:
 
 
 def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Translated:
-    """Translates push commands. ``refs`` must come from a linearizable read, because some commands succeed by them alone.
+    """Translates push commands. ``refs`` must come from a linearizable read, because some commands
+    succeed by them alone.
 
-    Only nodes may create conflict refs. So if a client pushes a new conflict ref, the ref is written under
-    ``refs/recovered/`` instead. The same happens when a backup is restored."""
+    Only nodes may create conflict refs. So if a client pushes a new conflict ref, the ref is
+    written under ``refs/recovered/`` instead. The same happens when a backup is restored."""
     times = Counter(command.ref for command in commands)
     translated: list[Command] = []
     written_as: dict[str, str | None] = {}

@@ -1,7 +1,9 @@
-"""Serves a fetch: validates the request, answers ``ls-refs`` in process, and streams everything else from ``git upload-pack``.
+"""Serves a fetch: validates the request, answers ``ls-refs`` in process, and streams everything
+else from ``git upload-pack``.
 
-The whole request is read first, within limits, and a process is spawned only if it is well-formed. The response is sent as fast
-as the client reads. The process ends when the response is complete, or when the client disconnects.
+The whole request is read first, within limits, and a process is spawned only if it is well-formed.
+The response is sent as fast as the client reads. The process ends when the response is complete, or
+when the client disconnects.
 """
 
 import asyncio
@@ -12,7 +14,15 @@ from api.git.advertise import ls_refs, prepared
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
-from api.git.fetch_request import BadFetchRequest, BundleUri, FetchRequest, LsRefs, Nothing, Objects, read_request
+from api.git.fetch_request import (
+    BadFetchRequest,
+    BundleUri,
+    FetchRequest,
+    LsRefs,
+    Nothing,
+    Objects,
+    read_request,
+)
 from api.git.pkt import FLUSH_PKT
 from api.request_log import RequestLogEntry, RequestResult
 from node.config import Config
@@ -26,10 +36,14 @@ from node.service.read.upload_pack import UploadPackRequest
 BundleList = Callable[[Register], Awaitable[bytes]]
 """Builds the response to ``bundle-uri``."""
 
-FETCH_LESS = "fetch fewer refs or files at a time, clone without --filter, or ask an operator to raise fetch_request_bytes_max"
+FETCH_LESS = (
+    "fetch fewer refs or files at a time, clone without --filter, "
+    "or ask an operator to raise fetch_request_bytes_max"
+)
 
 THREAD_ABOVE_BYTES = 256 * 1024
-"""A request above this size is parsed in a thread, because parsing 16 MiB of haves takes a quarter of a second."""
+"""A request above this size is parsed in a thread, because parsing 16 MiB of haves takes a quarter
+of a second."""
 
 
 async def upload_pack(
@@ -41,9 +55,12 @@ async def upload_pack(
     read: Callable[[], Awaitable[Register]],
     bundle_list: BundleList,
 ) -> None:
-    """Serves ``POST …/git-upload-pack``. ``read`` reads the repository at the requested consistency."""
+    """Serves ``POST …/git-upload-pack``.
+    ``read`` reads the repository at the requested consistency."""
     with Share(budget, config.fetch_request_bytes_max) as share:
-        body = await exchange.body.read_all(config.fetch_request_bytes_max, "the fetch request", share, FETCH_LESS)
+        body = await exchange.body.read_all(
+            config.fetch_request_bytes_max, "the fetch request", share, FETCH_LESS
+        )
         answering = answer_fetch(exchange, service, share, version, body, read, bundle_list)
         del body  # drop this reference, so that identical requests can share one copy
         await answering
@@ -58,7 +75,8 @@ async def answer_fetch(
     read: Callable[[], Awaitable[Register]],
     bundle_list: BundleList | None = None,
 ) -> None:
-    """Answers a fully received request. The caller has already counted the size of ``body`` against ``share``."""
+    """Answers a fully received request.
+    The caller has already counted the size of ``body`` against ``share``."""
     asked = await parse_request(body, version)
     if isinstance(asked, Objects):
         exchange.log_entry.classify(asked.kind, limited=asked.limited)
@@ -66,25 +84,37 @@ async def answer_fetch(
         exchange.log_entry.classify("refs" if isinstance(asked, LsRefs) else "negotiation")
         exchange.log_entry.route = "refs"
     register = await read()
-    if isinstance(asked, LsRefs | Objects) and asked.object_format and asked.object_format is not register.object_format:
+    if (
+        isinstance(asked, LsRefs | Objects)
+        and asked.object_format
+        and asked.object_format is not register.object_format
+    ):
         raise BadFetchRequest(
-            f"mismatched object format: server {register.object_format.value}; client {asked.object_format.value}"
+            f"mismatched object format: server {register.object_format.value}; "
+            f"client {asked.object_format.value}"
         )
     if isinstance(asked, Nothing):
         await exchange.answer(HTTPStatus.OK, RESULT, b"")
     elif isinstance(asked, BundleUri):
-        await exchange.answer(HTTPStatus.OK, RESULT, await bundle_list(register) if bundle_list else FLUSH_PKT)
+        await exchange.answer(
+            HTTPStatus.OK, RESULT, await bundle_list(register) if bundle_list else FLUSH_PKT
+        )
     elif isinstance(asked, LsRefs):
         service.fetches.expect_fetch(register)
-        await send_pieces(exchange, RESULT, await prepared(lambda each: ls_refs(each, asked), register))
+        await send_pieces(
+            exchange, RESULT, await prepared(lambda each: ls_refs(each, asked), register)
+        )
     else:
         body = share.one_copy((register.repository, version, asked.same), body)
         wanted = UploadPackRequest(body, "version=2" if version == 2 else "", asked.same)
-        await _stream(exchange, asked, service.fetches.upload_pack(register, wanted, client=exchange.client))
+        await _stream(
+            exchange, asked, service.fetches.upload_pack(register, wanted, client=exchange.client)
+        )
 
 
 async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterator[bytes]) -> None:
-    """Sends a response that was built in process. A short response is sent at once, and a long one at the client's pace."""
+    """Sends a response that was built in process.
+    A short response is sent at once, and a long one at the client's pace."""
     piece = next(pieces)
     following = next(pieces, None)
     if following is None:
@@ -106,25 +136,35 @@ async def parse_request(body: bytes, version: int) -> FetchRequest:
     return read_request(body, version)
 
 
-async def _stream(exchange: GitExchange, asked: Objects, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
-    """Streams the response until it ends or the client disconnects. A disconnect is noticed even while the client is queued.
-    The source of the response is always closed."""
+async def _stream(
+    exchange: GitExchange, asked: Objects, answer: AsyncIterator[bytes | Stored | Waiting]
+) -> None:
+    """Streams the response until it ends or the client disconnects. A disconnect is noticed even
+    while the client is queued. The source of the response is always closed."""
     try:
-        await exchange.until_gone(_send_all(FetchAnswer(exchange, asked), exchange.log_entry, answer))
+        await exchange.until_gone(
+            _send_all(FetchAnswer(exchange, asked), exchange.log_entry, answer)
+        )
     finally:
         if (close := getattr(answer, "aclose", None)) is not None:
             await close()
 
 
-async def _send_all(client: FetchAnswer, log_entry: RequestLogEntry, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
+async def _send_all(
+    client: FetchAnswer, log_entry: RequestLogEntry, answer: AsyncIterator[bytes | Stored | Waiting]
+) -> None:
     try:
         async for piece in answer:
             await (client.wait(piece) if isinstance(piece, Waiting) else client.write(piece))
     except NodeError as error:
-        log_entry.record(_result_of(error), f"the answer was cut short: {error}" if client.begun else str(error))
+        log_entry.record(
+            _result_of(error), f"the answer was cut short: {error}" if client.begun else str(error)
+        )
         log_entry.alias = "fetch cut short" if client.begun else ""
         if client.begun:
-            return  # leave the response truncated; if it ended normally, it would look complete to the client
+            # Leave the response truncated; if it ended normally, it would look complete to the
+            # client.
+            return
         if isinstance(error, FetchFailed) and error.answer:
             await client.write(error.answer)
         elif client.waited:

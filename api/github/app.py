@@ -1,4 +1,5 @@
-"""``/api/v3`` as an ASGI application: its routes, the rights that they need, and errors in GitHub's form."""
+"""``/api/v3`` as an ASGI application: its routes, the rights that they need, and errors in GitHub's
+form."""
 
 import re
 from collections.abc import Awaitable, Callable
@@ -28,7 +29,13 @@ from node.access.rules import Right
 
 
 class Route:
-    def __init__(self, method: str, path: str, needs: Needs, answer: Callable[[ApiRequest], Awaitable[ASGIApp]]) -> None:
+    def __init__(
+        self,
+        method: str,
+        path: str,
+        needs: Needs,
+        answer: Callable[[ApiRequest], Awaitable[ASGIApp]],
+    ) -> None:
         self.method = method
         self.needs = needs
         self.answer = answer
@@ -38,12 +45,17 @@ class Route:
 _ONE = "/repos/{owner}/{repo}"
 
 ROUTES = (
-    # The settings routes come first, because the branch route would also match a branch's protection URL.
-    *(Route(method, path, needs, partial(settings.serve, handler)) for method, path, needs, handler in settings.ROUTES),
+    # The settings routes come first, because the branch route would also match a branch's
+    # protection URL.
+    *(
+        Route(method, path, needs, partial(settings.serve, handler))
+        for method, path, needs, handler in settings.ROUTES
+    ),
     Route("GET", "/", EVERYBODY, root.links),
     Route("GET", "/meta", EVERYBODY, root.meta),
     Route("GET", "/rate_limit", EVERYBODY, root.rate_limit),
-    Route("POST", "/graphql", ANYBODY, graphql.answer),  # resolvers send REST requests, which are authorized separately
+    # Resolvers send REST requests, which are authorized separately.
+    Route("POST", "/graphql", ANYBODY, graphql.answer),
     Route("GET", "/repositories/{id}", EVERYBODY, repositories.by_id),
     Route("GET", "/user", ANYBODY, repositories.user),
     Route("GET", "/user/orgs", ANYBODY, repositories.organizations),
@@ -54,14 +66,18 @@ ROUTES = (
     Route("GET", "/users/{owner}/repos", EVERYBODY, repositories.index),
     Route("GET", "/orgs/{owner}", EVERYBODY, repositories.organization),
     Route("GET", "/orgs/{owner}/repos", EVERYBODY, repositories.index),
-    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service checks the right to create
+    # The service checks the right to create.
+    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),
     Route("GET", _ONE, FETCH, repositories.show),
     Route("DELETE", _ONE, ADMIN, repositories.delete),
-    Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),  # the service checks further rights
+    # The service checks further rights.
+    Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),
     Route("GET", _ONE + "/contents", FETCH, partial(contents.read_file, "contents")),
     Route("GET", _ONE + "/contents/{path:path}", FETCH, partial(contents.read_file, "contents")),
     Route("PUT", _ONE + "/contents/{path:path}", WRITE, partial(contents.write_file, "put_file")),
-    Route("DELETE", _ONE + "/contents/{path:path}", WRITE, partial(contents.write_file, "delete_file")),
+    Route(
+        "DELETE", _ONE + "/contents/{path:path}", WRITE, partial(contents.write_file, "delete_file")
+    ),
     Route("GET", _ONE + "/readme", FETCH, partial(contents.read_file, "readme")),
     Route("GET", _ONE + "/readme/{path:path}", FETCH, partial(contents.read_file, "readme")),
     Route("GET", _ONE + "/branches", FETCH, refs.branches),
@@ -76,7 +92,8 @@ ROUTES = (
     Route("GET", _ONE + "/releases/tags/{tag:path}", FETCH, releases.show),
     Route("GET", _ONE + "/releases/assets/{asset}", FETCH, releases.show_asset),
     Route("DELETE", _ONE + "/releases/assets/{asset}", WRITE, releases.delete_asset),
-    Route("GET", _ONE + "/releases/{release}", FETCH, releases.show),  # {release} is an ID or "latest"
+    # {release} is an ID or "latest".
+    Route("GET", _ONE + "/releases/{release}", FETCH, releases.show),
     Route("PATCH", _ONE + "/releases/{release}", WRITE, releases.update),
     Route("DELETE", _ONE + "/releases/{release}", WRITE, releases.delete),
     Route("GET", _ONE + "/releases/{release}/assets", FETCH, releases.assets),
@@ -112,9 +129,15 @@ ROUTES = (
 _ROOTS = frozenset(route.path.split("/")[3] for route in ROUTES) - {""}
 _ALIASES = {PREFIX: f"{PREFIX}/", graphql.PATH: f"{PREFIX}/graphql"}
 _BELOW_REPOSITORY = re.compile(rb"(.*?/api/v3/repos/[^/]+/[^/]+/[^/]+/)(.*)")
-_AFTER_CREATION = re.compile(rf"(PATCH|PUT|POST) {PREFIX}/repos/[^/]+/[^/]+(/topics|/pages|/vulnerability-alerts)?")
-"""Terraform sends these requests right after creating a repository. If one fails, it marks the repository as tainted."""
-_TAINTED = " If Terraform has just created this repository, the next apply DELETES it, unless you first run terraform untaint."
+_AFTER_CREATION = re.compile(
+    rf"(PATCH|PUT|POST) {PREFIX}/repos/[^/]+/[^/]+(/topics|/pages|/vulnerability-alerts)?"
+)
+"""Terraform sends these requests right after creating a repository.
+If one fails, it marks the repository as tainted."""
+_TAINTED = (
+    " If Terraform has just created this repository, the next apply DELETES it, "
+    "unless you first run terraform untaint."
+)
 _CONTROL = re.compile(r"[\x00-\x1f]")
 
 
@@ -135,11 +158,17 @@ class GitHubApi:
         self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
 
     def handles(self, scope: Scope) -> bool:
-        """Whether the request is for this API. A repository may be named ``api/v3``, and its pages belong to the web UI."""
-        if scope["path"] in root.OAUTH_PATHS or (scope["method"], scope["path"]) == ("POST", graphql.PATH):
+        """Whether the request is for this API. A repository may be named ``api/v3``, and its pages
+        belong to the web UI."""
+        if scope["path"] in root.OAUTH_PATHS or (scope["method"], scope["path"]) == (
+            "POST",
+            graphql.PATH,
+        ):
             return True
         path = f"{scope['path']}/"
-        return path.startswith(f"{PREFIX}/") and (path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope)))
+        return path.startswith(f"{PREFIX}/") and (
+            path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope))
+        )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         found = _BELOW_REPOSITORY.fullmatch(scope.get("raw_path") or b"")
@@ -156,17 +185,28 @@ class GitHubApi:
                 break
         else:
             raise root.not_offered(scope["path"])
-        request = Request({**scope, "method": method, "route": route, "path_params": found.groupdict()}, receive)
+        request = Request(
+            {**scope, "method": method, "route": route, "path_params": found.groupdict()}, receive
+        )
         await self._authorizer(request)
-        if method == "POST" and "origin" in request.headers:  # require JSON: other types can bypass the CORS preflight
+        # Require JSON: other types can bypass the CORS preflight.
+        if method == "POST" and "origin" in request.headers:
             check_media_type(request)
         if any(map(_CONTROL.search, request.query_params.values())):
-            raise problem("invalid-request", "The query string must not contain a control character.")
+            raise problem(
+                "invalid-request", "The query string must not contain a control character."
+            )
         given = request.headers.getlist
-        fresh = freshness_of(given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), self._backend.config)
-        async with self._backend.open(request, fresh, streams=route.answer is releases.upload_asset) as req:
+        fresh = freshness_of(
+            given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), self._backend.config
+        )
+        async with self._backend.open(
+            request, fresh, streams=route.answer is releases.upload_asset
+        ) as req:
             if req.media == "html":
-                raise problem("not-acceptable", f"gitquorum does not offer the {req.media} media type.")
+                raise problem(
+                    "not-acceptable", f"gitquorum does not offer the {req.media} media type."
+                )
             if route.answer is contents.archive and not req.signed_in:
                 self._rate_limiter.count_anonymous_archive(req.client)
             answer = await route.answer(req)
@@ -181,13 +221,23 @@ def _explain(error: Exception, scope: Scope) -> Response:
     kind = what.kind
     headers = dict(what.headers)
     detail = what.short_detail
-    body = {"message": detail, "documentation_url": kind.type, "status": str(kind.status), **what.fields}
+    body = {
+        "message": detail,
+        "documentation_url": kind.type,
+        "status": str(kind.status),
+        **what.fields,
+    }
     if kind.slug == "repository-absent":
         body["message"] = "Not Found"
     elif kind.slug == "unauthenticated":
         shown = any(name == b"authorization" for name, _ in scope["headers"])
-        body |= {"message": "Bad credentials" if shown else "Requires authentication", "detail": detail}
-    if from_terraform(Headers(scope=scope)) and _AFTER_CREATION.fullmatch(f"{scope['method']} {scope['path']}"):
+        body |= {
+            "message": "Bad credentials" if shown else "Requires authentication",
+            "detail": detail,
+        }
+    if from_terraform(Headers(scope=scope)) and _AFTER_CREATION.fullmatch(
+        f"{scope['method']} {scope['path']}"
+    ):
         body["message"] = f"{body['message']}{_TAINTED}"
     if kind.retry_after_s is not None:
         headers.setdefault("Retry-After", str(kind.retry_after_s))

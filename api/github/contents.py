@@ -26,7 +26,9 @@ COMMIT_FILES, COMPARED_COMMITS = 300, 250
 _AS_TEXT = ("diff", "patch")
 _DOWNLOAD = re.compile(rf"(.+\.\.\.{OID_PATTERN})\.(diff|patch)")
 """Matches the end of a comparison's ``diff_url`` or ``patch_url``."""
-_BELOW_COMMIT = re.compile(".+/(comments|pulls|branches-where-head|check-runs|check-suites|status|statuses)")
+_BELOW_COMMIT = re.compile(
+    ".+/(comments|pulls|branches-where-head|check-runs|check-suites|status|statuses)"
+)
 
 
 class _OnBranch(Struct):
@@ -40,9 +42,15 @@ class _OnTree(Struct):
 async def read_file(operation: str, req: ApiRequest) -> ASGIApp:
     rev = await req.revision(req.query("ref"))
     if not rev.oid:
-        reason = "This repository is empty." if req.is_empty else f"No commit found for the ref {rev.word}"
+        reason = (
+            "This repository is empty."
+            if req.is_empty
+            else f"No commit found for the ref {rev.word}"
+        )
         raise problem("content-absent", reason)
-    return await _json_or_raw(req, await req.run(operation, rev, req.parts.get("path", "").strip("/")))
+    return await _json_or_raw(
+        req, await req.run(operation, rev, req.parts.get("path", "").strip("/"))
+    )
 
 
 async def read_object(operation: str, req: ApiRequest) -> ASGIApp:
@@ -52,8 +60,12 @@ async def read_object(operation: str, req: ApiRequest) -> ASGIApp:
     if not rev.oid:
         req.require_refs()
         if operation == "blob":
-            raise problem("invalid-request", "The sha parameter must be the hexadecimal ID of a blob.")
-    return await _json_or_raw(req, await req.run(operation, rev, path.strip("/"), recursive=recursive))
+            raise problem(
+                "invalid-request", "The sha parameter must be the hexadecimal ID of a blob."
+            )
+    return await _json_or_raw(
+        req, await req.run(operation, rev, path.strip("/"), recursive=recursive)
+    )
 
 
 async def write_file(operation: str, req: ApiRequest) -> Response:
@@ -106,7 +118,9 @@ async def log(req: ApiRequest) -> Response:
     paging = req.paging()
     rev = await req.revision(req.query("sha"))
     path = req.query("path").strip("/")
-    result = await req.run("log", rev, path, page=paging.page, per_page=paging.size, filters=_filters(req))
+    result = await req.run(
+        "log", rev, path, page=paging.page, per_page=paging.size, filters=_filters(req)
+    )
     req.link(paging, result.total)
     return req.answer(result)
 
@@ -126,13 +140,21 @@ async def commit(req: ApiRequest) -> Response:
 
 
 async def compare(req: ApiRequest) -> Response:
-    """Compares two commits. If the client does not request a page, it gets the newest commits and no ``Link`` header."""
+    """Compares two commits.
+    If the client does not request a page, it gets the newest commits and no ``Link`` header."""
     found = _DOWNLOAD.fullmatch(req.parts["rev"])
     both, media = found.groups() if found else (req.parts["rev"], req.media)
     base, head = [await _compared(req, word) for word in both.rpartition("...")[::2]]
     paging = req.paging(COMPARED_COMMITS)
     paged = req.query("page") or req.query("per_page")
-    result = await req.run("compare", head, base=base, media=media, page=paging.page if paged else 0, per_page=paging.size)
+    result = await req.run(
+        "compare",
+        head,
+        base=base,
+        media=media,
+        page=paging.page if paged else 0,
+        per_page=paging.size,
+    )
     if paged:
         req.link(paging, result.total)
     return req.answer(result, media_type=TEXT if media in _AS_TEXT else JSON)
@@ -142,14 +164,21 @@ async def _compared(req: ApiRequest, text: str) -> Rev:
     """Resolves ``REV``, ``OWNER:REV`` or ``OWNER:REPO:REV``."""
     where, _, word = text.rpartition(":")
     names = req.full_name(req.register).lower(), f"{req.parts['owner']}/{req.parts['repo']}".lower()
-    if where and not any(f"{name}/".startswith(f"{where.lower().replace(':', '/')}/") for name in names):
-        raise problem("content-absent", "Not Found: gitquorum does not compare commits of different repositories.")
+    if where and not any(
+        f"{name}/".startswith(f"{where.lower().replace(':', '/')}/") for name in names
+    ):
+        raise problem(
+            "content-absent",
+            "Not Found: gitquorum does not compare commits of different repositories.",
+        )
     return await req.revision(word)
 
 
 async def archive_link(form: str, req: ApiRequest) -> Response:
     """Redirects to the archive, because some clients require a redirect here."""
-    return RedirectResponse(f"{req.api_url}/archive/{form}/{await _commit_id(req)}", 302, {"cache-control": "no-store"})
+    return RedirectResponse(
+        f"{req.api_url}/archive/{form}/{await _commit_id(req)}", 302, {"cache-control": "no-store"}
+    )
 
 
 async def archive(req: ApiRequest) -> ASGIApp:
@@ -187,6 +216,10 @@ def _filters(req: ApiRequest) -> tuple[str, ...]:
             try:
                 date = datetime.fromisoformat(value)
             except ValueError:
-                raise problem("invalid-request", f"{name} must be a time such as 2026-01-31T12:00:00Z.") from None
-            options.append(f"{option}={min(max(int(date.replace(tzinfo=date.tzinfo or UTC).timestamp()), 0), 2**31 - 1)}")
+                raise problem(
+                    "invalid-request", f"{name} must be a time such as 2026-01-31T12:00:00Z."
+                ) from None
+            options.append(
+                f"{option}={min(max(int(date.replace(tzinfo=date.tzinfo or UTC).timestamp()), 0), 2**31 - 1)}"
+            )
     return tuple(options)

@@ -1,5 +1,6 @@
-"""The additions to GitHub's release API that ``repo import`` uses: a release or an asset keeps its author and its dates, and
-records what it was copied from. Only an admin of the repository may state these, because they name another person."""
+"""The additions to GitHub's release API that ``repo import`` uses: a release or an asset keeps its
+author and its dates, and records what it was copied from. Only an admin of the repository may state
+these, because they name another person."""
 
 from typing import Annotated
 
@@ -40,6 +41,8 @@ def imported_in_query(req: ApiRequest) -> Imported | None:
 
 async def check_importer(req: ApiRequest) -> None:
     await req.service.access.require(req.by, Right.ADMIN, req.register.repository)
-    refusal = Feature.IMPORTED_RELEASES.refusal("An imported release", req.service.status.state().levels.active)
+    refusal = Feature.IMPORTED_RELEASES.refusal(
+        "An imported release", req.service.status.state().levels.active
+    )
     if refusal:
         raise problem("invalid-request", f"{refusal}.")

@@ -1,4 +1,5 @@
-"""Sends a REST request on a client's behalf. The request is authorized, logged, rate-limited and forwarded like any other."""
+"""Sends a REST request on a client's behalf.
+The request is authorized, logged, rate-limited and forwarded like any other."""
 
 import asyncio
 from urllib.parse import quote, urlencode
@@ -16,22 +17,44 @@ from api.web.page_request import SPENT
 from node.workers.pool import Spent
 
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
-_INHERITED = frozenset(b"host authorization private-token job-token deploy-token traceparent user-agent".split()) | {
-    _CONSISTENCY
-}
+_INHERITED = frozenset(
+    b"host authorization private-token job-token deploy-token traceparent user-agent".split()
+) | {_CONSISTENCY}
 
 
 async def call(
-    req: ApiRequest, method: str, path: str, body: object = None, *, local: bool = False, **query: object
+    req: ApiRequest,
+    method: str,
+    path: str,
+    body: object = None,
+    *,
+    local: bool = False,
+    **query: object,
 ) -> Response:
-    """Sends a request to a path below ``/api/v3``, and returns the response. ``local`` requests a read without a quorum."""
+    """Sends a request to a path below ``/api/v3``, and returns the response.
+    ``local`` requests a read without a quorum."""
     outer = req.request.scope
     content = b"" if body is None else msgspec.json.encode(body)
-    headers = [pair for pair in outer["headers"] if pair[0] in _INHERITED and not (local and pair[0] == _CONSISTENCY)]
-    headers += [(b"content-length", b"%d" % len(content)), (b"x-request-id", log_entry_of(outer).request_id.encode())]
+    headers = [
+        pair
+        for pair in outer["headers"]
+        if pair[0] in _INHERITED and not (local and pair[0] == _CONSISTENCY)
+    ]
+    headers += [
+        (b"content-length", b"%d" % len(content)),
+        (b"x-request-id", log_entry_of(outer).request_id.encode()),
+    ]
     headers += [(b"content-type", JSON.encode()), *([(_CONSISTENCY, b"local")] if local else [])]
-    scope = {name: outer.get(name) for name in ("type", "asgi", "http_version", "scheme", "server", "client")}
-    scope |= {"method": method, "path": PREFIX + path, "raw_path": quote(PREFIX + path).encode(), "headers": headers}
+    scope = {
+        name: outer.get(name)
+        for name in ("type", "asgi", "http_version", "scheme", "server", "client")
+    }
+    scope |= {
+        "method": method,
+        "path": PREFIX + path,
+        "raw_path": quote(PREFIX + path).encode(),
+        "headers": headers,
+    }
     scope[SITE] = chosen_site(req.config, outer)
     scope[SPENT] = outer.setdefault(SPENT, Spent())  # the reads of one query share its time limit
     received = asyncio.Queue[Message]()
@@ -43,6 +66,12 @@ async def call(
 
     await req.request.app(scope | {"query_string": urlencode(query).encode()}, received.get, send)
     if not sent or sent[-1].get("more_body", len(sent) == 1):
-        raise problem("no-answer", "The node that stores the repository did not finish its response.")
-    kept = {name.decode(): value.decode() for name, value in sent[0]["headers"] if name == b"retry-after"}
+        raise problem(
+            "no-answer", "The node that stores the repository did not finish its response."
+        )
+    kept = {
+        name.decode(): value.decode()
+        for name, value in sent[0]["headers"]
+        if name == b"retry-after"
+    }
     return Response(b"".join(each.get("body", b"") for each in sent), sent[0]["status"], kept, JSON)

@@ -1,7 +1,8 @@
 """``POST /repos/{owner}/{repo}/commits``: commits many files in one push.
 
-The idempotency key is stored with the push. Each attempt reads the branch, searches for the key, and then updates the branch by
-compare-and-set. If two attempts share a key, the later attempt either finds the earlier push, or loses the race and retries.
+The idempotency key is stored with the push. Each attempt reads the branch, searches for the key,
+and then updates the branch by compare-and-set. If two attempts share a key, the later attempt
+either finds the earlier push, or loses the race and retries.
 """
 
 from hashlib import sha256
@@ -28,7 +29,15 @@ from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.workers.objects.calls import CallResult, CommitFiles, CommitTarget
 
-_PROBLEMS = ("bad-name", "repository-absent", "content-absent", "conflict", "push-refused", "read-unavailable", "not-ready")
+_PROBLEMS = (
+    "bad-name",
+    "repository-absent",
+    "content-absent",
+    "conflict",
+    "push-refused",
+    "read-unavailable",
+    "not-ready",
+)
 
 FILES_EXAMPLE = {
     "branch": "main",
@@ -55,8 +64,11 @@ class CommitRoutes:
             body=_schema() | {"example": FILES_EXAMPLE},
         )
 
-    async def commit(self, request: Request, name: Name, idempotency_key: KeyHeader = None) -> Response:
-        """Write and delete files in one commit. This is a push: protection, pre_receive and webhooks apply."""
+    async def commit(
+        self, request: Request, name: Name, idempotency_key: KeyHeader = None
+    ) -> Response:
+        """Write and delete files in one commit.
+        This is a push: protection, pre_receive and webhooks apply."""
         key = key_of(request)
         check_media_type(request)
         async with self._backend.open(request) as req:
@@ -99,11 +111,15 @@ class _Commit:
         return await self._req.run("repeat_commit", Rev(update.new, update.new)), self._earlier
 
     def _key(self) -> str | None:
-        """Returns the idempotency key, scoped to this client and this repository. A recreated repository gets a new scope. A
-        repository token is identified by the repository's id, because the repository may be renamed between two attempts."""
+        """Returns the idempotency key, scoped to this client and this repository. A recreated
+        repository gets a new scope. A repository token is identified by the repository's id,
+        because the repository may be renamed between two attempts."""
         register = self._req.register
         holder = self._req.who.holder
-        scoped = f"{register.deleted_at_version} {register.repository if '/' in holder else holder} {self._given_key}"
+        scoped = (
+            f"{register.deleted_at_version} {register.repository if '/' in holder else holder} "
+            f"{self._given_key}"
+        )
         return self._given_key and f"commit {sha256(scoped.encode()).hexdigest()}"
 
     async def _build(self, ref: RefName, old: str) -> CallResult:
@@ -111,30 +127,42 @@ class _Commit:
         asked = self._target
         key = self._key()
         if key:
-            self._earlier = await req.service.writes.pushed_with(await req.target(), key, req.register.position.version)
+            self._earlier = await req.service.writes.pushed_with(
+                await req.target(), key, req.register.position.version
+            )
             if self._earlier is not None:
                 return CallResult(oid=old)
         if asked.expected_head not in (msgspec.UNSET, old or None):
             state = f"is at {old}" if old else "does not exist"
             raise problem("conflict", f"expected_head is stale: {ref} {state}.", head=old or None)
         if not (old or asked.base) and req.register.head in req.register.refs:
-            raise problem("content-absent", f"{ref} does not exist. To create the branch, give a base revision.")
+            raise problem(
+                "content-absent",
+                f"{ref} does not exist. To create the branch, give a base revision.",
+            )
         base = await req.revision(asked.base) if asked.base and not old else NO_REV
         return await req.run("commit_files", Rev(ref, old), base=base)
 
 
 def _update(outcome: Outcome) -> RefUpdate:
     assert outcome.change is not None
-    return next(request.updates[0] for request in outcome.change.requests if request.txn == outcome.txn)
+    return next(
+        request.updates[0] for request in outcome.change.requests if request.txn == outcome.txn
+    )
 
 
 def _schema() -> Any:
-    """Returns the body's JSON Schema, with references inlined and the end-of-string anchor written as ``$``."""
+    """Returns the body's JSON Schema, with references inlined and the end-of-string anchor written
+    as ``$``."""
     (root,), named = msgspec.json.schema_components([CommitFiles], ref_template="{name}")
 
     def inlined(part: Any) -> Any:
         if isinstance(part, dict):
-            return inlined(named[part["$ref"]]) if "$ref" in part else {key: inlined(value) for key, value in part.items()}
+            return (
+                inlined(named[part["$ref"]])
+                if "$ref" in part
+                else {key: inlined(value) for key, value in part.items()}
+            )
         if isinstance(part, list):
             return [inlined(each) for each in part]
         return part.replace(r"\Z", "$") if isinstance(part, str) else part

@@ -24,19 +24,24 @@ from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
 from node.workers.objects.calls import CallResult
 
 TRIES, PAUSE_S = 12, 0.01
-"""Each node serializes its writes to a ref. A write that loses a race with another node is rebuilt after a random pause."""
+"""Each node serializes its writes to a ref.
+A write that loses a race with another node is rebuilt after a random pause."""
 HOOK_OUTPUT_MAX = 300
 CHUNK_BYTES = 256 * 1024
 NOTES_HEADER = "X-Gitquorum-Notes"
 """Says what a change has meant for a wiki, because GitHub's answers have no field for that."""
 
-UNKNOWN = ProblemType("outcome-unknown", 504, "Outcome unknown", "The write may have happened: see transaction_url.")
-"""Replaces the native API's 202 for an unknown outcome, because GitHub's clients would treat a 202 as success."""
+UNKNOWN = ProblemType(
+    "outcome-unknown", 504, "Outcome unknown", "The write may have happened: see transaction_url."
+)
+"""Replaces the native API's 202 for an unknown outcome, because GitHub's clients would treat a 202
+as success."""
 
 _STALE = (Reason.REF_MOVED, Reason.REF_EXISTS, Reason.REF_ABSENT, Reason.HEAD_MOVED)
 
 Build = Callable[[RefName, str], Awaitable[CallResult]]
-"""Takes a ref and its current value, which is empty for a missing ref. Returns the new value in ``CallResult.oid``."""
+"""Takes a ref and its current value, which is empty for a missing ref.
+Returns the new value in ``CallResult.oid``."""
 
 
 def branch_ref(name: str | None) -> RefName | None:
@@ -46,7 +51,8 @@ def branch_ref(name: str | None) -> RefName | None:
 async def update_ref(
     req: ApiRequest, ref: RefName | None, build: Build, key: Callable[[], str | None] = lambda: None
 ) -> tuple[CallResult, Outcome | None]:
-    """Updates ``ref`` (or the default branch) by compare-and-set. The outcome is ``None`` if the ref is already up to date."""
+    """Updates ``ref`` (or the default branch) by compare-and-set.
+    The outcome is ``None`` if the ref is already up to date."""
     async with req.backend.turns.turn(RepoId(f"{(await req.target()).key} {ref}"), req.client):
         for attempt in range(1, TRIES + 1):
             await req.read_repository()
@@ -61,7 +67,11 @@ async def update_ref(
             if outcome.kind is not OutcomeKind.REJECTED:
                 return result, outcome
             await asyncio.sleep(random.uniform(0, attempt * PAUSE_S))
-    raise problem("conflict", f"Cannot update {name}: it changed during {TRIES} attempts. Nothing was written: try again.")
+    raise problem(
+        "conflict",
+        f"Cannot update {name}: it changed during {TRIES} attempts. Nothing was written: "
+        "try again.",
+    )
 
 
 async def write_ref(req: ApiRequest, ref: RefName | None, build: Build) -> CallResult:
@@ -85,7 +95,9 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
             req.headers |= position_headers(outcome.position)
             notes = notes_of(outcome)
             if notes:
-                req.headers[NOTES_HEADER] = ". ".join(filter(None, (req.headers.get(NOTES_HEADER), *notes)))
+                req.headers[NOTES_HEADER] = ". ".join(
+                    filter(None, (req.headers.get(NOTES_HEADER), *notes))
+                )
         case OutcomeKind.UNKNOWN:
             url = req.site_url + transaction_path(outcome)
             raise Problem(UNKNOWN, fields={"transaction_id": outcome.txn, "transaction_url": url})
@@ -96,19 +108,30 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
 
 
 async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes) -> Outcome:
-    """Atomically pushes a new tag and the hidden refs that store its release. See ``NewTag.push``."""
+    """Atomically pushes a new tag and the hidden refs that store its release.
+    See ``NewTag.push``."""
     output = _HookOutput()
     txn = take_txn(req.request.scope)
-    request = PushRequest(await req.target(), commands, _chunks(pack), atomic=True, say=output.add, txn=txn)
-    # The node has built the pack, so a client's size limit does not apply, and another release's lost file is no obstacle.
+    request = PushRequest(
+        await req.target(), commands, _chunks(pack), atomic=True, say=output.add, txn=txn
+    )
+    # The node has built the pack, so a client's size limit does not apply, and another release's
+    # lost file is no obstacle.
     request = replace(request, source_bytes=len(pack), options=(MISSING_FILES_OPTION,))
     with _as_problems():
         outcome = await req.service.pushes.push_release(request, req.by)
-    return replace(outcome, reason=output.explain(outcome).rstrip(".")) if outcome.kind is OutcomeKind.REJECTED else outcome
+    return (
+        replace(outcome, reason=output.explain(outcome).rstrip("."))
+        if outcome.kind is OutcomeKind.REJECTED
+        else outcome
+    )
 
 
-async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult, key: str | None) -> Outcome:
-    """Pushes the objects. Returns a rejected outcome only if the ref has moved; other rejections raise ``Problem``."""
+async def _push(
+    req: ApiRequest, commands: Sequence[Command], result: CallResult, key: str | None
+) -> Outcome:
+    """Pushes the objects.
+    Returns a rejected outcome only if the ref has moved; other rejections raise ``Problem``."""
     pack = _chunks(result.pack or EMPTY_PACK)
     stores = None if commands else Oid(result.oid)
     output = _HookOutput()
@@ -117,7 +140,10 @@ async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult
         txn = take_txn(req.request.scope)
         request = PushRequest(name, commands, pack, say=output.add, key=key, stores=stores, txn=txn)
         outcome = await req.service.pushes.push(request, req.by)
-    if outcome.kind is OutcomeKind.REJECTED and outcome.code_of(_first_rejection(outcome)[0]) not in _STALE:
+    if (
+        outcome.kind is OutcomeKind.REJECTED
+        and outcome.code_of(_first_rejection(outcome)[0]) not in _STALE
+    ):
         raise problem("push-refused", output.explain(outcome))
     return outcome
 

@@ -46,7 +46,9 @@ async def branches(req: ApiRequest) -> Response:
         return ref.startswith("refs/heads/") and (wanted is None or wanted == protected(ref))
 
     def shown(ref: RefName) -> Json:
-        return short_ref(req.api_url, ref, req.register.refs[ref].oid) | {"protected": protected(ref)}
+        return short_ref(req.api_url, ref, req.register.refs[ref].oid) | {
+            "protected": protected(ref)
+        }
 
     names = await _page(req, req.paging(), is_listed, is_slow=wanted is not None)
     characters = "".join(names)  # the time to match patterns grows with the length of the names
@@ -58,24 +60,39 @@ async def branch(req: ApiRequest) -> Response:
     ref = RefName(f"refs/heads/{name}")
     found = req.register.refs.get(ref)
     if not found:
-        raise not_offered(req.request.scope["path"]) if "/protection" in name else problem("content-absent", "Branch not found")
+        raise (
+            not_offered(req.request.scope["path"])
+            if "/protection" in name
+            else problem("content-absent", "Branch not found")
+        )
     result = await req.run("summary", Rev(name, found.oid))
     url = f"{req.api_url}/branches/{escaped(name)}"
     protected = _protection(req)(ref)
     shown = {
         "name": name,
-        "commit": Raw(await asyncio.to_thread(b"".join, inflated(result.body)) if result.compressed else result.body),
+        "commit": Raw(
+            await asyncio.to_thread(b"".join, inflated(result.body))
+            if result.compressed
+            else result.body
+        ),
         "_links": {"self": url, "html": f"{req.web_url}/files/{escaped(ref)}"},
         "protected": protected,
-        "protection": {"enabled": protected, "required_status_checks": _required_checks(rules_for(req, ref))},
+        "protection": {
+            "enabled": protected,
+            "required_status_checks": _required_checks(rules_for(req, ref)),
+        },
         "protection_url": f"{url}/protection",
     }
     return req.answer(shown)
 
 
 async def tags(req: ApiRequest) -> Response:
-    names = await _page(req, req.paging(), lambda ref: ref.startswith("refs/tags/"), newest_first=True)
-    peeled = tuple((ref, req.register.refs[ref].peeled or req.register.refs[ref].oid) for ref in names)
+    names = await _page(
+        req, req.paging(), lambda ref: ref.startswith("refs/tags/"), newest_first=True
+    )
+    peeled = tuple(
+        (ref, req.register.refs[ref].peeled or req.register.refs[ref].oid) for ref in names
+    )
     return req.answer(await req.run("tags", refs=peeled) if names else [])
 
 
@@ -94,7 +111,9 @@ async def matching(req: ApiRequest, *, required: bool = False) -> Response:
     names = await _page(req, paging, lambda ref: ref.startswith(prefix))
     if required and not names and paging.page == 1:
         raise problem("content-absent", "Not Found")
-    return req.answer(await req.run("refs", refs=tuple((ref, req.register.refs[ref].oid) for ref in names)))
+    return req.answer(
+        await req.run("refs", refs=tuple((ref, req.register.refs[ref].oid) for ref in names))
+    )
 
 
 async def one_or_matching(req: ApiRequest) -> Response:
@@ -116,7 +135,9 @@ async def create(req: ApiRequest) -> Response:
 async def update(req: ApiRequest) -> Response:
     async def build(ref: RefName, old: str) -> CallResult:
         _must_exist(old)
-        return await req.run("set_ref", base=NO_REV if asked.force else Rev(ref, old), refs=((ref, asked.sha),))
+        return await req.run(
+            "set_ref", base=NO_REV if asked.force else Rev(ref, old), refs=((ref, asked.sha),)
+        )
 
     asked = req.decode_body(_Update)
     return req.answer(await write_ref(req, check_writable_ref(_named(req)), build))
@@ -141,31 +162,63 @@ def _named(req: ApiRequest) -> RefName:
 
 def rules_for(req: ApiRequest, ref: str) -> list[Rule]:
     """Returns the protection rules that cover a branch."""
-    return [rule for rule in req.rules if lookup({req.register.head if rule.pattern == "HEAD" else rule.pattern: "yes"})(ref)]
+    return [
+        rule
+        for rule in req.rules
+        if lookup({req.register.head if rule.pattern == "HEAD" else rule.pattern: "yes"})(ref)
+    ]
 
 
 def _required_checks(rules: list[Rule]) -> Json:
     requiring = [rule.protection for rule in rules if rule.protection.statuses]
-    level = "off" if not requiring else "non_admins" if all("admin" in rule.bypass for rule in requiring) else "everyone"
-    return {"enforcement_level": level, **status_checks.listed(each for rule in requiring for each in rule.statuses or ())}
+    level = (
+        "off"
+        if not requiring
+        else "non_admins"
+        if all("admin" in rule.bypass for rule in requiring)
+        else "everyone"
+    )
+    return {
+        "enforcement_level": level,
+        **status_checks.listed(each for rule in requiring for each in rule.statuses or ()),
+    }
 
 
 def _protection(req: ApiRequest) -> Callable[[str], bool]:
-    """Returns a predicate: whether a protection rule covers a given branch. The default branch is always covered."""
-    patterns = set() if req.service.access.open else {req.register.head, *(rule.pattern for rule in req.rules)}
+    """Returns a predicate: whether a protection rule covers a given branch.
+    The default branch is always covered."""
+    patterns = (
+        set()
+        if req.service.access.open
+        else {req.register.head, *(rule.pattern for rule in req.rules)}
+    )
     covered = lookup(dict.fromkeys(patterns, "yes"))
     return lambda ref: bool(covered(ref))
 
 
 async def _page(
-    req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False, is_slow: bool = False
+    req: ApiRequest,
+    paging: Paging,
+    wanted: Callable[[str], bool],
+    *,
+    newest_first: bool = False,
+    is_slow: bool = False,
 ) -> list[RefName]:
-    """Returns one page of refs. Set ``is_slow`` if ``wanted`` matches patterns, which could block the event loop."""
+    """Returns one page of refs.
+    Set ``is_slow`` if ``wanted`` matches patterns, which could block the event loop."""
 
     def select() -> list[RefName]:
-        return sorted(filter(wanted, visible(req.register.refs)), key=_version if newest_first else None, reverse=newest_first)
+        return sorted(
+            filter(wanted, visible(req.register.refs)),
+            key=_version if newest_first else None,
+            reverse=newest_first,
+        )
 
-    names = await asyncio.to_thread(select) if is_slow or len(req.register.refs) > REFS_INLINE_MAX else select()
+    names = (
+        await asyncio.to_thread(select)
+        if is_slow or len(req.register.refs) > REFS_INLINE_MAX
+        else select()
+    )
     req.link(paging, len(names))
     return names[paging.window]
 

@@ -33,12 +33,20 @@ from node.protocol.model.names import check_writable_ref
 from node.service.metadata.edits import NewTag
 from node.service.metadata.latest import UNRANKED, rank_of
 from node.service.metadata.records import created_ms_of
-from node.service.metadata.releases import Asset, Change, Release, changing, check_release, latest_of
+from node.service.metadata.releases import (
+    Asset,
+    Change,
+    Release,
+    changing,
+    check_release,
+    latest_of,
+)
 from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
 TAG_POLLS, TAG_POLL_S = 20, 0.25
-"""A tag that was pushed to an outpost reaches the home region later. These values set how long a release waits for it."""
+"""A tag that was pushed to an outpost reaches the home region later.
+These values set how long a release waits for it."""
 
 _NO_HASH = Digest("0" * 64)
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
@@ -59,11 +67,20 @@ class _Fields(Struct):
     imported: Imported | None = None
 
     def applied(self, old: Release, releases: Sequence[Release], now_ms: int) -> Release:
-        given = {name: value for name, value in asdict(self).items() if value is not None and hasattr(old, name)}
+        given = {
+            name: value
+            for name, value in asdict(self).items()
+            if value is not None and hasattr(old, name)
+        }
         new = replace(old, **given | {"target": self.target or old.target})
         if imported := self.imported:
             published_ms = imported.published_ms or old.published_ms
-            new = replace(new, origin=imported.origin, author=imported.author or old.author, published_ms=published_ms)
+            new = replace(
+                new,
+                origin=imported.origin,
+                author=imported.author or old.author,
+                published_ms=published_ms,
+            )
         new = replace(new, published_ms=0 if new.draft else new.published_ms or now_ms)
         make_latest = "" if self.make_latest is None else str(self.make_latest).lower()
         return replace(new, latest_ms=rank_of(old, new, make_latest, releases, now_ms))
@@ -71,7 +88,9 @@ class _Fields(Struct):
 
 async def index(req: ApiRequest) -> Response:
     found = req.page_of(await visible_releases(req))
-    body = await asyncio.to_thread(lambda: msgspec.json.encode([_shown(req, each) for each in found]))
+    body = await asyncio.to_thread(
+        lambda: msgspec.json.encode([_shown(req, each) for each in found])
+    )
     return req.answer(CallResult(body))
 
 
@@ -84,7 +103,11 @@ async def create(req: ApiRequest) -> Response:
     if not asked.tag:
         raise problem("invalid-request", "Invalid request: tag_name is required.")
     await req.read_repository()
-    release = await _save(req, Release(0, asked.tag, default_branch(req.register), req.login, latest_ms=UNRANKED), asked)
+    release = await _save(
+        req,
+        Release(0, asked.tag, default_branch(req.register), req.login, latest_ms=UNRANKED),
+        asked,
+    )
     req.headers["location"] = f"{req.api_url}/releases/{release.id}"
     return req.answer(_shown(req, release), 201)
 
@@ -111,10 +134,12 @@ async def show_asset(req: ApiRequest) -> ASGIApp:
 
 
 async def upload_asset(req: ApiRequest) -> Response:
-    """Streams the body into a large file, and then adds the asset to the release. A stored file counts toward quotas, so the
-    asset is checked before the body is read, and again before the file is stored.
+    """Streams the body into a large file, and then adds the asset to the release. A stored file
+    counts toward quotas, so the asset is checked before the body is read, and again before the file
+    is stored.
 
-    Unlike on GitHub, ``replaces`` names an asset that the same change removes, and ``digest`` states the expected content."""
+    Unlike on GitHub, ``replaces`` names an asset that the same change removes, and ``digest``
+    states the expected content."""
     release = await _release(req)
     headers = req.request.headers
     files = req.service.files
@@ -123,8 +148,19 @@ async def upload_asset(req: ApiRequest) -> Response:
     if not (length.isdecimal() and len(length) < 19) or "content-encoding" in headers:
         raise lfs_problem("length-required")
     if not int(length) or max(len(req.query("label")), len(content_type)) > NAME_LENGTH_MAX:
-        raise problem("invalid-request", f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.")
-    asset = Asset(0, _file_name(req.query("name")), req.query("label"), content_type, _NO_HASH, int(length), req.login)
+        raise problem(
+            "invalid-request",
+            f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.",
+        )
+    asset = Asset(
+        0,
+        _file_name(req.query("name")),
+        req.query("label"),
+        content_type,
+        _NO_HASH,
+        int(length),
+        req.login,
+    )
     imported = imported_in_query(req)
     if imported:
         await check_importer(req)
@@ -134,7 +170,9 @@ async def upload_asset(req: ApiRequest) -> Response:
 
     def add(old: Release, _: Sequence[Release], now_ms: int) -> Release:
         kept = (each for each in old.assets if str(each.id) != req.query("replaces"))
-        return replace(old, assets=tuple(sorted((*kept, replace(asset, id=now_ms)), key=attrgetter("id"))))
+        return replace(
+            old, assets=tuple(sorted((*kept, replace(asset, id=now_ms)), key=attrgetter("id")))
+        )
 
     async def check() -> None:
         _check_right(req, release)
@@ -144,7 +182,8 @@ async def upload_asset(req: ApiRequest) -> Response:
         nonlocal release
         async for piece in pieces:
             yield piece
-        key = RepoId(f"{req.register.repository} {release.id} {asset.name}")  # a retry must not overtake the first upload
+        # A retry must not overtake the first upload.
+        key = RepoId(f"{req.register.repository} {release.id} {asset.name}")
         await stack.enter_async_context(req.backend.turns.turn(key, req.client))
         release = await _release(req)
         await check()
@@ -154,20 +193,36 @@ async def upload_asset(req: ApiRequest) -> Response:
         try:
             size = asset.size_bytes
             async with aclosing(body.pieces(size, "the asset")) as pieces:
-                outcome, file = await files.upload_unhashed(req.register, size, checked(pieces), by=req.by, account=account)
+                outcome, file = await files.upload_unhashed(
+                    req.register, size, checked(pieces), by=req.by, account=account
+                )
         except (BodyRefused, FileRefused, DiskFull) as error:
-            raise ClientDisconnect if isinstance(error, ClientGone) else problem_of(error) from error
+            raise (
+                ClientDisconnect if isinstance(error, ClientGone) else problem_of(error)
+            ) from error
         require_committed(req, outcome)
         if req.query("digest") not in ("", f"sha256:{file.sha256}"):
-            raise problem("invalid-request", f"The asset does not match its digest: sha256:{file.sha256} has arrived.")
+            raise problem(
+                "invalid-request",
+                f"The asset does not match its digest: sha256:{file.sha256} has arrived.",
+            )
         release, asset = await _release(req), replace(asset, sha256=file.sha256)
         release = await _write(req, release, add, uploaded=asset)
-    return req.answer(_shown_asset(req, release, next(each for each in release.assets if each.name == asset.name)), 201)
+    return req.answer(
+        _shown_asset(
+            req, release, next(each for each in release.assets if each.name == asset.name)
+        ),
+        201,
+    )
 
 
 async def delete_asset(req: ApiRequest) -> Response:
     release, asset = await _asset(req)
-    await _write(req, release, lambda old, *_: replace(old, assets=tuple(it for it in old.assets if it.id != asset.id)))
+    await _write(
+        req,
+        release,
+        lambda old, *_: replace(old, assets=tuple(it for it in old.assets if it.id != asset.id)),
+    )
     return req.answer(None, 204)
 
 
@@ -182,7 +237,9 @@ async def _release(req: ApiRequest) -> Release:
     releases = await _releases(req)
     tag = req.parts.get("tag")
     word = req.parts.get("release")
-    named = (each for each in releases if str(each.id) == word or (each.tag == tag and not each.draft))
+    named = (
+        each for each in releases if str(each.id) == word or (each.tag == tag and not each.draft)
+    )
     found = latest_of(releases) if word == "latest" and req.reads else next(named, None)
     if found:
         return found
@@ -200,15 +257,21 @@ async def _asset(req: ApiRequest) -> tuple[Release, Asset]:
 def _file_name(given: str) -> str:
     name = asset_name(given)
     if not 0 < len(name.encode()) <= NAME_LENGTH_MAX:
-        raise problem("invalid-request", f"Invalid asset name: must have a letter, and at most {NAME_LENGTH_MAX} bytes.")
+        raise problem(
+            "invalid-request",
+            f"Invalid asset name: must have a letter, and at most {NAME_LENGTH_MAX} bytes.",
+        )
     return name
 
 
 async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
-    """Creates or edits a release. If publishing creates the tag, one change writes both. An import never creates a tag,
-    because only the source knows its commit."""
+    """Creates or edits a release. If publishing creates the tag, one change writes both. An import
+    never creates a tag, because only the source knows its commit."""
     if asked.generate_release_notes or asked.discussion_category_name:
-        raise problem("invalid-request", "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.")
+        raise problem(
+            "invalid-request",
+            "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.",
+        )
     req.service.metadata.check_level()
     new = asked.applied(old, (), 1)
     _check_right(req, old, new)
@@ -216,25 +279,36 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
     if asked.imported:
         await check_importer(req)
         return await _write(req, old, asked.applied)
-    tag = await _missing_tag(req, new) if not new.draft and (new.tag != old.tag or not old.published_ms) else None
+    tag = (
+        await _missing_tag(req, new)
+        if not new.draft and (new.tag != old.tag or not old.published_ms)
+        else None
+    )
     return await _write(req, old, asked.applied, tag=tag)
 
 
 async def _missing_tag(req: ApiRequest, release: Release) -> NewTag | None:
     """Returns the tag to create for the release, or ``None`` if it exists."""
     ref = _tag_ref(release)
-    if req.service.outposts.of(req.register.repository):  # do not create the tag: an outpost may already have a different one
+    # Do not create the tag: an outpost may already have a different one.
+    if req.service.outposts.of(req.register.repository):
         for _ in range(TAG_POLLS):
             if ref in req.register.refs:
                 return None
             await asyncio.sleep(TAG_POLL_S)
             await req.read_repository()
-        raise problem("conflict", f"The tag {release.tag} has not reached the home region. Push the tag, and try again.")
+        raise problem(
+            "conflict",
+            f"The tag {release.tag} has not reached the home region. Push the tag, and try again.",
+        )
     if ref in req.register.refs:
         return None
     oid = await commit_of(req, release.target)
     if not oid:
-        raise problem("invalid-request", f"Invalid target_commitish: there is no branch or commit {release.target}.")
+        raise problem(
+            "invalid-request",
+            f"Invalid target_commitish: there is no branch or commit {release.target}.",
+        )
     return NewTag(ref, Oid(oid), partial(push_release, req))
 
 
@@ -246,14 +320,24 @@ def _check_right(req: ApiRequest, *releases: Release) -> None:
     """A client may change a release only if it could create the release's tag."""
     access = req.service.access
     register = req.register
-    creations = [RefUpdate(ref, ZERO_OID, register.object_format.empty_tree) for ref in set(map(_tag_ref, releases))]
+    creations = [
+        RefUpdate(ref, ZERO_OID, register.object_format.empty_tree)
+        for ref in set(map(_tag_ref, releases))
+    ]
     if not access.open:
-        for ref, reason in protect.refused(access.state, req.who, register.repository, register.head, creations)[0].items():
+        for ref, reason in protect.refused(
+            access.state, req.who, register.repository, register.head, creations
+        )[0].items():
             raise problem("forbidden", f"The tag {ref.removeprefix('refs/tags/')} is {reason}.")
 
 
 async def _write(
-    req: ApiRequest, old: Release, change: Change, *, tag: NewTag | None = None, uploaded: Asset | None = None
+    req: ApiRequest,
+    old: Release,
+    change: Change,
+    *,
+    tag: NewTag | None = None,
+    uploaded: Asset | None = None,
 ) -> Release:
     _check_right(req, old)
     edit = changing(old, change, tag=tag, uploaded=uploaded)
@@ -270,7 +354,10 @@ def _shown(req: ApiRequest, release: Release) -> Json:
         "assets_url": f"{url}/assets",
         "upload_url": f"{url}/assets{{?name,label}}",
         "html_url": f"{req.web_url}/releases/tag/{quote(release.address)}",
-        **{f"{form}_url": None if release.draft else f"{req.api_url}/{form}/{tag}" for form in ("tarball", "zipball")},
+        **{
+            f"{form}_url": None if release.draft else f"{req.api_url}/{form}/{tag}"
+            for form in ("tarball", "zipball")
+        },
         "node_id": f"RE_{release.id}",
         "tag_name": release.tag,
         "target_commitish": release.target,
@@ -288,7 +375,9 @@ def _shown(req: ApiRequest, release: Release) -> Json:
 def _shown_asset(req: ApiRequest, release: Release, asset: Asset) -> Json:
     return {
         "url": f"{req.api_url}/releases/assets/{asset.id}",
-        "browser_download_url": f"{req.web_url}/releases/download/{quote(release.address)}/{quote(asset.name)}",
+        "browser_download_url": (
+            f"{req.web_url}/releases/download/{quote(release.address)}/{quote(asset.name)}"
+        ),
         "node_id": f"RA_{asset.id}",
         **{name: getattr(asset, name) for name in ("id", "name", "label", "content_type")},
         "state": "uploaded",

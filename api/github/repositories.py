@@ -29,15 +29,29 @@ from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
 from node.workers.objects.shapes import Json, timestamp
 
-PERMISSIONS = {"pull": Right.FETCH, "triage": Right.WRITE, "push": Right.WRITE, "maintain": Right.ADMIN, "admin": Right.ADMIN}
+PERMISSIONS = {
+    "pull": Right.FETCH,
+    "triage": Right.WRITE,
+    "push": Right.WRITE,
+    "maintain": Right.ADMIN,
+    "admin": Right.ADMIN,
+}
 README_BYTES = 2048
 """An upper bound on the pack and the index that ``auto_init`` writes."""
 _PROFILE = {
     **dict.fromkeys(("public_repos", "public_gists", "followers", "following"), 0),
     **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
 }
-_UNSUPPORTED = ("license_template", "gitignore_template", "homepage", "team_id", "is_template", "custom_properties")
-"""Unsupported fields of a new repository. Only gh gets an error for them. For other clients they are ignored, as in 0.3.0."""
+_UNSUPPORTED = (
+    "license_template",
+    "gitignore_template",
+    "homepage",
+    "team_id",
+    "is_template",
+    "custom_properties",
+)
+"""Unsupported fields of a new repository. Only gh gets an error for them.
+For other clients they are ignored, as in 0.3.0."""
 
 
 class _NewRepository(Struct):
@@ -55,7 +69,8 @@ class _NewFork(Struct):
 
 
 async def user(req: ApiRequest) -> Response:
-    """Describes an owner. Answers for every valid name, as any name can own repositories. Hides accounts from guests."""
+    """Describes an owner. Answers for every valid name, as any name can own repositories.
+    Hides accounts from guests."""
     named = "owner" in req.parts
     access = req.service.access
     await req.identify()
@@ -63,10 +78,14 @@ async def user(req: ApiRequest) -> Response:
     if req.signed_in and login != req.login and login not in access.state.records:
         await access.try_refresh()  # another node may just have created the account
     shown = owner_of(req, login)
-    if login == req.login or not (req.signed_in or isinstance(access.state.records.get(login), Group)):
+    if login == req.login or not (
+        req.signed_in or isinstance(access.state.records.get(login), Group)
+    ):
         shown = github.user(_config(req), login)
     unknown = dict.fromkeys(("company", "blog", "location", "email", "hireable", "bio"))
-    return req.answer(shown | _PROFILE | unknown | {"site_admin": not named and req.may(Right.ADMIN, CLUSTER)})
+    return req.answer(
+        shown | _PROFILE | unknown | {"site_admin": not named and req.may(Right.ADMIN, CLUSTER)}
+    )
 
 
 async def organization(req: ApiRequest) -> Response:
@@ -78,12 +97,17 @@ async def organization(req: ApiRequest) -> Response:
 async def organizations(req: ApiRequest) -> Response:
     """Lists the groups that the caller is a member of, except teams."""
     access = req.access_state
-    groups = [each for each in access.groups_of(req.who.holder) if not getattr(access.records[each], "team", None)]
+    groups = [
+        each
+        for each in access.groups_of(req.who.holder)
+        if not getattr(access.records[each], "team", None)
+    ]
     return req.answer([organization_of(req, each) for each in req.page_of(groups)])
 
 
 async def public_organizations(req: ApiRequest) -> Response:
-    """Lists a user's public memberships. The list is always empty, because every membership is private in gitquorum."""
+    """Lists a user's public memberships.
+    The list is always empty, because every membership is private in gitquorum."""
     check_owner(req.parts["owner"].lower())
     return req.answer([])
 
@@ -92,7 +116,9 @@ async def index(req: ApiRequest) -> Response:
     await req.identify()
     paging = req.paging()
     owner = req.parts.get("owner", "").lower()
-    found, total, cursor = await listing.select(req, owner, listing.filter_of(req), paging.window, req.query("after"))
+    found, total, cursor = await listing.select(
+        req, owner, listing.filter_of(req), paging.window, req.query("after")
+    )
     req.link(paging, total if total < paging.window.stop + listing.COUNTED_MAX else None, cursor)
     return req.answer([summary(req, each) for each in found])
 
@@ -115,16 +141,30 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
     first = await listing.change_after(req, name, register.deleted_at_version)
     last = await listing.change_after(req, name, register.position.version - 1)
     created, changed = (timestamp(each.at_ms // 1000 if each else 0) for each in (first, last))
-    history = {"created_at": created, "updated_at": changed, "pushed_at": changed, "fork": bool(first and first.parent)}
+    history = {
+        "created_at": created,
+        "updated_at": changed,
+        "pushed_at": changed,
+        "fork": bool(first and first.parent),
+    }
     return req.answer(summary(req, register) | history, status)
 
 
 async def create(req: ApiRequest) -> Response:
     """Creates a repository. Unlike on GitHub, the repository is private by default."""
-    if from_terraform(req.request.headers):  # check only Terraform, because gh requests issues and a wiki by default
-        fixed.repository_settings(req)  # fail early: Terraform deletes a new repository if its follow-up update fails
+    # Check only Terraform, because gh requests issues and a wiki by default.
+    if from_terraform(req.request.headers):
+        # Fail early: Terraform deletes a new repository if its follow-up update fails.
+        fixed.repository_settings(req)
     elif req.request.headers.get("user-agent", "").startswith("GitHub CLI"):
-        fixed.check({name: value for name, value in fixed.fields(req).items() if value and name in _UNSUPPORTED}, {})
+        fixed.check(
+            {
+                name: value
+                for name, value in fixed.fields(req).items()
+                if value and name in _UNSUPPORTED
+            },
+            {},
+        )
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
     if asked.auto_init:
@@ -151,25 +191,47 @@ async def _initialize(new: ApiRequest, name: RepositoryName, asked: _NewReposito
         require_committed(new, await new.service.edits.edit(new.by, patch))
         await new.service.access.try_refresh()
     if asked.auto_init:
-        body = msgspec.json.encode({"message": "Initial commit", "content": b64encode(f"# {name.name}\n".encode()).decode()})
-        await contents.write_file("put_file", replace(new, parts={**new.parts, "path": "README.md"}, body=body))
+        body = msgspec.json.encode(
+            {
+                "message": "Initial commit",
+                "content": b64encode(f"# {name.name}\n".encode()).decode(),
+            }
+        )
+        await contents.write_file(
+            "put_file", replace(new, parts={**new.parts, "path": "README.md"}, body=body)
+        )
 
 
 def _visibility(req: ApiRequest, asked: _NewRepository) -> Visibility:
-    """Below the level that has internal repositories, ``internal`` means private, as it does on the nodes of 0.4.0."""
-    if asked.visibility == "internal" and req.service.status.state().levels.allows(Feature.INTERNAL_REPOSITORIES):
+    """Below the level that has internal repositories, ``internal`` means private, as it does on the
+    nodes of 0.4.0."""
+    if asked.visibility == "internal" and req.service.status.state().levels.allows(
+        Feature.INTERNAL_REPOSITORIES
+    ):
         return "internal"
-    return "public" if asked.visibility == "public" or (not asked.visibility and asked.private is False) else "private"
+    return (
+        "public"
+        if asked.visibility == "public" or (not asked.visibility and asked.private is False)
+        else "private"
+    )
 
 
 async def fork(req: ApiRequest) -> Response:
-    """Forks a repository. The status is 202 even though the fork is complete, because clients expect that status."""
+    """Forks a repository.
+    The status is 202 even though the fork is complete, because clients expect that status."""
     asked = req.decode_body(_NewFork | None) or _NewFork()  # type: ignore[arg-type]
     if asked.default_branch_only:
-        raise problem("invalid-request", "default_branch_only is not supported: a fork has all branches of its parent.")
+        raise problem(
+            "invalid-request",
+            "default_branch_only is not supported: a fork has all branches of its parent.",
+        )
     owner = asked.organization or req.query("organization") or req.query("org")
     name = RepositoryName.new(f"{owner or _own_name(req)}/{asked.name or req.parts['repo']}")
-    new = _created(req, name, (await req.service.forks.fork(await req.target(), name, by=req.by, key=None)).outcome)
+    new = _created(
+        req,
+        name,
+        (await req.service.forks.fork(await req.target(), name, by=req.by, key=None)).outcome,
+    )
     await new.read_repository()
     return await show(new, 202)
 
@@ -183,8 +245,8 @@ async def delete(req: ApiRequest) -> Response:
 
 
 def owner_in_path(req: ApiRequest) -> OwnerId:
-    """Returns the present name of the owner in the path. A guest learns a new name only if the owner has a public repository.
-    The caller must be identified first."""
+    """Returns the present name of the owner in the path. A guest learns a new name only if the
+    owner has a public repository. The caller must be identified first."""
     access = req.access_state
     asked = check_owner(req.parts["owner"].lower())
     present = OwnerId(access.present_owner(asked))
@@ -195,17 +257,32 @@ def owner_in_path(req: ApiRequest) -> OwnerId:
 
 def _own_name(req: ApiRequest) -> str:
     if not req.service.access.state.user(req.who.holder):
-        raise problem("invalid-request", "Specify an organization as the owner, because the caller is not an account.")
+        raise problem(
+            "invalid-request",
+            "Specify an organization as the owner, because the caller is not an account.",
+        )
     return req.who.holder
 
 
 def _created(req: ApiRequest, name: RepositoryName, outcome: Outcome) -> ApiRequest:
-    """Checks that the creation is committed, and returns a copy of the request that refers to the new repository."""
+    """Checks that the creation is committed, and returns a copy of the request that refers to the
+    new repository."""
     if outcome.kind is OutcomeKind.REJECTED:
-        error = {"resource": "Repository", "code": "custom", "field": "name", "message": "name already exists on this account"}
-        raise problem("invalid-request", f"Repository creation failed: {outcome.reason}.", errors=[error])
+        error = {
+            "resource": "Repository",
+            "code": "custom",
+            "field": "name",
+            "message": "name already exists on this account",
+        }
+        raise problem(
+            "invalid-request", f"Repository creation failed: {outcome.reason}.", errors=[error]
+        )
     require_committed(req, outcome)
-    return replace(req, parts={"owner": name.owner, "repo": name.name}, created=req.service.access.state.lists.resolve(name))
+    return replace(
+        req,
+        parts={"owner": name.owner, "repo": name.name},
+        created=req.service.access.state.lists.resolve(name),
+    )
 
 
 def owner_of(req: ApiRequest, login: str) -> Json:
@@ -213,7 +290,10 @@ def owner_of(req: ApiRequest, login: str) -> Json:
 
 
 def role_of(right: Right) -> Json:
-    return {"role_name": str(right), "permissions": {name: right >= least for name, least in PERMISSIONS.items()}}
+    return {
+        "role_name": str(right),
+        "permissions": {name: right >= least for name, least in PERMISSIONS.items()},
+    }
 
 
 def organization_of(req: ApiRequest, login: str) -> Json:
@@ -239,11 +319,14 @@ def organization_in_detail(req: ApiRequest, login: OwnerId) -> Json:
 
 
 def summary(req: ApiRequest, register: Register) -> Json:
-    """Describes a repository. Its dates are omitted, because they would have to be read from history."""
+    """Describes a repository.
+    Its dates are omitted, because they would have to be read from history."""
     permissions = {name: req.may(right, register.repository) for name, right in PERMISSIONS.items()}
     name = req.full_name(register)
     req.backend.numbers[str(number_of(register.repository))] = register.repository
-    return github.repository(_config(req), register.repository, name, register.head, req.service.access.state, 0) | {
+    return github.repository(
+        _config(req), register.repository, name, register.head, req.service.access.state, 0
+    ) | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "permissions": permissions,
         **fixed.REPOSITORY,
@@ -255,5 +338,6 @@ def summary(req: ApiRequest, register: Register) -> Json:
 
 
 def _config(req: ApiRequest) -> Config:
-    """Returns the configuration with this request's site URL, for the JSON builders that are shared with webhooks."""
+    """Returns the configuration with this request's site URL, for the JSON builders that are shared
+    with webhooks."""
     return req.config.model_copy(update={"public_url": req.site_url})

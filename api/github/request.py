@@ -1,4 +1,5 @@
-"""An authorized GitHub API request: reads the body and the repository, runs operations in a worker, and builds the response."""
+"""An authorized GitHub API request: reads the body and the repository, runs operations in a worker,
+and builds the response."""
 
 import gzip
 import re
@@ -48,7 +49,8 @@ JSON = "application/json; charset=utf-8"
 BODY_BYTES_MAX = 8 * 1024**2
 NUMBERS_MAX = 10_000
 BODY_COPIES = 3
-"""How many copies of a request body are in memory at once: the original, one in the worker's job, and one in the pack."""
+"""How many copies of a request body are in memory at once: the original, one in the worker's job,
+and one in the pack."""
 PAGES_MAX = 100_000
 NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
@@ -69,13 +71,17 @@ class Paging(NamedTuple):
 
 
 def from_terraform(headers: Mapping[str, str]) -> bool:
-    """Whether the client is GitHub's Terraform provider, recognized by an API preview that it always requests."""
+    """Whether the client is GitHub's Terraform provider, recognized by an API preview that it
+    always requests."""
     return "stone-crop-preview" in headers.get("accept", "")
 
 
 def rest_workers(environment: Mapping[str, str]) -> Workers:
-    """Creates REST's own worker pool. API bursts then cannot slow the web UI, and the UI's git blame cannot delay commits."""
-    limiter = ConcurrencyLimiter("REST requests", at_once=3, at_once_each=2, waiting=512, wait_s=10.0, each="client")
+    """Creates REST's own worker pool.
+    API bursts then cannot slow the web UI, and the UI's git blame cannot delay commits."""
+    limiter = ConcurrencyLimiter(
+        "REST requests", at_once=3, at_once_each=2, waiting=512, wait_s=10.0, each="client"
+    )
     return Workers(environment, nice=0, limiter=limiter)
 
 
@@ -88,30 +94,59 @@ class Backend:
         self.config = config
         self.workers = workers
         self.turns = ConcurrencyLimiter(
-            "REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=Timing().limit_s, each="ref"
+            "REST writes",
+            at_once=64,
+            at_once_each=1,
+            waiting=512,
+            wait_s=Timing().limit_s,
+            each="ref",
         )
-        """A write waits for the one before it, which gives up by itself if the voters are silent."""
-        self.lists = ConcurrencyLimiter("lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client")
-        self.queries = ConcurrencyLimiter("GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client")
+        """A write waits for the one before it, which gives up by itself if the voters are
+        silent."""
+        self.lists = ConcurrencyLimiter(
+            "lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client"
+        )
+        self.queries = ConcurrencyLimiter(
+            "GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client"
+        )
         self.numbers = BoundedDict[str, RepoId](NUMBERS_MAX)
-        """A cache from numeric ID to repository. It contains the IDs in this node's recent responses."""
+        """A cache from numeric ID to repository.
+        It contains the IDs in this node's recent responses."""
         self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)
 
     @asynccontextmanager
-    async def open(self, request: Request, fresh: Freshness = LATEST, *, streams: bool = False) -> AsyncIterator["ApiRequest"]:
-        """Prepares an authorized request. For a write, reads the request body. For a read, looks up the repository."""
+    async def open(
+        self, request: Request, fresh: Freshness = LATEST, *, streams: bool = False
+    ) -> AsyncIterator["ApiRequest"]:
+        """Prepares an authorized request. For a write, reads the request body.
+        For a read, looks up the repository."""
         if self.workers is None:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
-        req = ApiRequest(request, self.service, self.config, self.workers, request.path_params, by(request), backend=self)
+        req = ApiRequest(
+            request,
+            self.service,
+            self.config,
+            self.workers,
+            request.path_params,
+            by(request),
+            backend=self,
+        )
         req.who = getattr(request.state, "who", ANONYMOUS)
         req.client = client_of(self.service.access, req.who, request.scope)
-        size = BODY_BYTES_MAX if "transfer-encoding" in request.headers else int(request.headers.get("content-length", "0"))
+        size = (
+            BODY_BYTES_MAX
+            if "transfer-encoding" in request.headers
+            else int(request.headers.get("content-length", "0"))
+        )
         with Share(self._budget, BODY_COPIES * size) as share:
             if streams:
                 pass  # the handler reads the body, which may be large
             elif not req.reads:
-                await share.charge(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger body without reading it
-                req.body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self.config.body_timeout_s)
+                # read_body refuses a larger body without reading it.
+                await share.charge(size if size <= BODY_BYTES_MAX else 0)
+                req.body = await read_body(
+                    request, bytes_max=BODY_BYTES_MAX, timeout_s=self.config.body_timeout_s
+                )
                 req.body = await offloaded(req.body, partial(as_utf8, req.body))
                 if len(req.body) > BODY_BYTES_MAX:
                     raise too_large(BODY_BYTES_MAX)
@@ -127,7 +162,8 @@ class ApiRequest(PageRequest):
     headers: dict[str, str] = field(default_factory=dict)
     """The response headers."""
     created: RepositoryName | None = None
-    """The repository that this request has created. If set, it is used instead of the repository in the path."""
+    """The repository that this request has created.
+    If set, it is used instead of the repository in the path."""
 
     async def identify(self) -> None:
         """Identifies the caller of a route that needs no token. An invalid token is refused."""
@@ -148,16 +184,25 @@ class ApiRequest(PageRequest):
     @property
     def rules(self) -> list[Rule]:
         """The protection rules that apply to the repository, including its owner's."""
-        return [] if self.service.access.open else rules_of(self.access_state, self.register.repository)
+        return (
+            []
+            if self.service.access.open
+            else rules_of(self.access_state, self.register.repository)
+        )
 
     async def read_repository(self, fresh: Freshness = LATEST) -> None:
-        """Reads the repository into ``register``. Checks access again, because the request may have waited a long time."""
+        """Reads the repository into ``register``.
+        Checks access again, because the request may have waited a long time."""
         name = await self.target()
-        self.found = await self.service.reads.read(name, fresh.consistency, fresh.at_least, client=self.client)
+        self.found = await self.service.reads.read(
+            name, fresh.consistency, fresh.at_least, client=self.client
+        )
         await self.service.access.require(self.by, Right.FETCH, name)
         if is_about_content(self.request.scope["path"]):
             require_complete(self.found)
-        self.headers |= position_headers(self.found.position) | consistency_headers(fresh.consistency)
+        self.headers |= position_headers(self.found.position) | consistency_headers(
+            fresh.consistency
+        )
 
     @property
     def reads(self) -> bool:
@@ -173,7 +218,8 @@ class ApiRequest(PageRequest):
 
     @property
     def site_url(self) -> str:
-        """The base URL for links. It must match the client's configured host, because clients do not follow other links."""
+        """The base URL for links.
+        It must match the client's configured host, because clients do not follow other links."""
         host = self.request.headers.get("host")
         if self.config.public_url or not host:
             return base_url(self.config, self.request.scope)
@@ -205,7 +251,8 @@ class ApiRequest(PageRequest):
         return rev_of(self.register, word or "HEAD")
 
     async def revision(self, word: str) -> Rev:
-        """Resolves a revision that may end in git's suffixes for ancestors and trees, such as ``main~2`` or ``v1^{tree}``."""
+        """Resolves a revision that may end in git's suffixes for ancestors and trees, such as
+        ``main~2`` or ``v1^{tree}``."""
         found = _WITH_SUFFIX.fullmatch(word)
         if not found or not (start := self.rev(found[1])).oid:
             return self.rev(word)
@@ -215,21 +262,30 @@ class ApiRequest(PageRequest):
     @property
     def is_empty(self) -> bool:
         """Whether the repository has no ref that clients can see."""
-        return self.register.head not in self.register.refs and all(ref.startswith(HIDDEN_PREFIX) for ref in self.register.refs)
+        return self.register.head not in self.register.refs and all(
+            ref.startswith(HIDDEN_PREFIX) for ref in self.register.refs
+        )
 
     def require_refs(self) -> None:
         if self.is_empty:
             raise problem("conflict", "Git Repository is empty.")
 
     def choice(self, name: str, *allowed: str) -> str:
-        """Returns a query parameter that must have one of these values. The first value is the default."""
+        """Returns a query parameter that must have one of these values.
+        The first value is the default."""
         value = self.query(name).lower() or allowed[0]
         if value not in allowed:
-            raise problem("invalid-request", f"Invalid {name}: must be one of {', '.join(filter(None, allowed))}.")
+            raise problem(
+                "invalid-request",
+                f"Invalid {name}: must be one of {', '.join(filter(None, allowed))}.",
+            )
         return value
 
     def paging(self, default: int = 30) -> Paging:
-        return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)
+        return Paging(
+            self.number("page", 1, PAGES_MAX),
+            self.number("per_page", 0, max(100, default)) or default,
+        )
 
     def page_of(self, items: Sequence[Item]) -> Sequence[Item]:
         """Returns the requested page of a list, and sets the ``Link`` header."""
@@ -237,19 +293,31 @@ class ApiRequest(PageRequest):
         self.link(paging, len(items))
         return items[paging.window]
 
-    async def run(self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, **more: Any) -> CallResult:
-        """Runs one of ``node.workers.objects.operations``. Raises ``Problem`` if the operation is refused."""
-        call = partial(Call, operation=operation, api_url=self.api_url, web_url=self.web_url, media=self.media, body=self.body)
+    async def run(
+        self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, **more: Any
+    ) -> CallResult:
+        """Runs one of ``node.workers.objects.operations``.
+        Raises ``Problem`` if the operation is refused."""
+        call = partial(
+            Call,
+            operation=operation,
+            api_url=self.api_url,
+            web_url=self.web_url,
+            media=self.media,
+            body=self.body,
+        )
         login = "" if self.reads else self.login
         more["own_urls"] = self.site_url, self.config.client_url, self.config.ssh_url
-        result = await run_job(self, partial(call, base=base.word, base_oid=base.oid, login=login, **more), rev, path)
+        result = await run_job(
+            self, partial(call, base=base.word, base_oid=base.oid, login=login, **more), rev, path
+        )
         if result.problem:
             raise problem(result.problem, result.detail)
         return result
 
     def link(self, paging: Paging, total: int | None, cursor: str = "") -> None:
-        """Sets the ``Link`` header for paging. Pass ``None`` as ``total`` if an unknown number of items follows. ``cursor`` is
-        added only to the link to the next page."""
+        """Sets the ``Link`` header for paging. Pass ``None`` as ``total`` if an unknown number of
+        items follows. ``cursor`` is added only to the link to the next page."""
         pages = {"prev": paging.page - 1, "first": 1} if paging.page > 1 else {}
         if total is None:
             pages["next"] = paging.page + 1
@@ -262,18 +330,30 @@ class ApiRequest(PageRequest):
         if cursor and "next" in queries:
             queries["next"]["after"] = cursor
         if queries:
-            self.headers["link"] = ", ".join(f'<{url}?{urlencode(each)}>; rel="{rel}"' for rel, each in queries.items())
+            self.headers["link"] = ", ".join(
+                f'<{url}?{urlencode(each)}>; rel="{rel}"' for rel, each in queries.items()
+            )
 
     def answer(self, content: object, status: int = 200, media_type: str = JSON) -> Response:
         """Builds the response. ``content`` is a worker's result, or a value to encode as JSON."""
-        result = content if isinstance(content, CallResult) else CallResult(msgspec.json.encode(content))
-        headers = {**self.headers, "cache-control": REVALIDATE, "vary": "Accept", "x-content-type-options": "nosniff"}
+        result = (
+            content if isinstance(content, CallResult) else CallResult(msgspec.json.encode(content))
+        )
+        headers = {
+            **self.headers,
+            "cache-control": REVALIDATE,
+            "vary": "Accept",
+            "x-content-type-options": "nosniff",
+        }
         if status == 204:
             return Response(None, status, headers)
         if self.reads:
             headers.setdefault("etag", etag_of(result.body + headers.get("link", "").encode()))
-            # Terraform caches settings even if they were refused. A 304 would tell it that this wrong cache is current.
-            if is_cached(self.request, headers["etag"]) and not from_terraform(self.request.headers):
+            # Terraform caches settings even if they were refused. A 304 would tell it that this
+            # wrong cache is current.
+            if is_cached(self.request, headers["etag"]) and not from_terraform(
+                self.request.headers
+            ):
                 return Response(None, 304, headers)
         if result.compressed:
             return StreamingResponse(inflated(result.body), status, headers, media_type)

@@ -1,4 +1,5 @@
-"""Routes that let a client test the server's address and its own token. Also defines the error for unsupported features."""
+"""Routes that let a client test the server's address and its own token.
+Also defines the error for unsupported features."""
 
 import re
 
@@ -9,7 +10,9 @@ from api.problems import Problem, problem
 
 EXCLUDED = "Pull requests, issues and OAuth applications are not part of gitquorum."
 NOT_OFFERED = "gitquorum offers only a part of GitHub's API, and not this endpoint."
-OAUTH_PATHS = frozenset(("/login/device/code", "/login/oauth/authorize", "/login/oauth/access_token"))
+OAUTH_PATHS = frozenset(
+    ("/login/device/code", "/login/oauth/authorize", "/login/oauth/access_token")
+)
 UNLIMITED = 1_000_000
 """The hourly quota that is reported if no rate limit applies."""
 
@@ -32,33 +35,62 @@ _LINKS = {
     "gists": "/gists{/gist_id}",
     "starred": "/user/starred{/owner}{/repo}",
     **{f"{name}_gists": f"/gists/{name}" for name in ("public", "starred")},
-    **{name: f"/{name}" for name in ("emojis", "events", "feeds", "issues", "notifications", "rate_limit")},
+    **{
+        name: f"/{name}"
+        for name in ("emojis", "events", "feeds", "issues", "notifications", "rate_limit")
+    },
     **{name: f"/user/{name}" for name in ("emails", "followers", "keys")},
-    **{f"{name}_search": f"/search/{name}s?q={{query}}" for name in ("commit", "issue", "label", "user")},
-    **{f"{name}_search": f"/search/{path}?q={{query}}" for name, path in (("code", "code"), ("repository", "repositories"))},
+    **{
+        f"{name}_search": f"/search/{name}s?q={{query}}"
+        for name in ("commit", "issue", "label", "user")
+    },
+    **{
+        f"{name}_search": f"/search/{path}?q={{query}}"
+        for name, path in (("code", "code"), ("repository", "repositories"))
+    },
 }
 
 
 async def links(req: ApiRequest) -> Response:
     """Serves the API root, with every link that statically typed clients require."""
     await req.identify()
-    return req.answer({f"{name}_url": f"{req.site_url}{PREFIX}{path}" for name, path in _LINKS.items()})
+    return req.answer(
+        {f"{name}_url": f"{req.site_url}{PREFIX}{path}" for name, path in _LINKS.items()}
+    )
 
 
 async def meta(req: ApiRequest) -> Response:
     await req.identify()
-    return req.answer({"verifiable_password_authentication": False, "ssh_keys": list(req.service.status.state().host_keys)})
+    return req.answer(
+        {
+            "verifiable_password_authentication": False,
+            "ssh_keys": list(req.service.status.state().host_keys),
+        }
+    )
 
 
 async def rate_limit(req: ApiRequest) -> Response:
-    """Reports the caller's hourly quota. The quota always appears unused, because the real limit applies per second."""
+    """Reports the caller's hourly quota.
+    The quota always appears unused, because the real limit applies per second."""
     await req.identify()
     per_s = 0 if req.service.access.open or req.by.operator else req.config.client_requests_per_s
     limit = min(per_s * 3600, 2**31 - 1) or UNLIMITED
-    rate = {"limit": limit, "remaining": limit, "used": 0, "reset": int(req.service.access.now.timestamp()) + 3600}
-    return req.answer({"resources": dict.fromkeys(("core", "search", "graphql", "integration_manifest"), rate), "rate": rate})
+    rate = {
+        "limit": limit,
+        "remaining": limit,
+        "used": 0,
+        "reset": int(req.service.access.now.timestamp()) + 3600,
+    }
+    return req.answer(
+        {
+            "resources": dict.fromkeys(("core", "search", "graphql", "integration_manifest"), rate),
+            "rate": rate,
+        }
+    )
 
 
 def not_offered(path: str) -> Problem:
     """Returns the error for a path that has no route."""
-    return problem("no-such-path", f"Not Found: {EXCLUDED if _EXCLUDED_PATH.fullmatch(path) else NOT_OFFERED}")
+    return problem(
+        "no-such-path", f"Not Found: {EXCLUDED if _EXCLUDED_PATH.fullmatch(path) else NOT_OFFERED}"
+    )

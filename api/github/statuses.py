@@ -27,11 +27,14 @@ class _NewStatus(Struct):
     state: State
     context: Annotated[str, Meta(max_length=255)] | None = None
     description: Annotated[str, Meta(max_length=1024)] | None = None
-    target_url: Annotated[str, Meta(max_length=2048, pattern=r"(?i)^(https?://[^\x00-\x1f]+)?\Z")] | None = None
+    target_url: (
+        Annotated[str, Meta(max_length=2048, pattern=r"(?i)^(https?://[^\x00-\x1f]+)?\Z")] | None
+    ) = None
 
 
 async def create(req: ApiRequest) -> Response:
-    """Creates a status. A local read is enough if this node knows the commit, because the write is a compare-and-set."""
+    """Creates a status.
+    A local read is enough if this node knows the commit, because the write is a compare-and-set."""
     asked = req.decode_body(_NewStatus)
     word = req.parts["rev"]
     name = await req.target()
@@ -39,14 +42,24 @@ async def create(req: ApiRequest) -> Response:
         req.found = await req.service.reads.read(name, Consistency.LOCAL)
     except RepositoryAbsent:  # this node may have missed the creation
         await req.read_repository()
-    if why_incomplete(req.register) or not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
+    if why_incomplete(req.register) or not (
+        FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())
+    ):
         await req.read_repository()
         commit = await commit_of(req, word)
         if not commit:
             raise problem("invalid-request", f"No commit found for SHA: {word}")
     context = asked.context or "default"
     rights = await rights_of_report(req.service.access, req.by, name.key)
-    status = Status(commit, asked.state, context, asked.description, asked.target_url or None, req.login, rights=rights)
+    status = Status(
+        commit,
+        asked.state,
+        context,
+        asked.description,
+        asked.target_url or None,
+        req.login,
+        rights=rights,
+    )
     outcome, status = await req.service.metadata.write(name, statuses.adding(status), by=req.by)
     require_committed(req, outcome)
     req.headers["location"] = f"{req.api_url}/statuses/{commit}"
@@ -81,7 +94,11 @@ async def combined(req: ApiRequest) -> Response:
 async def commit_of(req: ApiRequest, word: str) -> str:
     """Returns the full ID of the commit that a revision names, or an empty string."""
     rev = await req.revision(word)
-    return rev.oid and (rev.oid if await _is_known_commit(req, rev.oid) else (await run_page(req, "archive", rev)).oid)
+    return rev.oid and (
+        rev.oid
+        if await _is_known_commit(req, rev.oid)
+        else (await run_page(req, "archive", rev)).oid
+    )
 
 
 def user_of(req: ApiRequest, login: str) -> Json:
@@ -89,17 +106,25 @@ def user_of(req: ApiRequest, login: str) -> Json:
 
 
 async def _is_known_commit(req: ApiRequest, oid: str) -> bool:
-    """Whether the commit has a status or is the tip of a branch. This check covers most commits and needs no worker."""
+    """Whether the commit has a status or is the tip of a branch.
+    This check covers most commits and needs no worker."""
     if await statuses.has_statuses(req.service.metadata, req.register, oid):
         return True
     refs = req.register.refs
-    return len(refs) <= INLINE_MAX and any(ref.oid == oid and name.startswith("refs/heads/") for name, ref in refs.items())
+    return len(refs) <= INLINE_MAX and any(
+        ref.oid == oid and name.startswith("refs/heads/") for name, ref in refs.items()
+    )
 
 
 def _names_a_ref(req: ApiRequest, last: str) -> bool:
-    """Whether ``last`` is really the end of a ref name, such as ``fix/status``. If so, sets the revision to the full name."""
+    """Whether ``last`` is really the end of a ref name, such as ``fix/status``.
+    If so, sets the revision to the full name."""
     word = req.parts["rev"]
-    if not req.request.url.path.endswith(f"/{last}") or req.rev(word).oid or not req.rev(f"{word}/{last}").oid:
+    if (
+        not req.request.url.path.endswith(f"/{last}")
+        or req.rev(word).oid
+        or not req.rev(f"{word}/{last}").oid
+    ):
         return False
     req.parts = {**req.parts, "rev": f"{word}/{last}"}
     return True
@@ -118,7 +143,10 @@ def _shown(req: ApiRequest, status: Status) -> Json:
         "avatar_url": None,
         "id": status.id,
         "node_id": f"SC_{status.id}",
-        **{name: getattr(status, name) for name in ("state", "description", "target_url", "context")},
+        **{
+            name: getattr(status, name)
+            for name in ("state", "description", "target_url", "context")
+        },
         **dict.fromkeys(("created_at", "updated_at"), timestamp(status.at_ms // 1000)),
     }
 

@@ -1,4 +1,5 @@
-"""Git LFS as an ASGI application: ``/{owner}/{repo}.git/info/lfs/…``. Each handler checks permissions first."""
+"""Git LFS as an ASGI application: ``/{owner}/{repo}.git/info/lfs/…``.
+Each handler checks permissions first."""
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
@@ -28,7 +29,11 @@ PATH = re.compile(r"/([^/]+)/([^/]+)\.git/info/lfs/(.*)", re.DOTALL)
 
 ROUTES: Mapping[str, Mapping[str, Callable[..., Awaitable[None]]]] = {
     "objects/batch": {"POST": batch},
-    "objects/([0-9a-f]{64})": {"GET": transfer.download, "HEAD": transfer.download, "PUT": transfer.upload},
+    "objects/([0-9a-f]{64})": {
+        "GET": transfer.download,
+        "HEAD": transfer.download,
+        "PUT": transfer.upload,
+    },
     "locks": {"GET": locks.index, "POST": locks.lock},
     "locks/verify": {"POST": locks.verify},
     "locks/([^/]+)/unlock": {"POST": locks.unlock},
@@ -53,8 +58,12 @@ class Lfs:
             except FAILURES as error:
                 what = problem_of(error)
                 exchange.log_entry.refuse(what)
-                if not exchange.started:  # a started response is left truncated, so that the client detects the failure
-                    await _refuse(exchange, for_batch(error) if scope["path"].endswith("/objects/batch") else what)
+                # A started response is left truncated, so that the client detects the failure.
+                if not exchange.started:
+                    await _refuse(
+                        exchange,
+                        for_batch(error) if scope["path"].endswith("/objects/batch") else what,
+                    )
         except ClientStalled as stalled:
             exchange.log_entry.record("left", str(stalled))
 
@@ -68,19 +77,33 @@ class Lfs:
                 if exchange.method not in handlers:
                     raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
                 allow_stand_in()
-                by = await self._service.access.credential(secret_of(shown(scope), basic=True), tickets=True)
+                by = await self._service.access.credential(
+                    secret_of(shown(scope), basic=True), tickets=True
+                )
                 name = await self._service.access.resolve(name, by)
-                if pattern.startswith("objects/"):  # outposts serve files, but locks exist only in the home repository
+                # Outposts serve files, but locks exist only in the home repository.
+                if pattern.startswith("objects/"):
                     name = nearest(self._service.access, name, scope)
-                call = Call(self._service, self._config, self._rate_limiter, scope, exchange, name, by)
+                call = Call(
+                    self._service, self._config, self._rate_limiter, scope, exchange, name, by
+                )
                 return await handlers[exchange.method](call, *found.groups())
         raise problem("no-such-path", "Git LFS endpoint not found")
 
 
 async def _refuse(exchange: GitExchange, what: Problem) -> None:
-    headers = {**what.headers, **({"Retry-After": str(what.kind.retry_after_s)} if what.kind.retry_after_s else {})}
+    headers = {
+        **what.headers,
+        **({"Retry-After": str(what.kind.retry_after_s)} if what.kind.retry_after_s else {}),
+    }
     said = msgspec.json.encode(
-        {"message": printable_lines(what.detail or what.kind.advice), "request_id": exchange.log_entry.request_id}
+        {
+            "message": printable_lines(what.detail or what.kind.advice),
+            "request_id": exchange.log_entry.request_id,
+        }
     )
-    sent = [*NO_CACHE, *((name.lower().encode(), value.encode()) for name, value in headers.items())]
+    sent = [
+        *NO_CACHE,
+        *((name.lower().encode(), value.encode()) for name, value in headers.items()),
+    ]
     await exchange.answer(HTTPStatus(what.kind.status), MEDIA_TYPE, said, sent)

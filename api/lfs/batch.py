@@ -1,5 +1,5 @@
-"""``POST objects/batch``: git-lfs lists files, and receives an upload or download URL for each. ``action`` builds such a URL
-with its credential.
+"""``POST objects/batch``: git-lfs lists files, and receives an upload or download URL for each.
+``action`` builds such a URL with its credential.
 
 Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/batch.md
 """
@@ -48,9 +48,16 @@ async def batch(call: Call) -> None:
     register = await (call.newest_register() if asked.operation == "upload" else call.register())
     files = [LargeFile(Digest(each.oid), each.size) for each in asked.objects]
     link = action(
-        call.service.access, call.by, call.name, asked.operation, base_url(call.config, call.scope), *shown(call.scope)
+        call.service.access,
+        call.by,
+        call.name,
+        asked.operation,
+        base_url(call.config, call.scope),
+        *shown(call.scope),
     )
-    refusals = await (_uploads if asked.operation == "upload" else _downloads)(call, register, files)
+    refusals = await (_uploads if asked.operation == "upload" else _downloads)(
+        call, register, files
+    )
     answers = []
     for file in files:
         answer: dict[str, Any] = {"oid": file.sha256, "size": file.size_bytes}
@@ -63,23 +70,44 @@ async def batch(call: Call) -> None:
     await call.answer({"transfer": "basic", "objects": answers, "hash_algo": "sha256"})
 
 
-async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
-    """Returns an error for each file that is refused, and ``None`` for each file to upload. Omits already stored files."""
+async def _uploads(
+    call: Call, register: Register, files: list[LargeFile]
+) -> dict[LargeFile, tuple[int, str] | None]:
+    """Returns an error for each file that is refused, and ``None`` for each file to upload.
+    Omits already stored files."""
     register = await call.service.files.adopt(register, {file.sha256 for file in files}, by=call.by)
-    problems = {file: error and problem_of(error) for file, error in (await call.service.files.offer(register, files)).items()}
-    return {file: (what.kind.status, what.detail) if what else None for file, what in problems.items()}
+    problems = {
+        file: error and problem_of(error)
+        for file, error in (await call.service.files.offer(register, files)).items()
+    }
+    return {
+        file: (what.kind.status, what.detail) if what else None for file, what in problems.items()
+    }
 
 
-async def _downloads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
+async def _downloads(
+    call: Call, register: Register, files: list[LargeFile]
+) -> dict[LargeFile, tuple[int, str] | None]:
     require_complete(register)
-    found = await call.service.files.relatives.find(register, [file.sha256 for file in files], call.by)
+    found = await call.service.files.relatives.find(
+        register, [file.sha256 for file in files], call.by
+    )
     name = call.service.access.state.lists.shown(register)
-    absent = 404, f"{name} does not have this large file: in a clone that has it, run git lfs push --all origin"
+    absent = (
+        404,
+        (
+            f"{name} does not have this large file: in a clone that has it, "
+            "run git lfs push --all origin"
+        ),
+    )
     return {file: None if file.sha256 in found else absent for file in files}
 
 
-def action(access: Access, by: Credential, name: RepositoryName, direction: str, url: str, shown: str = "") -> dict[str, Any]:
-    """Returns the LFS action (a URL and headers). If no ticket is issued, the action repeats the client's header ``shown``."""
+def action(
+    access: Access, by: Credential, name: RepositoryName, direction: str, url: str, shown: str = ""
+) -> dict[str, Any]:
+    """Returns the LFS action (a URL and headers).
+    If no ticket is issued, the action repeats the client's header ``shown``."""
     ticket = access.ticket(by, name.key, max(RIGHTS[direction], Right.READ))
     secret = f"Bearer {ticket}" if ticket else shown
     header = {"header": {"Authorization": secret}} if secret else {}

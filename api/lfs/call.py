@@ -41,9 +41,12 @@ class Call:
     by: Credential
 
     async def admit(self, right: Right, what: str = "", *, read: bool = False) -> Who:
-        """Authorizes the request. Call it before reading the body or the repository. ``what`` names the request in the log."""
+        """Authorizes the request. Call it before reading the body or the repository.
+        ``what`` names the request in the log."""
         access = self.service.access
-        who = await admitted(access, self.by, right, self.name, self.scope, self.rate_limiter, read=read)
+        who = await admitted(
+            access, self.by, right, self.name, self.scope, self.rate_limiter, read=read
+        )
         self.exchange.client = client_of(access, who, self.scope)
         self.rate_limiter.count(self.exchange.client)
         if what:
@@ -51,18 +54,27 @@ class Call:
         return who
 
     async def register(self) -> Register:
-        return await reads.read(self.service, self.exchange, self.name, reads.freshness(self.exchange))
+        return await reads.read(
+            self.service, self.exchange, self.name, reads.freshness(self.exchange)
+        )
 
     async def newest_register(self) -> Register:
-        """Reads for a write, which ignores a weaker consistency. An old copy may list a file that is gone, or lack a lock."""
+        """Reads for a write, which ignores a weaker consistency.
+        An old copy may list a file that is gone, or lack a lock."""
         fresh = replace(reads.freshness(self.exchange), consistency=Consistency.LINEARIZABLE)
         return await reads.read(self.service, self.exchange, self.name, fresh)
 
     async def json(self, shape: type[T]) -> T:
-        """Decodes the body. The LFS media type is required, so that a cross-site HTML form cannot abuse a saved password."""
-        if self.exchange.headers.get(b"content-type", b"").partition(b";")[0].strip().lower() != MEDIA_TYPE:
+        """Decodes the body. The LFS media type is required, so that a cross-site HTML form cannot
+        abuse a saved password."""
+        if (
+            self.exchange.headers.get(b"content-type", b"").partition(b";")[0].strip().lower()
+            != MEDIA_TYPE
+        ):
             raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
-        body = b"".join([piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")])
+        body = b"".join(
+            [piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")]
+        )
         try:
             return msgspec.json.decode(decode(body, "The request body"), type=shape)
         except msgspec.ValidationError as error:
@@ -74,7 +86,8 @@ class Call:
         await self.exchange.answer(status, MEDIA_TYPE, msgspec.json.encode(document))
 
     def committed(self, outcome: Outcome) -> None:
-        """Raises unless the change is committed. An unknown outcome is reported as 503, because git-lfs can only retry."""
+        """Raises unless the change is committed.
+        An unknown outcome is reported as 503, because git-lfs can only retry."""
         self.exchange.log_entry.transaction = outcome.txn
         self.exchange.position = outcome.position or self.exchange.position
         match outcome.kind:
@@ -90,5 +103,8 @@ class Call:
 
 
 def shown(scope: Scope) -> list[str]:
-    """Returns the first ``Authorization`` header. git-lfs sends two if ``http.extraHeader`` adds one, which is common in CI."""
-    return [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"][:1]
+    """Returns the first ``Authorization`` header. git-lfs sends two if ``http.extraHeader`` adds
+    one, which is common in CI."""
+    return [
+        value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"
+    ][:1]

@@ -55,7 +55,9 @@ async def lock(call: Call) -> None:
 async def unlock(call: Call, number: str) -> None:
     await call.admit(Right.WRITE)
     force = (await call.json(_Unlock)).force
-    found = next((each for each in (await call.newest_register()).locks.values() if each.id == number), None)
+    found = next(
+        (each for each in (await call.newest_register()).locks.values() if each.id == number), None
+    )
     if found is None:
         raise lfs_problem("lock-absent")
     outcome = await call.service.locks.unlock(call.name, found, by=call.by, force=force)
@@ -66,10 +68,15 @@ async def unlock(call: Call, number: str) -> None:
 
 
 async def index(call: Call) -> None:
-    """Lists locks. Locks reveal user names, so they are hidden from anonymous users, even in a public repository."""
+    """Lists locks. Locks reveal user names, so they are hidden from anonymous users, even in a
+    public repository."""
     await call.admit(Right.READ, "locks")
     try:
-        asked = msgspec.convert(dict(parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)), _Page, strict=False)
+        asked = msgspec.convert(
+            dict(parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)),
+            _Page,
+            strict=False,
+        )
     except (ValueError, msgspec.ValidationError) as error:
         raise problem("invalid-request", "invalid query string") from error
     locks, following = _page((await call.register()).locks.values(), asked)
@@ -77,19 +84,25 @@ async def index(call: Call) -> None:
 
 
 async def verify(call: Call) -> None:
-    """Lists the caller's and other users' locks before a push. A 404 or 501 makes git-lfs disable this check in the clone."""
+    """Lists the caller's and other users' locks before a push.
+    A 404 or 501 makes git-lfs disable this check in the clone."""
     who = await call.admit(Right.WRITE)
     asked = await call.json(_Page)
     locks, following = _page((await call.newest_register()).locks.values(), asked)
     is_ours = partial(owns_lock, call.service.access.state, who)
-    ours, theirs = ([_shown(call, each) for each in locks if is_ours(each.holder) is own] for own in (True, False))
+    ours, theirs = (
+        [_shown(call, each) for each in locks if is_ours(each.holder) is own]
+        for own in (True, False)
+    )
     await call.answer({"ours": ours, "theirs": theirs, **following})
 
 
 def _page(locks: Iterable[Lock], asked: _Page) -> tuple[list[Lock], dict[str, str]]:
     limit = asked.limit if 0 < asked.limit < PAGE else PAGE
     fitting = (
-        each for each in locks if each.path > asked.cursor and asked.path in ("", each.path) and asked.id in ("", each.id)
+        each
+        for each in locks
+        if each.path > asked.cursor and asked.path in ("", each.path) and asked.id in ("", each.id)
     )
     found = heapq.nsmallest(limit + 1, fitting, key=attrgetter("path"))
     return found[:limit], {"next_cursor": found[limit - 1].path} if len(found) > limit else {}
@@ -97,4 +110,9 @@ def _page(locks: Iterable[Lock], asked: _Page) -> tuple[list[Lock], dict[str, st
 
 def _shown(call: Call, lock: Lock) -> dict[str, Any]:
     at = datetime.fromtimestamp(lock.at_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    return {"id": lock.id, "path": lock.path, "locked_at": at, "owner": {"name": call.service.locks.holder_of(lock)}}
+    return {
+        "id": lock.id,
+        "path": lock.path,
+        "locked_at": at,
+        "owner": {"name": call.service.locks.holder_of(lock)},
+    }

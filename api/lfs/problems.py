@@ -6,7 +6,14 @@ from dataclasses import replace
 from api.git import problems as git
 from api.problems import Problem, ProblemType, problem
 from api.ranges import BAD_RANGE
-from node.ports.errors import BucketUnavailable, DiskFull, FileRefused, FileTooLarge, QuotaExceeded, StorageError
+from node.ports.errors import (
+    BucketUnavailable,
+    DiskFull,
+    FileRefused,
+    FileTooLarge,
+    QuotaExceeded,
+    StorageError,
+)
 from node.protocol.model.names import BadIdentifier
 
 FAILURES = (*git.FAILURES, FileRefused, QuotaExceeded, BadIdentifier)
@@ -16,10 +23,20 @@ LFS_KINDS = {
     for kind in (
         # Never use 422: git-lfs treats it as success, and the push continues without the file.
         ProblemType("not-taken", 400, "Not taken", "nothing was changed"),
-        ProblemType("file-absent", 404, "Large file does not exist", "the repository does not have this large file"),
-        ProblemType("lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"),
         ProblemType(
-            "length-required", 411, "Length required", "send the file with Content-Length, and without Content-Encoding"
+            "file-absent",
+            404,
+            "Large file does not exist",
+            "the repository does not have this large file",
+        ),
+        ProblemType(
+            "lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"
+        ),
+        ProblemType(
+            "length-required",
+            411,
+            "Length required",
+            "send the file with Content-Length, and without Content-Encoding",
         ),
         BAD_RANGE,
         ProblemType("retry-later", 429, "Retry later", "this node cannot answer now; try again", 2),
@@ -33,7 +50,8 @@ def lfs_problem(slug: str, detail: str = "", headers: Mapping[str, str] | None =
 
 
 def problem_of(error: Exception) -> Problem:
-    """Converts one of ``FAILURES`` to a problem. A 401 uses ``LFS-Authenticate``, so browsers do not prompt for a password."""
+    """Converts one of ``FAILURES`` to a problem.
+    A 401 uses ``LFS-Authenticate``, so browsers do not prompt for a password."""
     match error:
         case FileTooLarge():
             return problem("body-too-large", str(error))
@@ -46,11 +64,20 @@ def problem_of(error: Exception) -> Problem:
         case DiskFull():
             return lfs_problem("no-room", str(error))
     what = git.problem_of(error)
-    return replace(what, headers={"LFS-Authenticate": 'Basic realm="gitquorum"'}) if what.kind.status == 401 else what
+    return (
+        replace(what, headers={"LFS-Authenticate": 'Basic realm="gitquorum"'})
+        if what.kind.status == 401
+        else what
+    )
 
 
 def for_batch(error: Exception) -> Problem:
-    """Turns transient failures into 429, because git-lfs retries a batch request after 429, but never after 503."""
+    """Turns transient failures into 429, because git-lfs retries a batch request after 429, but
+    never after 503."""
     what = problem_of(error)
     supervisor = isinstance(error, StorageError) and not isinstance(error, BucketUnavailable)
-    return lfs_problem("retry-later", what.detail) if what.kind.status == 503 and not supervisor else what
+    return (
+        lfs_problem("retry-later", what.detail)
+        if what.kind.status == 503 and not supervisor
+        else what
+    )

@@ -24,7 +24,9 @@ async def upload(call: Call, sha256: str) -> None:
         raise lfs_problem("length-required")
     file = LargeFile(Digest(sha256), int(length))
     async with aclosing(exchange.body.pieces(file.size_bytes, "the file")) as pieces:
-        call.committed(await call.service.files.upload(await call.newest_register(), file, pieces, by=call.by))
+        call.committed(
+            await call.service.files.upload(await call.newest_register(), file, pieces, by=call.by)
+        )
     await call.answer({})
 
 
@@ -42,8 +44,11 @@ async def download(call: Call, sha256: str) -> None:
     headers = [*NO_CACHE, *UNTRUSTED, (b"etag", etag.encode()), *part.headers]
 
     async def answer() -> None:
-        async with aclosing(part.cut(call.service.files.download(file, part.first), part.first)) as pieces:
-            piece = b"" if exchange.method == "HEAD" else await anext(pieces, b"")  # read first, so failure can set the status
+        async with aclosing(
+            part.cut(call.service.files.download(file, part.first), part.first)
+        ) as pieces:
+            # Read first, so failure can set the status.
+            piece = b"" if exchange.method == "HEAD" else await anext(pieces, b"")
             await exchange.start(part.status, b"application/octet-stream", headers)
             while piece:
                 await exchange.write(piece)

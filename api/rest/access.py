@@ -16,9 +16,25 @@ from api.problems import problem
 from api.rest.access_pages import ENTRIES_MAX, records_page
 from api.rest.answers import TaggedRoute, answer, at, link_next, time_text
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.openapi import (
+    BODY_PROBLEMS,
+    FRESHNESS_PROBLEMS,
+    READ_PROBLEMS,
+    WRITE_PROBLEMS,
+    documented,
+)
 from api.rest.outcomes import committed_on, note, noted, unconfirmed
-from api.rest.parameters import PAGE_MAX, Cursor, Fresh, HistoryLimit, Limit, Name, Since, read_cursor, write_cursor
+from api.rest.parameters import (
+    PAGE_MAX,
+    Cursor,
+    Fresh,
+    HistoryLimit,
+    Limit,
+    Name,
+    Since,
+    read_cursor,
+    write_cursor,
+)
 from api.rest.router import RestRouter
 from node.access import changes
 from node.access.log import RecordChange, concerns
@@ -48,13 +64,26 @@ from node.protocol.model.names import check_owner
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 
-Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
-OneAccount = Annotated[str | None, Query(max_length=64, description="Show only this account, and what everybody may do.")]
+Account = Annotated[
+    str | None, Query(max_length=64, description="Show only changes made by or to this account.")
+]
+OneAccount = Annotated[
+    str | None,
+    Query(max_length=64, description="Show only this account, and what everybody may do."),
+]
 Wikis = Annotated[bool, Query(description="Let the wikis of the changed repositories follow.")]
-OneRecord = Annotated[str | None, Query(max_length=129, description="Show only the record with this name.")]
-RoleLimit = Annotated[int | None, Query(ge=1, le=PAGE_MAX, description="The maximum number of items. Default: all.")]
+OneRecord = Annotated[
+    str | None, Query(max_length=129, description="Show only the record with this name.")
+]
+RoleLimit = Annotated[
+    int | None, Query(ge=1, le=PAGE_MAX, description="The maximum number of items. Default: all.")
+]
 IfMatch = Annotated[
-    str, Header(max_length=100, description="The basis from a dry run. If it no longer holds, the status is 412.")
+    str,
+    Header(
+        max_length=100,
+        description="The basis from a dry run. If it no longer holds, the status is 412.",
+    ),
 ]
 DryRun = Annotated[bool, Query(description="Check the change and list it, but write nothing.")]
 EntryLimit = Annotated[
@@ -62,16 +91,20 @@ EntryLimit = Annotated[
     Query(
         ge=0,
         le=ENTRIES_MAX,
-        description="The most members, grants and tokens on a page. A record with more continues on the next page, which "
-        "repeats its other settings. 0 omits them all. Default: whole records.",
+        description=(
+            "The most members, grants and tokens on a page. A record with more continues on the "
+            "next page, which repeats its other settings. 0 omits them all. Default: whole records."
+        ),
     ),
 ]
 
 LISTS_MAX = 4
-"""The limit on concurrent record listings. A listing is expensive, because it may have to scan all records."""
+"""The limit on concurrent record listings.
+A listing is expensive, because it may have to scan all records."""
 
 DAYS = 365
-"""The default lifetime of an account's token. Repository tokens do not expire by default, as expiry would break pipelines."""
+"""The default lifetime of an account's token.
+Repository tokens do not expire by default, as expiry would break pipelines."""
 
 
 class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
@@ -81,9 +114,10 @@ class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     days: Annotated[int, msgspec.Meta(ge=1, le=36_500)] | msgspec.UnsetType | None = msgspec.UNSET
     rotate: bool = False
     minutes: Annotated[int, msgspec.Meta(ge=1, le=MINUTES_MAX)] | msgspec.UnsetType = msgspec.UNSET
-    refs: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=LIMIT_PATTERNS_MAX)] | msgspec.UnsetType = (
-        msgspec.UNSET
-    )
+    refs: (
+        Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=LIMIT_PATTERNS_MAX)]
+        | msgspec.UnsetType
+    ) = msgspec.UNSET
 
 
 TOKEN_BODY = {
@@ -96,11 +130,17 @@ TOKEN_BODY = {
         "name": {"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"},
         "may": {
             "enum": ["read", "write", "all"],
-            "description": "all adds settings and other tokens, for accounts only. Default: write, or unchanged with rotate.",
+            "description": (
+                "all adds settings and other tokens, for accounts only. Default: write, "
+                "or unchanged with rotate."
+            ),
         },
         "days": {
             "anyOf": [{"type": "integer", "minimum": 1, "maximum": 36_500}, {"type": "null"}],
-            "description": "The lifetime in days, or null for no expiry. An account's token lasts a year by default.",
+            "description": (
+                "The lifetime in days, or null for no expiry. "
+                "An account's token lasts a year by default."
+            ),
         },
         "minutes": {
             "type": "integer",
@@ -113,9 +153,15 @@ TOKEN_BODY = {
             "items": {"type": "string"},
             "minItems": 1,
             "maxItems": LIMIT_PATTERNS_MAX,
-            "description": "The only refs that it may write, such as refs/heads/bot/*. Default: any, or unchanged with rotate.",
+            "description": (
+                "The only refs that it may write, such as refs/heads/bot/*. Default: any, "
+                "or unchanged with rotate."
+            ),
         },
-        "rotate": {"type": "boolean", "description": "Replace the token of that name. The old one works for another day."},
+        "rotate": {
+            "type": "boolean",
+            "description": "Replace the token of that name. The old one works for another day.",
+        },
     },
     "example": {"for": "alice/project", "name": "ci", "may": "read", "days": 90},
 }
@@ -123,7 +169,10 @@ TOKEN_BODY = {
 PATCH_BODY = {
     "title": "AccessPatch",
     "type": "object",
-    "description": "A merge patch (RFC 7396) of accounts, groups and repositories, keyed by name. It is applied atomically.",
+    "description": (
+        "A merge patch (RFC 7396) of accounts, groups and repositories, keyed by name. "
+        "It is applied atomically."
+    ),
     "example": {"alice/project": {"public": True, "grants": {"bob": "write", "dave": None}}},
 }
 
@@ -140,13 +189,42 @@ class AccessRoutes:
         writing = (*BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
         page = documented({200: AccessPage}, ("bad-name", *READ_PROBLEMS), headers=link)
         log_page = documented({200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers=link)
-        changed = documented({200: AccessChanged, 202: Unsettled}, (*refusals, "precondition-failed", *writing))
-        token = documented({201: TokenMade, 202: Unsettled}, (*refusals, "token-exists", "precondition-failed", *writing))
-        rights = documented({200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS), headers=link)
+        changed = documented(
+            {200: AccessChanged, 202: Unsettled}, (*refusals, "precondition-failed", *writing)
+        )
+        token = documented(
+            {201: TokenMade, 202: Unsettled},
+            (*refusals, "token-exists", "precondition-failed", *writing),
+        )
+        rights = documented(
+            {200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS), headers=link
+        )
         add("GET", "/whoami", self.whoami, "whoAmI", documented({200: WhoAmI}, READ_PROBLEMS))
-        add("GET", "/access", self.show, "listAccess", page, query=["cursor", "limit", "name", "entries"])
-        add("GET", "/access/log", self.log, "readAccessLog", log_page, query=["account", "since", "limit"])
-        add("PATCH", "/access", self.change, "changeAccess", changed, query=["dry_run", "wikis"], body=PATCH_BODY)
+        add(
+            "GET",
+            "/access",
+            self.show,
+            "listAccess",
+            page,
+            query=["cursor", "limit", "name", "entries"],
+        )
+        add(
+            "GET",
+            "/access/log",
+            self.log,
+            "readAccessLog",
+            log_page,
+            query=["account", "since", "limit"],
+        )
+        add(
+            "PATCH",
+            "/access",
+            self.change,
+            "changeAccess",
+            changed,
+            query=["dry_run", "wikis"],
+            body=PATCH_BODY,
+        )
         add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
         add(
             "GET",
@@ -174,7 +252,12 @@ class AccessRoutes:
         return answer(shown)
 
     async def show(
-        self, request: Request, cursor: Cursor = None, limit: Limit = 100, name: OneRecord = None, entries: EntryLimit = None
+        self,
+        request: Request,
+        cursor: Cursor = None,
+        limit: Limit = 100,
+        name: OneRecord = None,
+        entries: EntryLimit = None,
     ) -> Response:
         """List the access records that the caller may edit."""
         access = self._service.access
@@ -189,7 +272,11 @@ class AccessRoutes:
 
         def page() -> AccessPage:
             named = [last] if is_cut else [name] if name and name > last else []
-            found = [each for each in map(check_name, named) if right_to_record(state, who, each) >= Right.ADMIN]
+            found = [
+                each
+                for each in map(check_name, named)
+                if right_to_record(state, who, each) >= Right.ADMIN
+            ]
             names: list[str] = [each for each in found if state.record(each)]
             names += () if name else islice(editable(state, who, last), limit + 1)
             records, cut = records_page(state, names[:limit], after, entries, hashes=all_)
@@ -202,9 +289,15 @@ class AccessRoutes:
         return answer(shown, headers=link if shown["next"] else None)
 
     async def log(
-        self, request: Request, fresh: Fresh, account: Account = None, since: Since = 0, limit: HistoryLimit = 100
+        self,
+        request: Request,
+        fresh: Fresh,
+        account: Account = None,
+        since: Since = 0,
+        limit: HistoryLimit = 100,
     ) -> Response:
-        """List who changed which record, and when. Only records that the caller may edit are shown. A page may be empty."""
+        """List who changed which record, and when. Only records that the caller may edit are shown.
+        A page may be empty."""
         about = None if account is None else check_owner(account)
         page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
         if about and not since and fresh.consistency is Consistency.LINEARIZABLE:
@@ -215,11 +308,18 @@ class AccessRoutes:
         all_ = is_admin(self._service.access, request)
         shown = AccessLog(changes=[_change(each, hashes=all_) for each in visible], next=page.next)
         query = {"account": about} if about else {}
-        headers = None if page.next is None else link_next(request, since=page.next, limit=limit, **query)
+        headers = (
+            None if page.next is None else link_next(request, since=page.next, limit=limit, **query)
+        )
         return answer(shown, headers=headers)
 
     async def of_repository(
-        self, request: Request, name: Name, cursor: Cursor = None, limit: RoleLimit = None, account: OneAccount = None
+        self,
+        request: Request,
+        name: Name,
+        cursor: Cursor = None,
+        limit: RoleLimit = None,
+        account: OneAccount = None,
     ) -> Response:
         """List who has access to a repository, and where each permission comes from."""
         register = await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
@@ -234,33 +334,59 @@ class AccessRoutes:
                 *visible_to(state.repository(name.key)),
             ]
         else:
-            listed = islice(roles_of(state, name.key, access.now, read_cursor(cursor)), limit and limit + 1)
+            listed = islice(
+                roles_of(state, name.key, access.now, read_cursor(cursor)), limit and limit + 1
+            )
             async with self._listing:
                 found = await asyncio.to_thread(list, listed)
             holders = [holder for _, holder in found[:limit]]
             following = write_cursor(found[limit - 1][0]) if limit and len(found) > limit else None
         roles = [Role(who=who, may=str(right), because=why) for who, right, why in holders]
-        shown = RepositoryAccess(repo_id=state.lists.shown(register), access=roles, account=account, next=following)
-        return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
+        shown = RepositoryAccess(
+            repo_id=state.lists.shown(register), access=roles, account=account, next=following
+        )
+        return answer(
+            shown, headers=link_next(request, cursor=following, limit=limit) if following else None
+        )
 
-    async def change(self, request: Request, dry_run: DryRun = False, wikis: Wikis = True, if_match: IfMatch = "") -> Response:
-        """Change accounts, groups, tokens and rights. Responds once a quorum of nodes has the change on disk."""
+    async def change(
+        self, request: Request, dry_run: DryRun = False, wikis: Wikis = True, if_match: IfMatch = ""
+    ) -> Response:
+        """Change accounts, groups, tokens and rights.
+        Responds once a quorum of nodes has the change on disk."""
         patch = await read_json(request, dict[str, Any], self._config)
-        done = await self._service.edits.apply(by(request), patch, basis=_basis(if_match), dry_run=dry_run, wikis=wikis)
+        done = await self._service.edits.apply(
+            by(request), patch, basis=_basis(if_match), dry_run=dry_run, wikis=wikis
+        )
         note(request, done.outcome)
         return changed_answer(done.outcome, done.changes, done.basis)
 
     async def create_token(self, request: Request, if_match: IfMatch = "") -> Response:
         """Create a token. Its secret is shown only in this response."""
         wish = await read_json(request, _TokenBody, self._config)
-        days = (None if "/" in wish.holder else DAYS) if isinstance(wish.days, msgspec.UnsetType) else wish.days
+        days = (
+            (None if "/" in wish.holder else DAYS)
+            if isinstance(wish.days, msgspec.UnsetType)
+            else wish.days
+        )
         may = None if isinstance(wish.may, msgspec.UnsetType) else wish.may
         minutes = None if isinstance(wish.minutes, msgspec.UnsetType) else wish.minutes
         refs = None if isinstance(wish.refs, msgspec.UnsetType) else wish.refs
         if minutes and wish.days is not msgspec.UNSET:
             raise problem("bad-record", "Specify either days or minutes, not both.")
-        asked = TokenRequest(wish.holder, wish.name, may, days, wish.rotate, minutes, refs, wish.days is msgspec.UNSET)
-        made = await self._service.edits.create_token(by(request), replace(asked, basis=_basis(if_match)))
+        asked = TokenRequest(
+            wish.holder,
+            wish.name,
+            may,
+            days,
+            wish.rotate,
+            minutes,
+            refs,
+            wish.days is msgspec.UNSET,
+        )
+        made = await self._service.edits.create_token(
+            by(request), replace(asked, basis=_basis(if_match))
+        )
         note(request, made.outcome)
         refused = not_committed(made.outcome)
         if refused:
@@ -285,8 +411,11 @@ def shown_changes(found: Iterable[changes.SettingChange]) -> list[SettingChange]
     return [shown_change(each) for each in found]
 
 
-def changed_answer(outcome: Outcome | None, found: Iterable[changes.SettingChange] = (), basis: str = "") -> Response:
-    """Builds the response to a change of records. ``outcome`` is ``None`` if nothing needed to change."""
+def changed_answer(
+    outcome: Outcome | None, found: Iterable[changes.SettingChange] = (), basis: str = ""
+) -> Response:
+    """Builds the response to a change of records.
+    ``outcome`` is ``None`` if nothing needed to change."""
     if outcome is None:
         return answer(
             AccessChanged(
@@ -316,7 +445,8 @@ def changed_answer(outcome: Outcome | None, found: Iterable[changes.SettingChang
 
 
 def not_committed(outcome: Outcome) -> Response | None:
-    """Returns ``None`` for a committed change, and a 202 response for an unknown outcome. Otherwise raises ``Problem``."""
+    """Returns ``None`` for a committed change, and a 202 response for an unknown outcome.
+    Otherwise raises ``Problem``."""
     match outcome.kind:
         case OutcomeKind.COMMITTED:
             return None

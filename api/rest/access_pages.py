@@ -1,4 +1,5 @@
-"""Builds the pages of ``GET /access``. A page has whole records, unless the client asks to limit their entries."""
+"""Builds the pages of ``GET /access``.
+A page has whole records, unless the client asks to limit their entries."""
 
 from collections.abc import Sequence
 from itertools import islice
@@ -18,8 +19,9 @@ ENTRIES_MAX = 5000
 def records_page(
     access: AccessState, names: Sequence[str], after: str, entries: int | None, *, hashes: bool
 ) -> tuple[dict[str, Any], str]:
-    """Returns as many of the records as fit in one response, and at least one. The second result is the position at which a
-    record was cut off, if any: its name, a field and a key. ``after`` is the position at which the previous page ended."""
+    """Returns as many of the records as fit in one response, and at least one. The second result is
+    the position at which a record was cut off, if any: its name, a field and a key. ``after`` is
+    the position at which the previous page ended."""
     shown: dict[str, Any] = {}
     size = 0
     left = entries
@@ -30,7 +32,9 @@ def records_page(
             resumed, _, position = after.partition(" ")
             record, cut = _portion(record, position if resumed == name else "", left)
             left -= sum(map(len, collections_of(record).values()))
-        size += len(encode(record)) + ENTRY_BYTES * sum(part.count for part in parts_of(record).values())
+        size += len(encode(record)) + ENTRY_BYTES * sum(
+            part.count for part in parts_of(record).values()
+        )
         if shown and size > PAGE_BYTES_MAX:
             break
         shown[name] = without_removed(access, as_json(record, hashes=hashes))
@@ -42,7 +46,8 @@ def records_page(
 
 
 def _portion(record: Record, after: str, limit: int) -> tuple[Record, str]:
-    """Returns the record with only its next entries, and the position of the last of those if more follow."""
+    """Returns the record with only its next entries, and the position of the last of those if more
+    follow."""
     begun, _, start = after.partition(" ")
     collections = collections_of(record)
     following = (
@@ -52,5 +57,8 @@ def _portion(record: Record, after: str, limit: int) -> tuple[Record, str]:
         for key, value in parts.after(each, start if field == begun else "")
     )
     taken = list(islice(following, limit + 1)) if limit else []
-    fields = {each: {key: value for field, key, value in taken[:limit] if field == each} for each in collections}
+    fields = {
+        each: {key: value for field, key, value in taken[:limit] if field == each}
+        for each in collections
+    }
     return with_fields(record, fields), " ".join(taken[limit - 1][:2]) if len(taken) > limit else ""

@@ -1,5 +1,5 @@
-"""Builds REST responses: the JSON body, the ``ETag``, the headers for a read's version and consistency, and links to the next
-page."""
+"""Builds REST responses: the JSON body, the ``ETag``, the headers for a read's version and
+consistency, and links to the next page."""
 
 import json
 from collections.abc import Callable, Coroutine, Mapping
@@ -19,8 +19,11 @@ from node.protocol.model.register import Register
 from node.service.read.reads import ReadConsistency
 
 
-def answer(body: Mapping[str, object], status: int = 200, headers: Mapping[str, str] | None = None) -> Response:
-    """Builds a JSON response from one of the types in ``node.answers``. The fields keep their order, and none is added."""
+def answer(
+    body: Mapping[str, object], status: int = 200, headers: Mapping[str, str] | None = None
+) -> Response:
+    """Builds a JSON response from one of the types in ``node.answers``.
+    The fields keep their order, and none is added."""
     return Response(
         to_json(body, inf_nan_mode="null"),
         status_code=status,
@@ -31,7 +34,9 @@ def answer(body: Mapping[str, object], status: int = 200, headers: Mapping[str, 
 
 def plain_answer(body: Mapping[str, object], status: int = 200) -> Response:
     """Like ``answer``, in ASCII. A report of damage may quote names that are not valid Unicode."""
-    return Response(json.dumps(body).encode(), status, {"Cache-Control": "no-store"}, "application/json")
+    return Response(
+        json.dumps(body).encode(), status, {"Cache-Control": "no-store"}, "application/json"
+    )
 
 
 def at(ms: int) -> Time:
@@ -49,7 +54,8 @@ def time_text(time: date | None) -> str | None:
 
 
 def read_headers(register: Register | None, consistency: ReadConsistency) -> dict[str, str]:
-    """Returns the headers of a read. ``register`` is ``None`` for a list of repositories, which has no single version."""
+    """Returns the headers of a read.
+    ``register`` is ``None`` for a list of repositories, which has no single version."""
     headers = consistency_headers(consistency)
     if register is not None:
         headers |= position_headers(register.position)
@@ -57,7 +63,8 @@ def read_headers(register: Register | None, consistency: ReadConsistency) -> dic
 
 
 def link_next(request: Request, **query: str | int | None) -> dict[str, str]:
-    """Builds a relative Link header (RFC 8288), which is valid behind any proxy. Parameters set to ``None`` are omitted."""
+    """Builds a relative Link header (RFC 8288), which is valid behind any proxy.
+    Parameters set to ``None`` are omitted."""
     given = {name: value for name, value in query.items() if value is not None}
     return {"Link": f'<{request.url.path}?{urlencode(given)}>; rel="next"'}
 
@@ -68,7 +75,10 @@ class TaggedRoute(APIRoute):
     def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
         if "GET" in options["methods"]:
             options["responses"] = with_etag(options["responses"])
-            options["openapi_extra"] = {**(options.get("openapi_extra") or {}), "parameters": [IF_NONE_MATCH]}
+            options["openapi_extra"] = {
+                **(options.get("openapi_extra") or {}),
+                "parameters": [IF_NONE_MATCH],
+            }
         super().__init__(path, endpoint, **options)
 
     def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
@@ -76,7 +86,11 @@ class TaggedRoute(APIRoute):
 
         async def tagged(request: Request) -> Response:
             answer = await handler(request)
-            return _tagged(request, answer) if request.method == "GET" and answer.status_code == 200 else answer
+            return (
+                _tagged(request, answer)
+                if request.method == "GET" and answer.status_code == 200
+                else answer
+            )
 
         return tagged
 
@@ -86,4 +100,8 @@ def _tagged(request: Request, answer: Response) -> Response:
     answer.headers.update({"etag": etag, "cache-control": REVALIDATE})
     if not is_cached(request, etag):
         return answer
-    return Response(None, 304, {name: value for name, value in answer.headers.items() if not name.startswith("content-")})
+    return Response(
+        None,
+        304,
+        {name: value for name, value in answer.headers.items() if not name.startswith("content-")},
+    )

@@ -1,8 +1,10 @@
-"""Reads REST request bodies. The size of a body is checked while it arrives, and the body is then decoded strictly.
+"""Reads REST request bodies. The size of a body is checked while it arrives, and the body is then
+decoded strictly.
 
-``smart_http`` reads git's streaming bodies, and ``connection`` checks HTTP framing. A REST body must be one JSON object, in
-Unicode and with the stated media type. Unknown fields, duplicate fields and NaN are refused. Deep nesting costs nothing,
-because msgspec decodes straight into the expected type and stops at the first byte that does not fit.
+``smart_http`` reads git's streaming bodies, and ``connection`` checks HTTP framing. A REST body
+must be one JSON object, in Unicode and with the stated media type. Unknown fields, duplicate fields
+and NaN are refused. Deep nesting costs nothing, because msgspec decodes straight into the expected
+type and stops at the first byte that does not fit.
 """
 
 import asyncio
@@ -24,19 +26,28 @@ _UNICODE = re.compile(r"(charset=(us-ascii|utf-?8|utf-?(16|32)(-?[lb]e)?))?")
 
 
 async def read_json(request: Request, shape: type[T], config: Config, bytes_max: int = 0) -> T:
-    """Checks the media type, reads the body and decodes it. The default limit is ``json_bytes_max``. Raises ``Problem``."""
+    """Checks the media type, reads the body and decodes it.
+    The default limit is ``json_bytes_max``. Raises ``Problem``."""
     check_media_type(request)
-    body = await read_body(request, bytes_max=bytes_max or config.json_bytes_max, timeout_s=config.body_timeout_s)
+    body = await read_body(
+        request, bytes_max=bytes_max or config.json_bytes_max, timeout_s=config.body_timeout_s
+    )
     return decode_json(body, shape)
 
 
 async def read_body(
-    request: Request, *, bytes_max: int, timeout_s: float, arrived: Callable[[int], None] = lambda count: None
+    request: Request,
+    *,
+    bytes_max: int,
+    timeout_s: float,
+    arrived: Callable[[int], None] = lambda count: None,
 ) -> bytes:
-    """Reads the whole body. ``arrived`` is called with the size of each chunk, and may raise to stop the read.
+    """Reads the whole body. ``arrived`` is called with the size of each chunk, and may raise to
+    stop the read.
 
     Raises:
-        Problem: 413 as soon as the body is known to be longer than ``bytes_max``, 408 after ``timeout_s``.
+        Problem: 413 as soon as the body is known to be longer than ``bytes_max``, 408 after
+            ``timeout_s``.
         ClientDisconnect: the client has disconnected.
     """
     declared = request.headers.get("content-length", "")
@@ -58,7 +69,9 @@ async def read_body(
                 if size > bytes_max:
                     raise too_large(bytes_max)
     except TimeoutError as error:
-        raise problem("request-timeout", f"The request body did not arrive within {timeout_s:g} s.") from error
+        raise problem(
+            "request-timeout", f"The request body did not arrive within {timeout_s:g} s."
+        ) from error
     return b"".join(parts)
 
 
@@ -67,7 +80,8 @@ def too_large(bytes_max: int) -> Problem:
 
 
 def check_media_type(request: Request) -> None:
-    """Raises ``Problem`` (415) unless the body is declared to be plain JSON in a Unicode encoding."""
+    """Raises ``Problem`` (415) unless the body is declared to be plain JSON in a Unicode
+    encoding."""
     media, _, parameters = request.headers.get("content-type", "").partition(";")
     charset = parameters.strip().lower().replace('"', "")
     if media.strip().lower() != "application/json" or not _UNICODE.fullmatch(charset):
@@ -82,7 +96,8 @@ def check_media_type(request: Request) -> None:
 
 
 def as_utf8(body: bytes) -> bytes:
-    """Converts JSON to plain UTF-8. Editors and shells may save UTF-16 or add a byte order mark. Raises ``Problem``."""
+    """Converts JSON to plain UTF-8. Editors and shells may save UTF-16 or add a byte order mark.
+    Raises ``Problem``."""
     if body.isascii() and b"\0" not in body[:4]:
         return body
     try:
@@ -100,8 +115,8 @@ def decode_json(body: bytes, shape: type[T]) -> T:
     body = as_utf8(body)
     try:
         decoded = msgspec.json.decode(body, type=shape)
-        # If a field is given twice, msgspec takes the last value, but other parsers take the first. Such a body is refused, so
-        # that the difference cannot be exploited.
+        # If a field is given twice, msgspec takes the last value, but other parsers take the first.
+        # Such a body is refused, so that the difference cannot be exploited.
         json.loads(body, object_pairs_hook=_refuse_twice)
     except msgspec.ValidationError as error:
         raise problem("invalid-request", f"The JSON body is not valid: {error}.") from error

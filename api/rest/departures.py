@@ -1,4 +1,5 @@
-"""``/-/departures``: what disabling or removing an account or a group affects, and what removed names have left behind."""
+"""``/-/departures``: what disabling or removing an account or a group affects, and what removed
+names have left behind."""
 
 from itertools import chain
 from typing import Annotated, Literal
@@ -21,7 +22,13 @@ from node.facade import Service
 from node.protocol.model.names import check_owner
 from node.service.departures.departures import Departure, EffectPage, remedy_of
 
-Owner = Annotated[str, Path(description="An account or a group. It may already be disabled or removed.", examples=["bob"])]
+Owner = Annotated[
+    str,
+    Path(
+        description="An account or a group. It may already be disabled or removed.",
+        examples=["bob"],
+    ),
+]
 Action = Literal["disable", "remove"]
 
 
@@ -37,10 +44,23 @@ SETTLE_BODY = {
     "type": "object",
     "additionalProperties": False,
     "properties": {
-        "action": {"enum": ["disable", "remove"], "description": "The change whose effects are meant. Default: remove."},
-        "revoke": {"type": "boolean", "description": "Revoke what is revocable. With hand_over, webhooks are handed over."},
-        "hand_over": {"type": "string", "description": "The account that gets what is transferable."},
-        "cursor": {"type": ["string", "null"], "maxLength": CURSOR_LENGTH_MAX, "description": "From the previous response."},
+        "action": {
+            "enum": ["disable", "remove"],
+            "description": "The change whose effects are meant. Default: remove.",
+        },
+        "revoke": {
+            "type": "boolean",
+            "description": "Revoke what is revocable. With hand_over, webhooks are handed over.",
+        },
+        "hand_over": {
+            "type": "string",
+            "description": "The account that gets what is transferable.",
+        },
+        "cursor": {
+            "type": ["string", "null"],
+            "maxLength": CURSOR_LENGTH_MAX,
+            "description": "From the previous response.",
+        },
     },
     "example": {"action": "disable", "revoke": True, "hand_over": "alice"},
 }
@@ -56,39 +76,74 @@ class DepartureRoutes:
         refusals = ("bad-name", "bad-record", "owner-absent", "no-such-path")
         left = documented({200: LeftoverPage}, READ_PROBLEMS, headers=link)
         shown = documented({200: DeparturePage}, (*refusals, *READ_PROBLEMS), headers=link)
-        settled = documented({200: DeparturePage}, (*refusals, *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS))
+        settled = documented(
+            {200: DeparturePage}, (*refusals, *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
+        )
         add("GET", "/-/departures", self.leftovers, "listLeftovers", left, query=["cursor"])
         choices = ["action", "revoke", "hand_over", "cursor", "limit"]
         add("GET", "/-/departures/{owner}", self.show, "showDeparture", shown, query=choices)
-        add("POST", "/-/departures/{owner}", self.settle, "settleDeparture", settled, body=SETTLE_BODY)
+        add(
+            "POST",
+            "/-/departures/{owner}",
+            self.settle,
+            "settleDeparture",
+            settled,
+            body=SETTLE_BODY,
+        )
 
     async def show(
         self,
         request: Request,
         owner: Owner,
-        action: Annotated[Action, Query(description="The change whose effects are meant.")] = "remove",
-        revoke: Annotated[bool, Query(description="Also list the changes that revoking would make.")] = False,
-        hand_over: Annotated[str, Query(max_length=64, description="Also list the changes if this account takes over.")] = "",
+        action: Annotated[
+            Action, Query(description="The change whose effects are meant.")
+        ] = "remove",
+        revoke: Annotated[
+            bool, Query(description="Also list the changes that revoking would make.")
+        ] = False,
+        hand_over: Annotated[
+            str,
+            Query(max_length=64, description="Also list the changes if this account takes over."),
+        ] = "",
         cursor: Cursor = None,
         limit: Limit = 100,
     ) -> Response:
-        """List what stops, survives or becomes unusable if an account or a group is disabled or removed. Changes nothing."""
-        departure = Departure(check_owner(owner), action == "remove", revoke, hand_over and check_owner(hand_over))
+        """List what stops, survives or becomes unusable if an account or a group is disabled or
+        removed. Changes nothing."""
+        departure = Departure(
+            check_owner(owner), action == "remove", revoke, hand_over and check_owner(hand_over)
+        )
         await refresh_records(self._service.access, request.headers)
-        shown = _shown(owner, await self._service.departures.page(by(request), departure, read_cursor(cursor), limit))
-        choices = {"action": action, "revoke": "true" if revoke else None, "hand_over": hand_over or None}
+        shown = _shown(
+            owner,
+            await self._service.departures.page(by(request), departure, read_cursor(cursor), limit),
+        )
+        choices = {
+            "action": action,
+            "revoke": "true" if revoke else None,
+            "hand_over": hand_over or None,
+        }
         return answer(
-            shown, headers=link_next(request, **choices, cursor=shown["next"], limit=limit) if shown["next"] else None
+            shown,
+            headers=link_next(request, **choices, cursor=shown["next"], limit=limit)
+            if shown["next"]
+            else None,
         )
 
     async def settle(self, request: Request, owner: Owner) -> Response:
-        """Revoke or hand over one page of effects, and list those. Repeat with the cursor until there is none. This neither
-        disables nor removes: PATCH /access does."""
+        """Revoke or hand over one page of effects, and list those. Repeat with the cursor until
+        there is none. This neither disables nor removes: PATCH /access does."""
         wish = await read_json(request, _Settle, self._config)
         successor = wish.hand_over and check_owner(wish.hand_over)
         departure = Departure(check_owner(owner), wish.action == "remove", wish.revoke, successor)
         return answer(
-            _shown(owner, await self._service.departures.settle(by(request), departure, read_cursor(wish.cursor)), departure)
+            _shown(
+                owner,
+                await self._service.departures.settle(
+                    by(request), departure, read_cursor(wish.cursor)
+                ),
+                departure,
+            )
         )
 
     async def leftovers(self, request: Request, cursor: Cursor = None) -> Response:
@@ -96,21 +151,35 @@ class DepartureRoutes:
         found, after = await self._service.departures.leftovers(by(request), read_cursor(cursor))
         access = self._service.access.state
         admins = chain([request.state.who.holder], access.admins())
-        admin = next((name for name in admins if (user := access.user(name)) and not user.disabled), "")
+        admin = next(
+            (name for name in admins if (user := access.user(name)) and not user.disabled), ""
+        )
         removed = [
-            Leftover(name=name, count=len(left), cluster_admin=admin, effects=list(map(_effect, left[:LEFTOVERS_SHOWN])))
+            Leftover(
+                name=name,
+                count=len(left),
+                cluster_admin=admin,
+                effects=list(map(_effect, left[:LEFTOVERS_SHOWN])),
+            )
             for name, left in found.items()
         ]
         following = after and write_cursor(after)
         return answer(
-            LeftoverPage(removed=removed, next=following), headers=link_next(request, cursor=following) if following else None
+            LeftoverPage(removed=removed, next=following),
+            headers=link_next(request, cursor=following) if following else None,
         )
 
 
 def _shown(name: str, page: EffectPage, settled: Departure | None = None) -> DeparturePage:
     found = [_effect(each, remedy_of(settled)(each) if settled else None) for each in page.effects]
     following = page.next and write_cursor(page.next)
-    return DeparturePage(name=name, kind=page.kind, effects=found, changes=shown_changes(page.changes), next=following)
+    return DeparturePage(
+        name=name,
+        kind=page.kind,
+        effects=found,
+        changes=shown_changes(page.changes),
+        next=following,
+    )
 
 
 def _effect(effect: effects.Effect, done: str | None = None) -> Effect:

@@ -24,11 +24,13 @@ from node.protocol.model.register import Register
 
 UPDATES_PER_REQUEST_SHOWN = 1_000
 UPDATES_PER_PAGE_SHOWN = 10_000
-"""A page ends once it has this many ref updates. Its last change may contain 64 requests, so the maximum is 74,000 updates."""
+"""A page ends once it has this many ref updates.
+Its last change may contain 64 requests, so the maximum is 74,000 updates."""
 
 
 def history_page(register: Register, entries: Sequence[HistoryEntry]) -> HistoryAnswer:
-    """Builds the response to ``GET …/history``. ``next`` is set if there are changes newer than the last one shown."""
+    """Builds the response to ``GET …/history``.
+    ``next`` is set if there are changes newer than the last one shown."""
     shown: list[Entry] = []
     updates = 0
     for entry in entries:
@@ -57,16 +59,21 @@ def entry_of(entry: HistoryEntry) -> Entry:
         committed_at=at(entry.committed_at_ms),
         requests=[_submission(request) for request in change.requests],
         certificate=None if entry.certificate is None else _certificate(entry.certificate),
-        handover=HandoverState(old=_voters(handover.old), new=_voters(handover.new)) if handover else None,
+        handover=HandoverState(old=_voters(handover.old), new=_voters(handover.new))
+        if handover
+        else None,
     )
 
 
 def _voters(voters: VoterSet) -> VoterSetState:
-    return VoterSetState(nodes=list(voters.nodes), number=voters.number, listed=voters.nodes_version)
+    return VoterSetState(
+        nodes=list(voters.nodes), number=voters.number, listed=voters.nodes_version
+    )
 
 
 def _submission(request: Request) -> Submission:
-    """Converts a request for display. Its ``Idempotency-Key`` is omitted, because only the sender needs the key."""
+    """Converts a request for display.
+    Its ``Idempotency-Key`` is omitted, because only the sender needs the key."""
     return Submission(
         transaction_id=request.txn,
         actor=request.actor,
@@ -74,7 +81,9 @@ def _submission(request: Request) -> Submission:
         at=at(request.at_ms),
         head=request.head,
         updates=[
-            Update(ref=update.ref, old=update.spelled[0], new=update.spelled[1], peeled=update.peeled)
+            Update(
+                ref=update.ref, old=update.spelled[0], new=update.spelled[1], peeled=update.peeled
+            )
             for update in shown_updates(request.updates[:UPDATES_PER_REQUEST_SHOWN])
         ],
         update_count=shown_count(request),
@@ -96,4 +105,8 @@ def _certificate(certificate: Certificate) -> CertificateState:
 
 
 def _signature(vote: SignedVote) -> SignatureBy:
-    return SignatureBy(node_id=vote.node, incarnation=vote.incarnation, signature=b64encode(vote.signature).decode())
+    return SignatureBy(
+        node_id=vote.node,
+        incarnation=vote.incarnation,
+        signature=b64encode(vote.signature).decode(),
+    )

@@ -1,4 +1,5 @@
-"""``/hooks``: webhooks over REST. Responses never include the path of a hook's URL, which may be a secret."""
+"""``/hooks``: webhooks over REST. Responses never include the path of a hook's URL, which may be a
+secret."""
 
 from typing import Annotated, Literal
 
@@ -26,7 +27,10 @@ from node.service.admin.hooks import PAGE
 NAME_PATTERN = "^[a-z0-9][a-z0-9._-]{0,63}$"
 
 HookPath = Annotated[str, Path(description="The hook's name.", examples=["ci"])]
-Repository = Annotated[str, Query(max_length=200, description="Only the hooks that cover this repository, on one page.")]
+Repository = Annotated[
+    str,
+    Query(max_length=200, description="Only the hooks that cover this repository, on one page."),
+]
 
 
 class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
@@ -44,7 +48,11 @@ HOOK_BODY = {
     "required": ["name", "url", "repos"],
     "properties": {
         "name": {"type": "string", "pattern": NAME_PATTERN},
-        "url": {"type": "string", "maxLength": URL_LENGTH_MAX, "description": "Its origin has to be in hook_targets."},
+        "url": {
+            "type": "string",
+            "maxLength": URL_LENGTH_MAX,
+            "description": "Its origin has to be in hook_targets.",
+        },
         "repos": {
             "type": "array",
             "items": {"type": "string"},
@@ -52,12 +60,18 @@ HOOK_BODY = {
             "maxItems": PATTERNS_MAX,
             "description": "acme/web, acme/* or *, in lower case. The caller needs admin on each.",
         },
-        "format": {"enum": ["gitquorum", "github", "slack"], "description": "The payload format. Default: gitquorum."},
+        "format": {
+            "enum": ["gitquorum", "github", "slack"],
+            "description": "The payload format. Default: gitquorum.",
+        },
         "refs": {
             "type": "array",
             "items": {"type": "string"},
             "maxItems": LIMIT_PATTERNS_MAX,
-            "description": "The only refs that are reported, such as refs/heads/main or refs/tags/v*. Default: all.",
+            "description": (
+                "The only refs that are reported, such as refs/heads/main or refs/tags/v*. "
+                "Default: all."
+            ),
         },
     },
     "example": {"name": "ci", "url": "https://ci.example.org/git-events", "repos": ["alice/*"]},
@@ -70,11 +84,22 @@ class HookRoutes:
         self._config = config
         self.router = RestRouter(tags=["hooks"], route_class=TaggedRoute)
         named = ("bad-name", "hook-absent", "no-such-path", *READ_PROBLEMS)
-        refused = ("bad-name", "bad-record", "hook-exists", "repository-absent", *BODY_PROBLEMS, *READ_PROBLEMS)
+        refused = (
+            "bad-name",
+            "bad-record",
+            "hook-exists",
+            "repository-absent",
+            *BODY_PROBLEMS,
+            *READ_PROBLEMS,
+        )
         add = self.router.add
         listed = documented({200: HookList}, ("bad-name", *READ_PROBLEMS), headers={200: ("Link",)})
-        changed = documented({200: AccessChanged, 202: Unsettled}, (*named, "bad-record", *WRITE_PROBLEMS))
-        add("GET", "/hooks", self.show, "listHooks", listed, query=["repository", "cursor", "limit"])
+        changed = documented(
+            {200: AccessChanged, 202: Unsettled}, (*named, "bad-record", *WRITE_PROBLEMS)
+        )
+        add(
+            "GET", "/hooks", self.show, "listHooks", listed, query=["repository", "cursor", "limit"]
+        )
         add(
             "POST",
             "/hooks",
@@ -85,37 +110,73 @@ class HookRoutes:
         )
         add("DELETE", "/hooks/{hook}", self.remove, "removeHook", changed)
         add("POST", "/hooks/{hook}/adopt", self.adopt, "adoptHook", changed)
-        add("POST", "/hooks/{hook}/test", self.test, "testHook", documented({200: HookTested}, (*named, "bad-record")))
+        add(
+            "POST",
+            "/hooks/{hook}/test",
+            self.test,
+            "testHook",
+            documented({200: HookTested}, (*named, "bad-record")),
+        )
 
-    async def show(self, request: Request, repository: Repository = "", cursor: Cursor = None, limit: Limit = PAGE) -> Response:
-        """List the hooks of the repositories and owners that the caller administers, with their status. A page may be empty."""
-        states = await self._service.hooks.states(by(request), repository, read_cursor(cursor), limit)
+    async def show(
+        self,
+        request: Request,
+        repository: Repository = "",
+        cursor: Cursor = None,
+        limit: Limit = PAGE,
+    ) -> Response:
+        """List the hooks of the repositories and owners that the caller administers, with their
+        status. A page may be empty."""
+        states = await self._service.hooks.states(
+            by(request), repository, read_cursor(cursor), limit
+        )
         following = states.next and write_cursor(states.next)
         headers = link_next(request, cursor=following, limit=limit) if following else None
-        return answer(HookList(hooks=[_shown(state) for state in states], next=following), headers=headers)
+        return answer(
+            HookList(hooks=[_shown(state) for state in states], next=following), headers=headers
+        )
 
     async def add(self, request: Request) -> Response:
         """Add a hook. Its signing secret is shown only in this response."""
         wish = await read_json(request, _HookBody, self._config)
         format_ = None if wish.format == "gitquorum" else wish.format
-        made = await self._service.hooks.add(by(request), wish.name, wish.url, wish.repos, format_, refs=wish.refs)
+        made = await self._service.hooks.add(
+            by(request), wish.name, wish.url, wish.repos, format_, refs=wish.refs
+        )
         refused = not_committed(made.outcome)
         if refused:
             return refused
-        return answer(HookMade(name=wish.name, target=made.hook.target, repos=list(made.hook.repos), secret=made.secret), 201)
+        return answer(
+            HookMade(
+                name=wish.name,
+                target=made.hook.target,
+                repos=list(made.hook.repos),
+                secret=made.secret,
+            ),
+            201,
+        )
 
     async def remove(self, request: Request, hook: HookPath) -> Response:
-        """Remove a hook from the repositories that the caller administers. Pending events are discarded."""
+        """Remove a hook from the repositories that the caller administers.
+        Pending events are discarded."""
         return changed_answer(await self._service.hooks.remove(by(request), hook))
 
     async def adopt(self, request: Request, hook: HookPath) -> Response:
-        """Take over a hook from its creator. It then belongs to its repositories, all of which the caller must administer."""
+        """Take over a hook from its creator.
+        It then belongs to its repositories, all of which the caller must administer."""
         return changed_answer(await self._service.hooks.adopt(by(request), hook))
 
     async def test(self, request: Request, hook: HookPath) -> Response:
         """Send a test event from this node, and wait up to 10 s for the receiver."""
         reception = await self._service.hooks.test(by(request), hook)
-        return answer(HookTested(name=hook, ok=reception.ok, status=reception.status or None, detail=reception.summary))
+        return answer(
+            HookTested(
+                name=hook,
+                ok=reception.ok,
+                status=reception.status or None,
+                detail=reception.summary,
+            )
+        )
 
 
 def _shown(state: HookState) -> HookShown:

@@ -1,9 +1,11 @@
-"""``Idempotency-Key``: a retry with the same content gets the original response. Reusing a key for other content is refused.
+"""``Idempotency-Key``: a retry with the same content gets the original response. Reusing a key for
+other content is refused.
 
-The original response comes from history: a change stores its request's key, so every node recognizes a retry, indefinitely and
-across restarts (``NameService`` looks up the key). History is kept per repository, so it cannot show that a key was
-used for *another repository*. To detect such reuse, each node caches its recent keys. The cache is bounded and local: it
-catches client mistakes, but guarantees nothing.
+The original response comes from history: a change stores its request's key, so every node
+recognizes a retry, indefinitely and across restarts (``NameService`` looks up the key). History is
+kept per repository, so it cannot show that a key was used for *another repository*. To detect such
+reuse, each node caches its recent keys. The cache is bounded and local: it catches client mistakes,
+but guarantees nothing.
 """
 
 from dataclasses import dataclass
@@ -35,7 +37,8 @@ class KeyMemory:
         self._contents = BoundedDict[str, Content](keys_max)
 
     def check(self, key: str | None, content: Content) -> None:
-        """Raises ``Problem`` (422) if this node has already seen ``key`` in a request with different content."""
+        """Raises ``Problem`` (422) if this node has already seen ``key`` in a request with
+        different content."""
         if key is None:
             return
         if self._contents.get(key, content) != content:
@@ -44,12 +47,19 @@ class KeyMemory:
 
 
 def check_outcome(key: str | None, content: Content, outcome: Outcome) -> None:
-    """Raises ``Problem`` (422) if history shows that ``key`` was already used for a different request."""
+    """Raises ``Problem`` (422) if history shows that ``key`` was already used for a different
+    request."""
     if key is None or outcome.change is None:
         return
     asked = [request for request in outcome.change.requests if request.key == key]
     if not asked:
         return
-    kind = ChangeKind.DELETE if outcome.change.kind is ChangeKind.LABEL else outcome.change.kind  # LABEL: moved to the trash
-    if Content(kind, content.repository, asked[0].head, asked[0].object_format or ObjectFormat.SHA1) != content:
+    # LABEL: moved to the trash.
+    kind = ChangeKind.DELETE if outcome.change.kind is ChangeKind.LABEL else outcome.change.kind
+    if (
+        Content(
+            kind, content.repository, asked[0].head, asked[0].object_format or ObjectFormat.SHA1
+        )
+        != content
+    ):
         raise problem("key-reused")

@@ -20,7 +20,13 @@ from node.facade import Service
 from node.protocol.model.names import RepositoryName, check_owner
 
 Holder = Annotated[
-    str, Query(alias="for", max_length=129, description="An account, or a repository: owner/name.", examples=["alice/project"])
+    str,
+    Query(
+        alias="for",
+        max_length=129,
+        description="An account, or a repository: owner/name.",
+        examples=["alice/project"],
+    ),
 ]
 
 
@@ -30,14 +36,27 @@ class LastUseRoutes:
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
         problems = ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
         responses = documented({200: LastUsePage}, problems, headers={200: ("Link",)})
-        self.router.add("GET", "/-/last-use", self.show, "listLastUses", responses, query=["for", "cursor", "limit"])
+        self.router.add(
+            "GET",
+            "/-/last-use",
+            self.show,
+            "listLastUses",
+            responses,
+            query=["for", "cursor", "limit"],
+        )
 
-    async def show(self, request: Request, holder: Holder, cursor: Cursor = None, limit: Limit = 100) -> Response:
-        """List when each token and key was last used. The caller must administer the account or repository."""
+    async def show(
+        self, request: Request, holder: Holder, cursor: Cursor = None, limit: Limit = 100
+    ) -> Response:
+        """List when each token and key was last used.
+        The caller must administer the account or repository."""
         after = read_cursor(cursor)
         name = await self._administered(by(request), holder)
         record = self._service.access.state.records.get(name)
-        held: dict[str, Token | Key] = {**dict(parts.page(tokens_of(record), after, limit + 1)), **keys_of(record)}
+        held: dict[str, Token | Key] = {
+            **dict(parts.page(tokens_of(record), after, limit + 1)),
+            **keys_of(record),
+        }
         labels = sorted(label for label in held if label > after)
         uses = await self._service.last_uses.of({label: held[label] for label in labels[:limit]})
         shown = [
@@ -50,13 +69,18 @@ class LastUseRoutes:
             for label, use in uses.items()
         ]
         following = write_cursor(shown[-1]["name"]) if len(labels) > limit else None
-        headers = link_next(request, cursor=following, limit=limit, **{"for": holder}) if following else None
+        headers = (
+            link_next(request, cursor=following, limit=limit, **{"for": holder})
+            if following
+            else None
+        )
         return answer(LastUsePage(credentials=shown, next=following), headers=headers)
 
     async def _administered(self, caller: Credential, holder: str) -> str:
         """Returns the name of the holder's record, if the caller administers the holder."""
         access = self._service.access
-        await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
+        # Refresh if possible; without a majority, local records are still useful.
+        await access.try_refresh()
         if "/" not in holder:
             await access.require(caller, Right.ADMIN, check_owner(holder))
             present = access.state.present_owner(holder)

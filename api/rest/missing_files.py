@@ -1,4 +1,5 @@
-"""Lists large files that a repository references but does not store. Admins can mark them as lost with ``PATCH /access``."""
+"""Lists large files that a repository references but does not store.
+Admins can mark them as lost with ``PATCH /access``."""
 
 from bisect import bisect_right
 
@@ -14,7 +15,8 @@ from node.facade import Service
 from node.service.read.reads import Consistency
 
 SEARCH_WAIT_S = 1.5
-"""How long a request waits for the search. The search continues after the timeout, so a later request can use the result."""
+"""How long a request waits for the search.
+The search continues after the timeout, so a later request can use the result."""
 
 
 class MissingFileRoutes:
@@ -27,7 +29,9 @@ class MissingFileRoutes:
             self.list_missing_files,
             "listMissingFiles",
             documented(
-                {200: MissingFilePage}, ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS), headers={200: ("Link",)}
+                {200: MissingFilePage},
+                ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS),
+                headers={200: ("Link",)},
             ),
             query=["cursor", "limit"],
         )
@@ -35,16 +39,26 @@ class MissingFileRoutes:
     async def list_missing_files(
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
-        """List the Git LFS files that are referenced by the repository's commits but were never uploaded."""
+        """List the Git LFS files that are referenced by the repository's commits but were never
+        uploaded."""
         service = self._service
         after = read_cursor(cursor)
         client = client_of(service.access, request.state.who, request.scope)
         register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
         missing = await service.missing_files.of(register, SEARCH_WAIT_S)
-        if missing.files and fresh.consistency is Consistency.LINEARIZABLE and await service.access.try_refresh():
-            missing = await service.missing_files.of(register, 0)  # an admin may have just marked the files as lost
+        if (
+            missing.files
+            and fresh.consistency is Consistency.LINEARIZABLE
+            and await service.access.try_refresh()
+        ):
+            # An admin may have just marked the files as lost.
+            missing = await service.missing_files.of(register, 0)
         first = bisect_right(missing.files, after)
-        following = write_cursor(missing.files[first + limit - 1]) if first + limit < len(missing.files) else None
+        following = (
+            write_cursor(missing.files[first + limit - 1])
+            if first + limit < len(missing.files)
+            else None
+        )
         page = MissingFilePage(
             repo_id=service.access.state.lists.shown(register),
             complete=missing.complete,
@@ -55,4 +69,6 @@ class MissingFileRoutes:
             lost_files=list(missing.acceptance),
             obstacle=service.missing_files.obstacle,
         )
-        return answer(page, headers=link_next(request, cursor=following, limit=limit) if following else {})
+        return answer(
+            page, headers=link_next(request, cursor=following, limit=limit) if following else {}
+        )

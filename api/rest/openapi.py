@@ -1,4 +1,5 @@
-"""The OpenAPI document: FastAPI's description of the routes, extended with further details and an example of every response.
+"""The OpenAPI document: FastAPI's description of the routes, extended with further details and an
+example of every response.
 
 ``docs/generate_openapi.py`` writes it to ``docs/openapi.json``, and a test compares the two.
 """
@@ -22,9 +23,21 @@ from node.answers.common import DIGEST, EXAMPLES, TXN, Default
 from node.answers.outcomes import Unsettled
 from node.answers.problems import Problem
 
-COMMON_PROBLEMS: tuple[str, ...] = ("bad-framing", "not-acceptable", "request-timeout", "target-too-long", "invalid-request")
+COMMON_PROBLEMS: tuple[str, ...] = (
+    "bad-framing",
+    "not-acceptable",
+    "request-timeout",
+    "target-too-long",
+    "invalid-request",
+)
 COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
-COMMON_PROBLEMS += ("bad-header", "unauthenticated", "forbidden", "access-unknown", "too-many-requests")
+COMMON_PROBLEMS += (
+    "bad-header",
+    "unauthenticated",
+    "forbidden",
+    "access-unknown",
+    "too-many-requests",
+)
 READ_PROBLEMS = ("read-unavailable", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 FRESHNESS_PROBLEMS = ("version-not-reached", *READ_PROBLEMS)
 """The problem types of read routes that accept the two ``freshness`` headers."""
@@ -32,15 +45,33 @@ WRITE_PROBLEMS = ("quorum-not-reached", "no-answer", "storage-failed", *COMMON_P
 BODY_PROBLEMS = ("malformed-json", "body-too-large", "unsupported-media-type", "key-reused")
 
 HEADERS: Mapping[str, tuple[str, str]] = {
-    "X-Request-Id": ("The id that the request sent, if it is valid, or else a new one.", "4f1d2a9c0b7e6d53"),
+    "X-Request-Id": (
+        "The id that the request sent, if it is valid, or else a new one.",
+        "4f1d2a9c0b7e6d53",
+    ),
     "X-Gitquorum-Version": ("Number of committed changes of the repository.", "42"),
     "X-Gitquorum-Digest": ("The chained hash of the repository's committed changes.", DIGEST),
-    "X-Gitquorum-Consistency": ("How fresh this answer is: linearizable, bounded=SECONDS or local.", "linearizable"),
-    "Link": ("The next page, rel=next; absent on the last one.", '</repos?cursor=YWxpY2U&limit=100>; rel="next"'),
-    "Location": ("The URL at which to check the outcome.", f"/transactions/{TXN}?repo=alice/project&base=41"),
+    "X-Gitquorum-Consistency": (
+        "How fresh this answer is: linearizable, bounded=SECONDS or local.",
+        "linearizable",
+    ),
+    "Link": (
+        "The next page, rel=next; absent on the last one.",
+        '</repos?cursor=YWxpY2U&limit=100>; rel="next"',
+    ),
+    "Location": (
+        "The URL at which to check the outcome.",
+        f"/transactions/{TXN}?repo=alice/project&base=41",
+    ),
     "Retry-After": ("Seconds after which to try again.", "2"),
-    "ETag": ("Identifies this body. Send it in If-None-Match to revalidate.", 'W/"5d41402abc4b2a76b9719d911017c592"'),
-    "Cache-Control": ("A client may cache the response, but must revalidate it before each use.", REVALIDATE),
+    "ETag": (
+        "Identifies this body. Send it in If-None-Match to revalidate.",
+        'W/"5d41402abc4b2a76b9719d911017c592"',
+    ),
+    "Cache-Control": (
+        "A client may cache the response, but must revalidate it before each use.",
+        REVALIDATE,
+    ),
 }
 
 IF_NONE_MATCH = {
@@ -66,11 +97,15 @@ def documented(
     *,
     headers: Mapping[int, tuple[str, ...]] | None = None,
 ) -> Responses:
-    """Builds FastAPI's ``responses``: the models and problems by status, with one example for each problem type. An
-    ``Unsettled`` response always has a ``Location``."""
+    """Builds FastAPI's ``responses``: the models and problems by status, with one example for each
+    problem type. An ``Unsettled`` response always has a ``Location``."""
     found: Responses = {}
     for status, model in models.items():
-        named = ("X-Request-Id", *(headers or {}).get(status, ()), *(["Location"] if model is Unsettled else []))
+        named = (
+            "X-Request-Id",
+            *(headers or {}).get(status, ()),
+            *(["Location"] if model is Unsettled else []),
+        )
         found[status] = {
             "model": model_of(model),
             "description": (model.__doc__ or "").strip(),
@@ -82,7 +117,8 @@ def documented(
 
 @cache
 def _problem_responses(slugs: tuple[str, ...]) -> Responses:
-    """Groups the descriptions of these problem types by status. The result is shared between routes, so do not modify it."""
+    """Groups the descriptions of these problem types by status.
+    The result is shared between routes, so do not modify it."""
     found: Responses = {}
     for slug in slugs:
         kind = KINDS[slug]
@@ -90,29 +126,43 @@ def _problem_responses(slugs: tuple[str, ...]) -> Responses:
             kind.status,
             {
                 "description": "",
-                "content": {CONTENT_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}, "examples": {}}},
+                "content": {
+                    CONTENT_TYPE: {
+                        "schema": {"$ref": "#/components/schemas/Problem"},
+                        "examples": {},
+                    }
+                },
                 "headers": {"X-Request-Id": _header("X-Request-Id")},
             },
         )
-        entry["content"][CONTENT_TYPE]["examples"].setdefault(slug, {"summary": kind.title, "value": _problem_example(slug)})
+        entry["content"][CONTENT_TYPE]["examples"].setdefault(
+            slug, {"summary": kind.title, "value": _problem_example(slug)}
+        )
         if kind.retry_after_s is not None:
             entry["headers"]["Retry-After"] = _header("Retry-After")
-        titles = [example["summary"] for example in entry["content"][CONTENT_TYPE]["examples"].values()]
+        titles = [
+            example["summary"] for example in entry["content"][CONTENT_TYPE]["examples"].values()
+        ]
         entry["description"] = "; ".join(titles) + "."
     return found
 
 
 def with_etag(responses: Responses) -> Responses:
     """Adds the caching headers and the 304 response to the ``responses`` of a cacheable read."""
-    headers = responses[200]["headers"] | {name: _header(name) for name in ("ETag", "Cache-Control")}
+    headers = responses[200]["headers"] | {
+        name: _header(name) for name in ("ETag", "Cache-Control")
+    }
     unchanged = {"description": "The body matches If-None-Match.", "headers": headers}
     return {**responses, 200: {**responses[200], "headers": headers}, 304: unchanged}
 
 
 @cache
 def model_of(shape: type) -> type[BaseModel]:
-    """Describes an answer as a pydantic model, from which FastAPI makes its schema. No response passes through the model."""
-    fields: dict[str, Any] = {name: _annotation(hint) for name, hint in shape.__annotations__.items()}
+    """Describes an answer as a pydantic model, from which FastAPI makes its schema.
+    No response passes through the model."""
+    fields: dict[str, Any] = {
+        name: _annotation(hint) for name, hint in shape.__annotations__.items()
+    }
     config = ConfigDict(extra="forbid", json_schema_extra={"example": EXAMPLES[shape.__name__]})
     return create_model(shape.__name__, __config__=config, __doc__=shape.__doc__, **fields)
 
@@ -145,7 +195,11 @@ def document(app: FastAPI) -> dict[str, Any]:
     """Returns the whole document, which is generated once per application."""
     if app.openapi_schema is None:
         made = get_openapi(
-            title=app.title, version=app.version, description=app.description, routes=app.routes, tags=app.openapi_tags
+            title=app.title,
+            version=app.version,
+            description=app.description,
+            routes=app.routes,
+            tags=app.openapi_tags,
         )
         schemas = made["components"]["schemas"]
         schemas["Problem"] = model_of(Problem).model_json_schema() | {"additionalProperties": True}
@@ -158,7 +212,8 @@ def document(app: FastAPI) -> dict[str, Any]:
 
 
 def _restore_examples(made: dict[str, Any]) -> None:
-    """Restores the null values that FastAPI drops from examples, because a null is meaningful in an example."""
+    """Restores the null values that FastAPI drops from examples, because a null is meaningful in an
+    example."""
     for name, schema in made["components"]["schemas"].items():
         if name in EXAMPLES:
             schema["example"] = EXAMPLES[name]
@@ -174,7 +229,11 @@ def _restore_examples(made: dict[str, Any]) -> None:
 def _restore_request_examples(made: dict[str, Any], app: FastAPI) -> None:
     """Does the same for the request bodies that routes describe themselves."""
     for route in iter_route_contexts(app.routes):
-        contents = (route.openapi_extra or {}).get("requestBody", {}).get("content", {}) if route.include_in_schema else {}
+        contents = (
+            (route.openapi_extra or {}).get("requestBody", {}).get("content", {})
+            if route.include_in_schema
+            else {}
+        )
         for (media_type, content), method in product(contents.items(), route.methods or ()):
             if "example" in content["schema"]:
                 body = made["paths"][route.path_format][method.lower()]["requestBody"]

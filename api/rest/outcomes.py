@@ -42,8 +42,8 @@ def noted(outcome: Outcome | None) -> Noted:
 
 
 def committed_on(outcome: Outcome) -> list[NodeId]:
-    """Returns the nodes that voted yes, and so are known to have stored the change durably. An outcome read from history has
-    no votes, so the certificate's signers are returned instead."""
+    """Returns the nodes that voted yes, and so are known to have stored the change durably. An
+    outcome read from history has no votes, so the certificate's signers are returned instead."""
     voted = {report.node for report in outcome.votes if report.vote == "yes"}
     if outcome.certificate is not None:
         voted |= {vote.node for vote in outcome.certificate.votes}
@@ -57,7 +57,9 @@ def origin(outcome: Outcome, me: NodeId) -> NodeId:
 
 
 def votes_of(reports: tuple[VoterReport, ...]) -> list[NodeVote]:
-    return [NodeVote(node_id=report.node, vote=report.vote, reason=report.reason) for report in reports]
+    return [
+        NodeVote(node_id=report.node, vote=report.vote, reason=report.reason) for report in reports
+    ]
 
 
 def unconfirmed(name: RepositoryName, outcome: Outcome) -> Response:
@@ -68,15 +70,21 @@ def unconfirmed(name: RepositoryName, outcome: Outcome) -> Response:
 
 
 def unsettled(name: RepositoryName, outcome: Outcome) -> Response:
-    """Builds the 202 response for an unknown outcome. The change may have happened, so it is never reported as failed."""
+    """Builds the 202 response for an unknown outcome.
+    The change may have happened, so it is never reported as failed."""
     shown = Unsettled(
-        repo_id=str(name), outcome="unknown", transaction_id=outcome.txn, detail=outcome.reason, votes=votes_of(outcome.votes)
+        repo_id=str(name),
+        outcome="unknown",
+        transaction_id=outcome.txn,
+        detail=outcome.reason,
+        votes=votes_of(outcome.votes),
     )
     return answer(shown, 202, {"Location": transaction_path(outcome), "Retry-After": "1"})
 
 
 def raise_aborted(outcome: Outcome) -> NoReturn:
-    """Raises the 503 for an aborted change. The change was not applied and never will be, so a retry is safe."""
+    """Raises the 503 for an aborted change.
+    The change was not applied and never will be, so a retry is safe."""
     reason = outcome.reason or "quorum not reached"
     raise problem(
         "quorum-not-reached",

@@ -29,8 +29,12 @@ from node.protocol.reports import OutpostReport
 
 _ONE = "/repos/{owner}/{repo}"
 
-Region = Annotated[str, Path(description="The outpost's region.", pattern=REGION_PATTERN, examples=["eu"])]
-AcceptLoss = Annotated[bool, Query(description="Remove it at once, losing its unsent pushes. Only for operators.")]
+Region = Annotated[
+    str, Path(description="The outpost's region.", pattern=REGION_PATTERN, examples=["eu"])
+]
+AcceptLoss = Annotated[
+    bool, Query(description="Remove it at once, losing its unsent pushes. Only for operators.")
+]
 
 
 class _Settings(msgspec.Struct, forbid_unknown_fields=True):
@@ -43,8 +47,14 @@ SETTINGS_BODY = {
     "type": "object",
     "additionalProperties": False,
     "properties": {
-        "writes": {"enum": list(get_args(Writes)), "description": "When it accepts pushes. Initially cut-off."},
-        "policy": {"enum": list(get_args(Policy)), "description": "How conflicts are decided. Initially keep-both."},
+        "writes": {
+            "enum": list(get_args(Writes)),
+            "description": "When it accepts pushes. Initially cut-off.",
+        },
+        "policy": {
+            "enum": list(get_args(Policy)),
+            "description": "How conflicts are decided. Initially keep-both.",
+        },
     },
     "example": {"writes": "always", "policy": "keep-both"},
 }
@@ -64,26 +74,44 @@ class OutpostRoutes:
         conflicts = documented({200: ConflictPage}, reading, headers=link)
         everywhere = documented({200: OutpostPage}, READ_PROBLEMS, headers=link)
         add = self.router.add
-        add("GET", f"{_ONE}/outposts", self.index, "listOutposts", documented({200: OutpostPage}, reading))
+        add(
+            "GET",
+            f"{_ONE}/outposts",
+            self.index,
+            "listOutposts",
+            documented({200: OutpostPage}, reading),
+        )
         add("PUT", one, self.configure, "editOutpost", edited, body=SETTINGS_BODY)
-        add("DELETE", one, self.remove, "removeOutpost", documented({200: OutpostPage}, writing), query=["accept_loss"])
+        add(
+            "DELETE",
+            one,
+            self.remove,
+            "removeOutpost",
+            documented({200: OutpostPage}, writing),
+            query=["accept_loss"],
+        )
         add("GET", f"{_ONE}/conflicts", self.conflicts, "listConflicts", conflicts, query=paged)
         add("GET", "/-/outposts", self.everywhere, "listAllOutposts", everywhere, query=paged)
 
     async def index(self, name: Name) -> Response:
-        """List a repository's outposts, as known to this node. This works even while the node is cut off."""
+        """List a repository's outposts, as known to this node.
+        This works even while the node is cut off."""
         return self._of(name)
 
     async def configure(self, request: Request, name: Name, region: Region) -> Response:
-        """Add an outpost, or change its settings. Clients use a new outpost as soon as its state is active."""
+        """Add an outpost, or change its settings.
+        Clients use a new outpost as soon as its state is active."""
         asked = await read_json(request, _Settings, self._config)
         await self._service.outposts.configure(
             name, region, by=by(request), writes=asked.writes or None, policy=asked.policy or None
         )
         return self._of(name)
 
-    async def remove(self, request: Request, name: Name, region: Region, accept_loss: AcceptLoss = False) -> Response:
-        """Start removing an outpost. The outpost refuses new pushes, and is removed once the home region has all its pushes.
+    async def remove(
+        self, request: Request, name: Name, region: Region, accept_loss: AcceptLoss = False
+    ) -> Response:
+        """Start removing an outpost. The outpost refuses new pushes, and is removed once the home
+        region has all its pushes.
 
         With accept_loss, the outpost's own id may be given instead of the repository's name."""
         await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)
@@ -92,7 +120,9 @@ class OutpostRoutes:
             return answer(OutpostPage(outposts=_shown(self._service.outposts.of(home)), next=None))
         return self._of(name)
 
-    async def everywhere(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
+    async def everywhere(
+        self, request: Request, cursor: Cursor = None, limit: Limit = 100
+    ) -> Response:
         """List the outposts of all repositories."""
         found = self._service.outposts.page(read_cursor(cursor), limit + 1)
         following = write_cursor(found[limit - 1].outpost.id) if len(found) > limit else None
@@ -113,11 +143,20 @@ class OutpostRoutes:
         manual = {each.outpost.region for each in states if each.outpost.policy == "manual"}
         refs = register.refs
         shown = [
-            Conflict(name=kept, oid=refs[kept].oid, region=region, ref=ref, held=region in manual, ref_exists=ref in refs)
+            Conflict(
+                name=kept,
+                oid=refs[kept].oid,
+                region=region,
+                ref=ref,
+                held=region in manual,
+                ref_exists=ref in refs,
+            )
             for kept, (region, ref) in zip(names[:limit], map(conflict_of, names), strict=False)
         ]
         following = write_cursor(names[limit - 1]) if len(names) > limit else None
-        headers = position_headers(register.position) | (link_next(request, cursor=following, limit=limit) if following else {})
+        headers = position_headers(register.position) | (
+            link_next(request, cursor=following, limit=limit) if following else {}
+        )
         return answer(ConflictPage(conflicts=shown, next=following), headers=headers)
 
     def _of(self, name: RepositoryName) -> Response:

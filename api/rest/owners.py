@@ -23,7 +23,9 @@ RENAME_BODY = {
     "type": "object",
     "additionalProperties": False,
     "required": ["to"],
-    "properties": {"to": {"type": "string", "maxLength": 64, "description": "The new name, in lower case."}},
+    "properties": {
+        "to": {"type": "string", "maxLength": 64, "description": "The new name, in lower case."}
+    },
     "example": {"to": "alicia"},
 }
 
@@ -37,13 +39,31 @@ class OwnerRoutes:
         self._service = service
         self._config = config
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        renamed = documented({200: OwnerRenamed}, ("bad-name", "bad-record", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS))
+        renamed = documented(
+            {200: OwnerRenamed},
+            ("bad-name", "bad-record", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS),
+        )
         page = documented({200: RenamePage}, READ_PROBLEMS, headers={200: ("Link",)})
-        self.router.add("POST", "/-/owners/{owner}/rename", self.rename, "renameOwner", renamed, body=RENAME_BODY)
-        self.router.add("GET", "/-/renames", self.unfinished, "listUnfinishedRenames", page, query=["cursor", "limit"])
+        self.router.add(
+            "POST",
+            "/-/owners/{owner}/rename",
+            self.rename,
+            "renameOwner",
+            renamed,
+            body=RENAME_BODY,
+        )
+        self.router.add(
+            "GET",
+            "/-/renames",
+            self.unfinished,
+            "listUnfinishedRenames",
+            page,
+            query=["cursor", "limit"],
+        )
 
     async def rename(self, request: Request, owner: Owner) -> Response:
-        """Rename an account or a group. A request works for a few seconds, so repeat it until `finished` is true."""
+        """Rename an account or a group.
+        A request works for a few seconds, so repeat it until `finished` is true."""
         old = check_owner(owner)
         new = check_owner((await read_json(request, _Rename, self._config)).to)
         done = await self._service.owners.rename(old, new, by=by(request))
@@ -56,11 +76,16 @@ class OwnerRoutes:
         )
         return answer(shown)
 
-    async def unfinished(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
+    async def unfinished(
+        self, request: Request, cursor: Cursor = None, limit: Limit = 100
+    ) -> Response:
         """List the renames that must be repeated."""
         found, last = await self._service.owners.unfinished(read_cursor(cursor), limit)
         access = self._service.access.state
         following = last and write_cursor(last)
-        renames = [UnfinishedRename(kind="user" if access.user(new) else "group", former=old, name=new) for old, new in found]
+        renames = [
+            UnfinishedRename(kind="user" if access.user(new) else "group", former=old, name=new)
+            for old, new in found
+        ]
         headers = link_next(request, cursor=following, limit=limit) if following else None
         return answer(RenamePage(renames=renames, next=following), headers=headers)

@@ -1,6 +1,8 @@
-"""Strictly parses the path, query and headers of REST requests: names, cursors, limits, consistency and idempotency keys.
+"""Strictly parses the path, query and headers of REST requests: names, cursors, limits, consistency
+and idempotency keys.
 
-Unknown or repeated query parameters are refused: a client that misspells ``limit`` should get an error.
+Unknown or repeated query parameters are refused: a client that misspells ``limit`` should get an
+error.
 """
 
 import re
@@ -11,7 +13,13 @@ from typing import Annotated, Any
 from fastapi import Depends, Header, Path, Query, Request
 
 from api.authorization import named
-from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, VERSION_MAX, Freshness, freshness_of
+from api.freshness import (
+    CONSISTENCY_HEADER,
+    MIN_VERSION_HEADER,
+    VERSION_MAX,
+    Freshness,
+    freshness_of,
+)
 from api.problems import problem
 from node.config import CONSISTENCY_SCHEMAS
 from node.protocol.model.names import RepositoryName
@@ -29,13 +37,22 @@ HISTORY_PAGE_MAX = 256
 
 
 def _name_schema(what: str, pattern: str = NAME_PATTERN) -> dict[str, Any]:
-    return {"description": what, "json_schema_extra": {"pattern": pattern, "not": NAME_NOT, "maxLength": 64}}
+    return {
+        "description": what,
+        "json_schema_extra": {"pattern": pattern, "not": NAME_NOT, "maxLength": 64},
+    }
 
 
 async def repository_name(
     request: Request,
     owner: Annotated[str, Path(examples=["alice"], **_name_schema("Owner of the repository."))],
-    repo: Annotated[str, Path(examples=["project"], **_name_schema("Name of the repository, in any case.", REPO_PATTERN))],
+    repo: Annotated[
+        str,
+        Path(
+            examples=["project"],
+            **_name_schema("Name of the repository, in any case.", REPO_PATTERN),
+        ),
+    ],
 ) -> RepositoryName:
     """Returns the repository named by the two path parameters. ``NameRefused`` becomes 422."""
     return named(request)
@@ -62,52 +79,77 @@ MinVersionHeader = Annotated[
 ]
 
 
-async def freshness(request: Request, consistency: ConsistencyHeader = None, min_version: MinVersionHeader = None) -> Freshness:
-    """Parses the headers of a read, and raises ``Problem`` (400) if they are invalid. Both headers are taken from the request
-    itself, so that repeated headers can be detected. The function's header parameters exist only for the OpenAPI document."""
+async def freshness(
+    request: Request, consistency: ConsistencyHeader = None, min_version: MinVersionHeader = None
+) -> Freshness:
+    """Parses the headers of a read, and raises ``Problem`` (400) if they are invalid. Both headers
+    are taken from the request itself, so that repeated headers can be detected. The function's
+    header parameters exist only for the OpenAPI document."""
     given = request.headers.getlist
-    return freshness_of(given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), request.app.state.config)
+    return freshness_of(
+        given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), request.app.state.config
+    )
 
 
 Fresh = Annotated[Freshness, Depends(freshness)]
 
 Cursor = Annotated[
-    str | None, Query(max_length=CURSOR_LENGTH_MAX, description="From ``next`` or the Link header of the page before.")
+    str | None,
+    Query(
+        max_length=CURSOR_LENGTH_MAX,
+        description="From ``next`` or the Link header of the page before.",
+    ),
 ]
-Owner = Annotated[str | None, Query(pattern=NAME_PATTERN, description="Only the repositories of this owner, in any case.")]
+Owner = Annotated[
+    str | None,
+    Query(pattern=NAME_PATTERN, description="Only the repositories of this owner, in any case."),
+]
 Limit = Annotated[int, Query(ge=1, le=PAGE_MAX, description="The maximum number of items.")]
-HistoryLimit = Annotated[int, Query(ge=1, le=HISTORY_PAGE_MAX, description="The maximum number of items.")]
+HistoryLimit = Annotated[
+    int, Query(ge=1, le=HISTORY_PAGE_MAX, description="The maximum number of items.")
+]
 Since = Annotated[int, Query(ge=0, le=VERSION_MAX, description="Show changes after this version.")]
 
 KeyHeader = Annotated[
     str | None,
     Header(
         alias="Idempotency-Key",
-        description="1 to 128 visible ASCII characters. A repeated request with the same key gets the original answer.",
+        description=(
+            "1 to 128 visible ASCII characters. "
+            "A repeated request with the same key gets the original answer."
+        ),
         json_schema_extra={"pattern": KEY_PATTERN},
     ),
 ]
 
 
 def key_of(request: Request) -> str | None:
-    """Returns the request's ``Idempotency-Key``. Raises ``Problem`` (422) if it is malformed or repeated."""
+    """Returns the request's ``Idempotency-Key``.
+    Raises ``Problem`` (422) if it is malformed or repeated."""
     given = request.headers.getlist("idempotency-key")
     if not given:
         return None
     if len(given) > 1 or not re.fullmatch(KEY_PATTERN.strip("^$"), given[0]):
-        raise problem("invalid-request", "Idempotency-Key must be given once, as 1 to 128 visible ASCII characters.")
+        raise problem(
+            "invalid-request",
+            "Idempotency-Key must be given once, as 1 to 128 visible ASCII characters.",
+        )
     return given[0]
 
 
 def only(*names: str) -> Callable[[Request], Awaitable[None]]:
-    """Returns a dependency that refuses repeated query parameters, and any parameter that is not in ``names``."""
+    """Returns a dependency that refuses repeated query parameters, and any parameter that is not in
+    ``names``."""
 
     async def check(request: Request) -> None:
         seen: set[str] = set()
         for name, _ in request.query_params.multi_items():
             if name not in names:
                 known = ", ".join(names) or "none"
-                raise problem("invalid-request", f"The query has an unknown parameter. Allowed parameters: {known}.")
+                raise problem(
+                    "invalid-request",
+                    f"The query has an unknown parameter. Allowed parameters: {known}.",
+                )
             if name in seen:
                 raise problem("invalid-request", f"The query parameter {name} was given twice.")
             seen.add(name)
@@ -120,7 +162,8 @@ def write_cursor(text: str) -> str:
 
 
 def read_cursor(cursor: str | None) -> str:
-    """Decodes a cursor from ``write_cursor``; no cursor gives an empty string. Raises ``Problem`` (422) if it is invalid."""
+    """Decodes a cursor from ``write_cursor``; no cursor gives an empty string.
+    Raises ``Problem`` (422) if it is invalid."""
     if cursor is None:
         return ""
     try:
@@ -128,5 +171,7 @@ def read_cursor(cursor: str | None) -> str:
     except ValueError:  # includes binascii.Error and UnicodeError
         text = ""
     if not text or write_cursor(text) != cursor:
-        raise problem("invalid-request", "The cursor is not valid. Use a cursor from an earlier response.")
+        raise problem(
+            "invalid-request", "The cursor is not valid. Use a cursor from an earlier response."
+        )
     return text

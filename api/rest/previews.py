@@ -34,11 +34,21 @@ class PreviewRoutes:
         problems = ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS)
         sweep = documented({200: SweepPreview}, problems)
         deletion = documented({200: DeletionPreview}, problems)
-        self.router.add("GET", f"{one}/sweep-preview", self.sweep, "previewSweep", sweep, query=["now"])
-        self.router.add("GET", f"{one}/deletion-preview", self.deletion, "previewDeletion", deletion, query=["permanent"])
+        self.router.add(
+            "GET", f"{one}/sweep-preview", self.sweep, "previewSweep", sweep, query=["now"]
+        )
+        self.router.add(
+            "GET",
+            f"{one}/deletion-preview",
+            self.deletion,
+            "previewDeletion",
+            deletion,
+            query=["permanent"],
+        )
 
     async def sweep(self, name: Name, now: Now = "false") -> Response:
-        """Show what a sweep would delete. The node walks the whole history, which takes long in a large repository."""
+        """Show what a sweep would delete.
+        The node walks the whole history, which takes long in a large repository."""
         register = await self._service.reads.read(name, Consistency.LINEARIZABLE)
         obstacle = self._service.sweeps.obstacle(register)
         if obstacle:
@@ -53,8 +63,11 @@ class PreviewRoutes:
         )
         return answer(shown)
 
-    async def deletion(self, request: Request, name: Name, permanent: Permanent = "false") -> Response:
-        """Show whether deleting the repository would use the trash, and what would happen to its wiki."""
+    async def deletion(
+        self, request: Request, name: Name, permanent: Permanent = "false"
+    ) -> Response:
+        """Show whether deleting the repository would use the trash, and what would happen to its
+        wiki."""
         register = await self._service.reads.read(name, Consistency.LINEARIZABLE)
         if not await self._service.access.try_refresh():
             raise problem("read-unavailable", "This node cannot confirm the settings of the trash.")
@@ -68,12 +81,15 @@ class PreviewRoutes:
             branches=await asyncio.to_thread(_count, register, "refs/heads/"),
             tags=await asyncio.to_thread(_count, register, "refs/tags/"),
             wiki=wiki or "",
-            deletes_wiki=bool(days and wiki and wiki_edits.is_admin(access, request.state.who, wiki)),
+            deletes_wiki=bool(
+                days and wiki and wiki_edits.is_admin(access, request.state.who, wiki)
+            ),
         )
         return answer(shown)
 
     def _trash_days(self) -> int:
-        """The setting counts until the list of repositories exists. A deletion creates that list if the level allows it."""
+        """The setting counts until the list of repositories exists.
+        A deletion creates that list if the level allows it."""
         lists = self._service.access.state.lists
         if lists.enabled:
             return lists.trash_days

@@ -16,16 +16,25 @@ class ProtectionRoutes:
     def __init__(self, service: Service) -> None:
         self._service = service
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        responses = documented({200: ProtectionRules}, ("bad-name", "repository-absent", *READ_PROBLEMS))
-        self.router.add("GET", "/repos/{owner}/{repo}/protection", self.show, "showProtection", responses)
+        responses = documented(
+            {200: ProtectionRules}, ("bad-name", "repository-absent", *READ_PROBLEMS)
+        )
+        self.router.add(
+            "GET", "/repos/{owner}/{repo}/protection", self.show, "showProtection", responses
+        )
 
     async def show(self, name: Name) -> Response:
-        """List the protection rules that apply to a repository, including those that it inherits from its owner."""
+        """List the protection rules that apply to a repository, including those that it inherits
+        from its owner."""
         register = await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
         await access.try_refresh()
         rules = [] if access.open else rules_of(access.state, name.key)
-        return answer(ProtectionRules(repo_id=access.state.lists.shown(register), rules=list(map(_shown, rules))))
+        return answer(
+            ProtectionRules(
+                repo_id=access.state.lists.shown(register), rules=list(map(_shown, rules))
+            )
+        )
 
 
 def _shown(rule: Rule) -> ProtectionRule:

@@ -1,6 +1,8 @@
-"""``/-/ssh`` and ``/-/ca``: publish the SSH host keys and the certificates of the cluster's own CA, without authentication.
+"""``/-/ssh`` and ``/-/ca``: publish the SSH host keys and the certificates of the cluster's own CA,
+without authentication.
 
-A client can trust the keys if it fetches them over TLS, and a certificate if it already knows the fingerprint.
+A client can trust the keys if it fetches them over TLS, and a certificate if it already knows the
+fingerprint.
 """
 
 import asyncio
@@ -36,7 +38,8 @@ class SshRoutes:
         self.router.add("GET", SSH_PATH, self.host_keys, "hostKeys", responses)
 
     async def host_keys(self, request: Request) -> Response:
-        """List the host keys as `known_hosts` lines. The response is text with fingerprints, unless `Accept` asks for JSON."""
+        """List the host keys as `known_hosts` lines.
+        The response is text with fingerprints, unless `Accept` asks for JSON."""
         url = urlsplit(self._config.ssh_url)
         name = canonical_host(url.hostname or "")
         host = name if url.port in (None, 22) else f"[{name}]:{url.port}"
@@ -44,9 +47,13 @@ class SshRoutes:
         lines = [f"{host} {key}" for key in keys]
         if "application/json" in request.headers.get("accept", ""):
             return answer(Ssh(url=self._config.ssh_url, known_hosts=lines))
-        remarks = [f"# {key.partition(' ')[0]} {fingerprint_of_line(key)}" for key in keys] or ["# SSH is off on this node"]
+        remarks = [f"# {key.partition(' ')[0]} {fingerprint_of_line(key)}" for key in keys] or [
+            "# SSH is off on this node"
+        ]
         return Response(
-            "".join(f"{line}\n" for line in (*remarks, *lines)), media_type="text/plain", headers={"Cache-Control": "no-store"}
+            "".join(f"{line}\n" for line in (*remarks, *lines)),
+            media_type="text/plain",
+            headers={"Cache-Control": "no-store"},
         )
 
 
@@ -54,16 +61,32 @@ class AuthorityRoutes:
     def __init__(self, config: Config) -> None:
         self._config = config
         self.router = RestRouter(tags=["health"])
-        self.router.add("GET", "/-/ca", self.authorities, "authorities", documented({200: Authorities}, COMMON_PROBLEMS))
+        self.router.add(
+            "GET",
+            "/-/ca",
+            self.authorities,
+            "authorities",
+            documented({200: Authorities}, COMMON_PROBLEMS),
+        )
 
     async def authorities(self) -> Response:
-        """List the certificates of the cluster's own CA, as `gitquorum login --ca-fingerprint` does."""
+        """List the certificates of the cluster's own CA, as `gitquorum login --ca-fingerprint`
+        does."""
         certificate = self._config.tls_certificate
-        return answer(Authorities(certificates=await asyncio.to_thread(_own_authorities, certificate) if certificate else []))
+        return answer(
+            Authorities(
+                certificates=await asyncio.to_thread(_own_authorities, certificate)
+                if certificate
+                else []
+            )
+        )
 
 
 def _own_authorities(certificate: Path) -> list[str]:
     with suppress(KeyRefused, OSError):
         if issued_by_cluster(certificate.read_bytes()):
-            return [each.public_bytes(Encoding.PEM).decode() for each in read_certificates(certificate.with_name(CA))]
+            return [
+                each.public_bytes(Encoding.PEM).decode()
+                for each in read_certificates(certificate.with_name(CA))
+            ]
     return []

@@ -22,20 +22,36 @@ class QuotaRoutes:
     def __init__(self, service: Service) -> None:
         self._service = service
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        responses = documented({200: Quota}, ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS))
+        responses = documented(
+            {200: Quota}, ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
+        )
         add = self.router.add
-        add("GET", "/repos/{owner}/{repo}/quota", self.of_repository, "showRepositoryQuota", responses)
+        add(
+            "GET",
+            "/repos/{owner}/{repo}/quota",
+            self.of_repository,
+            "showRepositoryQuota",
+            responses,
+        )
         add("GET", "/-/quotas/{owner}", self.of_owner, "showOwnerQuota", responses)
 
     async def of_repository(self, name: Name) -> Response:
-        """The usage and quota of a repository. The repository also counts toward its owner's quota."""
+        """The usage and quota of a repository.
+        The repository also counts toward its owner's quota."""
         await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         used, limit = await self._service.quotas.usage(name.key)
         return answer(Quota(name=str(name), used_bytes=used, quota_bytes=limit))
 
     async def of_owner(self, request: Request, owner: Owner) -> Response:
-        """The usage and quota of an account or a group. Visible to the account itself, or to the group's members."""
+        """The usage and quota of an account or a group.
+        Visible to the account itself, or to the group's members."""
         name = check_owner(owner)
         await self._service.access.require(by(request), Right.READ, name)
         used, limit = await self._service.quotas.usage(name)
-        return answer(Quota(name=self._service.access.state.present_owner(name), used_bytes=used, quota_bytes=limit))
+        return answer(
+            Quota(
+                name=self._service.access.state.present_owner(name),
+                used_bytes=used,
+                quota_bytes=limit,
+            )
+        )

@@ -9,13 +9,16 @@ from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 
 REFS_INLINE_MAX = 5_000
-"""With more refs than this, the names are sorted in a thread, and the sorted list is cached for the next page."""
+"""With more refs than this, the names are sorted in a thread, and the sorted list is cached for the
+next page."""
 ORDERS_MAX = 2
-"""How many sorted lists are cached. A list of 100,000 names takes 1 MB, or 8 MB if the repository is no longer in memory."""
+"""How many sorted lists are cached.
+A list of 100,000 names takes 1 MB, or 8 MB if the repository is no longer in memory."""
 
 
 class RefPages:
-    """Caches sorted lists of ref names, because reading all refs for each page would make a long listing quadratic."""
+    """Caches sorted lists of ref names, because reading all refs for each page would make a long
+    listing quadratic."""
 
     def __init__(self) -> None:
         self._orders = BoundedDict[RepoId, tuple[Position, list[RefName]]](ORDERS_MAX)

@@ -23,8 +23,9 @@ class RestRouter(APIRouter):
         query: Sequence[str] = (),
         body: Mapping[str, Any] | None = None,
     ) -> None:
-        """``responses`` comes from ``documented``, and its lowest status means success. ``body`` is the JSON schema of the
-        request. FastAPI cannot infer it, because msgspec decodes the body."""
+        """``responses`` comes from ``documented``, and its lowest status means success. ``body`` is
+        the JSON schema of the request. FastAPI cannot infer it, because msgspec decodes the
+        body."""
         self.add_api_route(
             path,
             endpoint,
@@ -32,7 +33,9 @@ class RestRouter(APIRouter):
             operation_id=operation,
             status_code=min(map(int, responses)),
             dependencies=[Depends(only(*query))],
-            openapi_extra={"requestBody": {"required": True, "content": {"application/json": {"schema": body}}}}
+            openapi_extra={
+                "requestBody": {"required": True, "content": {"application/json": {"schema": body}}}
+            }
             if body
             else None,
             responses=responses,

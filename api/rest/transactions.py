@@ -1,4 +1,5 @@
-"""``GET /transactions/{id}``: the outcome of one request, as far as this node or any peer knows it."""
+"""``GET /transactions/{id}``: the outcome of one request, as far as this node or any peer knows
+it."""
 
 from dataclasses import replace
 from typing import Annotated
@@ -6,7 +7,13 @@ from typing import Annotated
 from fastapi import Path, Query, Request, Response
 
 from api.authorization import by, is_admin
-from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
+from api.freshness import (
+    CONSISTENCY_HEADER,
+    DIGEST_HEADER,
+    VERSION_HEADER,
+    VERSION_MAX,
+    position_headers,
+)
 from api.problems import problem, shown_code
 from api.rest.answers import TaggedRoute, answer, at
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
@@ -24,7 +31,10 @@ from node.protocol.model.names import RepositoryName, check_txn_id
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency
 
-TxnPath = Annotated[str, Path(examples=["tx-01jd6w0v9k"], json_schema_extra={"pattern": TXN_PATTERN, "maxLength": 128})]
+TxnPath = Annotated[
+    str,
+    Path(examples=["tx-01jd6w0v9k"], json_schema_extra={"pattern": TXN_PATTERN, "maxLength": 128}),
+]
 RepoQuery = Annotated[
     str | None,
     Query(
@@ -34,7 +44,11 @@ RepoQuery = Annotated[
 ]
 BaseQuery = Annotated[
     int | None,
-    Query(ge=0, le=VERSION_MAX, description="The version on which it was proposed, exactly as the node reported it."),
+    Query(
+        ge=0,
+        le=VERSION_MAX,
+        description="The version on which it was proposed, exactly as the node reported it.",
+    ),
 ]
 
 
@@ -55,11 +69,24 @@ class TransactionRoutes:
             query=["repo", "base"],
         )
 
-    async def show(self, request: Request, transaction_id: TxnPath, repo: RepoQuery = None, base: BaseQuery = None) -> Response:
-        """Show the outcome, the votes with their reasons, and the timings. With ``repo`` and ``base``, any node can report the
-        outcome even if no record is left. The URL returned for an unknown outcome includes both parameters."""
+    async def show(
+        self,
+        request: Request,
+        transaction_id: TxnPath,
+        repo: RepoQuery = None,
+        base: BaseQuery = None,
+    ) -> Response:
+        """Show the outcome, the votes with their reasons, and the timings. With ``repo`` and
+        ``base``, any node can report the outcome even if no record is left. The URL returned for an
+        unknown outcome includes both parameters."""
         admin = is_admin(self._service.access, request)
-        record = await find(self._service, by(request), check_txn_id(transaction_id), base_of(repo, base), admin=admin)
+        record = await find(
+            self._service,
+            by(request),
+            check_txn_id(transaction_id),
+            base_of(repo, base),
+            admin=admin,
+        )
         if record is None:
             raise problem("transaction-absent")
         shown = state_of(record)
@@ -77,16 +104,29 @@ def is_at_outpost(access: Access, record: TransactionRecord) -> bool:
     return access.state.lists.home_id(record.repository) != record.repository
 
 
-async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:
-    """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or is hidden from the caller. Both
-    cases take the same steps, so a client cannot tell them apart. Raises the same errors as ``Outcomes.at``."""
+async def find(
+    service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool
+) -> TransactionRecord | None:
+    """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or is
+    hidden from the caller. Both cases take the same steps, so a client cannot tell them apart.
+    Raises the same errors as ``Outcomes.at``."""
     judged_by = service.access.state
-    if base is not None and not judged_by.lists.get(base.repository):  # the client has given a name in place of the ID
-        base = replace(base, repository=judged_by.lists.id_of(judged_by.detour(base.repository) or base.repository))
+    # The client has given a name in place of the ID.
+    if base is not None and not judged_by.lists.get(base.repository):
+        base = replace(
+            base,
+            repository=judged_by.lists.id_of(judged_by.detour(base.repository) or base.repository),
+        )
     record = await service.outcomes.transaction(txn, by=by, earlier=admin)
     if base is not None:
-        open_there = record is None or (record.outcome is OutcomeKind.UNKNOWN and record.repository == base.repository)
-        return _with_outcome(record, await service.outcomes.at(txn, base, by=by)) if open_there else record
+        open_there = record is None or (
+            record.outcome is OutcomeKind.UNKNOWN and record.repository == base.repository
+        )
+        return (
+            _with_outcome(record, await service.outcomes.at(txn, base, by=by))
+            if open_there
+            else record
+        )
     if record is None:
         await _confirm_rights(service.access, by)
         if service.access.state is not judged_by:
@@ -95,7 +135,8 @@ async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, 
 
 
 async def _confirm_rights(access: Access, by: Credential) -> None:
-    """Refreshes the access records from a majority, as a side effect of ``decide``. Cluster admins skip the refresh."""
+    """Refreshes the access records from a majority, as a side effect of ``decide``.
+    Cluster admins skip the refresh."""
     decision = await access.decide(by, Right.ADMIN)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)
@@ -105,12 +146,18 @@ def base_of(repo: str | None, version: int | None) -> Base | None:
     if repo is None and version is None:
         return None
     if repo is None or version is None:
-        raise problem("invalid-request", "Give both repo and base, or neither. Copy them from the transaction's URL.")
+        raise problem(
+            "invalid-request",
+            "Give both repo and base, or neither. Copy them from the transaction's URL.",
+        )
     return Base(RepositoryName.parse(repo).key, version)
 
 
-def _with_outcome(record: TransactionRecord | None, found: TransactionRecord | None) -> TransactionRecord | None:
-    """Copies a known outcome from ``found`` into ``record``. ``found`` was derived from the transaction's base version."""
+def _with_outcome(
+    record: TransactionRecord | None, found: TransactionRecord | None
+) -> TransactionRecord | None:
+    """Copies a known outcome from ``found`` into ``record``.
+    ``found`` was derived from the transaction's base version."""
     if record is None or found is None or found.outcome is OutcomeKind.UNKNOWN:
         return record or found
     return replace(
@@ -154,7 +201,8 @@ def state_of(record: TransactionRecord) -> TransactionState:
         quorum=record.quorum,
         votes=[_timed(vote) for vote in record.votes],
         rejections=[
-            Rejection(ref=ref, reason=reason, code=shown_code(ref_codes.get(ref), reason)) for ref, reason in record.rejections
+            Rejection(ref=ref, reason=reason, code=shown_code(ref_codes.get(ref), reason))
+            for ref, reason in record.rejections
         ],
         phases_ms=dict(record.phases_ms),
         retry_of=record.retry_of,

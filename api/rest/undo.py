@@ -7,7 +7,13 @@ import msgspec
 from fastapi import Query, Request, Response
 
 from api.authorization import by, client_of
-from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
+from api.freshness import (
+    CONSISTENCY_HEADER,
+    DIGEST_HEADER,
+    VERSION_HEADER,
+    VERSION_MAX,
+    position_headers,
+)
 from api.git.exchange import take_txn
 from api.problems import problem
 from api.rest.answers import TaggedRoute, answer, link_next, read_headers
@@ -28,7 +34,10 @@ from node.protocol.model.object_format import OID_PATTERN, from_spelling
 from node.service.read.reads import Consistency
 from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_ref
 
-RefFilter = Annotated[str, Query(max_length=1024, description="Only this ref. A short name matches a branch and a tag.")]
+RefFilter = Annotated[
+    str,
+    Query(max_length=1024, description="Only this ref. A short name matches a branch and a tag."),
+]
 Until = Annotated[int, Query(ge=0, le=VERSION_MAX, description="The newest version to show.")]
 
 _OID = f"^{OID_PATTERN}$"
@@ -39,8 +48,17 @@ RESTORE_BODY = {
     "additionalProperties": False,
     "required": ["ref", "to"],
     "properties": {
-        "ref": {"type": "string", "pattern": "^refs/.", "maxLength": 1024, "description": "The ref's full name."},
-        "to": {"type": "string", "pattern": _OID, "description": "A former value, from the reflog."},
+        "ref": {
+            "type": "string",
+            "pattern": "^refs/.",
+            "maxLength": 1024,
+            "description": "The ref's full name.",
+        },
+        "to": {
+            "type": "string",
+            "pattern": _OID,
+            "description": "A former value, from the reflog.",
+        },
         "expected": {
             "type": ["string", "null"],
             "pattern": _OID,
@@ -81,41 +99,69 @@ class UndoRoutes:
             "restoreRef",
             documented(
                 {200: RefRestored, 202: Unsettled},
-                ("bad-name", "repository-absent", "ref-not-restored", "read-unavailable", *BODY_PROBLEMS, *WRITE_PROBLEMS),
+                (
+                    "bad-name",
+                    "repository-absent",
+                    "ref-not-restored",
+                    "read-unavailable",
+                    *BODY_PROBLEMS,
+                    *WRITE_PROBLEMS,
+                ),
                 headers={200: (VERSION_HEADER, DIGEST_HEADER)},
             ),
             body=RESTORE_BODY,
         )
 
     async def reflog(
-        self, request: Request, name: Name, fresh: Fresh, ref: RefFilter = "", until: Until = VERSION_MAX, limit: Limit = 100
+        self,
+        request: Request,
+        name: Name,
+        fresh: Fresh,
+        ref: RefFilter = "",
+        until: Until = VERSION_MAX,
+        limit: Limit = 100,
     ) -> Response:
-        """List ref updates, newest first. A version is never split across pages, so a page may exceed the limit."""
-        register = await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=self._client(request))
+        """List ref updates, newest first.
+        A version is never split across pages, so a page may exceed the limit."""
+        register = await self._service.reads.read(
+            name, fresh.consistency, fresh.at_least, client=self._client(request)
+        )
         entries, following = await reflog(self._service.inspector, register, ref, until, limit)
         headers = read_headers(register, fresh.consistency)
         if following is not None:
             headers |= link_next(request, ref=ref, until=following, limit=limit)
         changes = await asyncio.to_thread(lambda: [_shown(entry) for entry in entries])
         return answer(
-            Reflog(repo_id=self._service.access.state.lists.shown(register), entries=changes, next=following),
+            Reflog(
+                repo_id=self._service.access.state.lists.shown(register),
+                entries=changes,
+                next=following,
+            ),
             headers=headers,
         )
 
     async def restore(self, request: Request, name: Name) -> Response:
-        """Restore a ref to an earlier value. This is a push: protection, pre_receive and webhooks apply."""
+        """Restore a ref to an earlier value.
+        This is a push: protection, pre_receive and webhooks apply."""
         asked = await read_json(request, RestoreRef, self._config)
         old = ZERO_OID if asked.expected is None else from_spelling(asked.expected)
         update = RefUpdate(RefName(asked.ref), old, from_spelling(asked.to))
         await self._service.reads.read(name, Consistency.LINEARIZABLE, client=self._client(request))
         try:
-            outcome = await restore_ref(self._service.pushes, name, update, by(request), take_txn(request.scope))
+            outcome = await restore_ref(
+                self._service.pushes, name, update, by(request), take_txn(request.scope)
+            )
         except NotRestored as error:
             raise problem("ref-not-restored", f"{update.ref}: {error}.") from error
         note(request, outcome)
         if outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED):
             return unconfirmed(name, outcome)
-        shown = RefRestored(**committed(name, outcome, self._config.me), ref=update.ref, old=asked.expected, new=update.new)
+        shown = RefRestored(
+            **committed(name, outcome, self._config.me),
+            ref=update.ref,
+            old=asked.expected,
+            new=update.new,
+        )
         return answer(shown, 200, position_headers(outcome.position))
 
     def _client(self, request: Request) -> str:

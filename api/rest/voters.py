@@ -1,4 +1,5 @@
-"""``GET /repos/{owner}/{repo}/voters``: which nodes store a repository. Any node can answer without forwarding."""
+"""``GET /repos/{owner}/{repo}/voters``: which nodes store a repository.
+Any node can answer without forwarding."""
 
 from fastapi import Response
 
@@ -33,7 +34,9 @@ class VoterRoutes:
             target=list(target),
             read_replicas=list(read_replicas),
             unreachable=[
-                peer.node for peer in self._service.status.state().peers if peer.node in voters and peer.state != "alive"
+                peer.node
+                for peer in self._service.status.state().peers
+                if peer.node in voters and peer.state != "alive"
             ],
             handovers=location.voters.number,
             version=location.position.version,

@@ -1,12 +1,16 @@
-"""Wraps a client's socket transport, to add a lingering close and deadlines for closing and writing.
+"""Wraps a client's socket transport, to add a lingering close and deadlines for closing and
+writing.
 
-asyncio's transport has three behaviors that a public server cannot afford. If unread input is in the kernel, ``close`` makes
-TCP send a reset, which destroys the response in flight (RFC 9112, 9.6 asks servers to linger). If there is unsent output,
-``close`` waits for the client forever. A paused write also waits forever. This wrapper keeps a deadline for each case. One
-periodic scan of all connections (``connection.Connections``) calls ``overdue``, so that requests need no timers of their own.
+asyncio's transport has three behaviors that a public server cannot afford. If unread input is in
+the kernel, ``close`` makes TCP send a reset, which destroys the response in flight (RFC 9112, 9.6
+asks servers to linger). If there is unsent output, ``close`` waits for the client forever. A paused
+write also waits forever. This wrapper keeps a deadline for each case. One periodic scan of all
+connections (``connection.Connections``) calls ``overdue``, so that requests need no timers of their
+own.
 
-The wrapper also corks output. uvicorn writes a response's head and body separately, which costs two system calls, two packets
-(Nagle's algorithm is off), and two wakeups of a waiting client. That was measured at a quarter of a peer query's latency.
+The wrapper also corks output. uvicorn writes a response's head and body separately, which costs two
+system calls, two packets (Nagle's algorithm is off), and two wakeups of a waiting client. That was
+measured at a quarter of a peer query's latency.
 """
 
 import asyncio
@@ -18,7 +22,9 @@ from api.server.limits import Limits
 class ClientTransport(asyncio.Transport):
     """Wraps an asyncio transport, and passes through the calls that need no change."""
 
-    def __init__(self, inner: asyncio.Transport, loop: asyncio.AbstractEventLoop, limits: Limits) -> None:
+    def __init__(
+        self, inner: asyncio.Transport, loop: asyncio.AbstractEventLoop, limits: Limits
+    ) -> None:
         super().__init__()
         self._inner = inner
         self._loop = loop
@@ -32,7 +38,8 @@ class ClientTransport(asyncio.Transport):
         """Whether the client may still be sending, in which case ``close`` lingers."""
 
     def cork(self) -> None:
-        """Buffers the next write (a response's headers), so that it is sent together with the following write."""
+        """Buffers the next write (a response's headers), so that it is sent together with the
+        following write."""
         self._corked = b""
 
     def uncork(self) -> None:
@@ -43,7 +50,8 @@ class ClientTransport(asyncio.Transport):
             self._inner.write(head)
 
     def close(self) -> None:
-        """Closes the connection gracefully. ``is_closing`` is true at once, but the client gets time to finish."""
+        """Closes the connection gracefully.
+        ``is_closing`` is true at once, but the client gets time to finish."""
         if self._close_by is not None:
             return
         self.uncork()
@@ -76,11 +84,13 @@ class ClientTransport(asyncio.Transport):
         else:
             head = self._corked
             self._corked = None
-            # Avoid writelines: on Python 3.12.1 and 3.13.0, it can leave a dead socket registered with the loop.
+            # Avoid writelines: on Python 3.12.1 and 3.13.0, it can leave a dead socket registered
+            # with the loop.
             self._inner.write(b"".join((head, data)))
 
     def drop(self, size: int) -> None:
-        """Counts the input that is discarded during a lingering close. Aborts the connection if there is too much."""
+        """Counts the input that is discarded during a lingering close.
+        Aborts the connection if there is too much."""
         self._dropped_bytes += size
         if self._dropped_bytes > self._limits.linger_bytes_max:
             self._inner.abort()

@@ -1,17 +1,20 @@
 """Serves one client's HTTP/1.1 connection, with strict framing, timeouts and bounded memory.
 
-It subclasses uvicorn's httptools protocol. httptools (llhttp) is faster and stricter than h11: in a test of 57 malformed
-messages, h11 accepted Content-Length together with Transfer-Encoding, repeated Content-Lengths, obs-fold, bare LF and spaces
-after chunk sizes, all of which llhttp refuses. This module refuses what llhttp still accepts: other transfer codings before
-``chunked``, chunked in HTTP/1.0, a missing or second Host, HTTP/0.9 and 2.0, and CONNECT (see ``test_connection.py``).
+It subclasses uvicorn's httptools protocol. httptools (llhttp) is faster and stricter than h11: in a
+test of 57 malformed messages, h11 accepted Content-Length together with Transfer-Encoding, repeated
+Content-Lengths, obs-fold, bare LF and spaces after chunk sizes, all of which llhttp refuses. This
+module refuses what llhttp still accepts: other transfer codings before ``chunked``, chunked in
+HTTP/1.0, a missing or second Host, HTTP/0.9 and 2.0, and CONNECT (see ``test_connection.py``).
 
-It also closes gaps in uvicorn, which does not limit header bytes, header count, trailers or chunk extensions, and has no
-timeout for incomplete headers, a stalled body or a client that does not read. uvicorn also queues pipelined requests without
-bound, mixes their responses, and can write a 400 into the middle of a response. This module does not support pipelining: a
-request that arrives before the previous one is answered is dropped, and the connection closes after the response. RFC 9112
-(9.3.2) allows this behavior, and clients recover from it.
+It also closes gaps in uvicorn, which does not limit header bytes, header count, trailers or chunk
+extensions, and has no timeout for incomplete headers, a stalled body or a client that does not
+read. uvicorn also queues pipelined requests without bound, mixes their responses, and can write a
+400 into the middle of a response. This module does not support pipelining: a request that arrives
+before the previous one is answered is dropped, and the connection closes after the response. RFC
+9112 (9.3.2) allows this behavior, and clients recover from it.
 
-Timeouts are enforced by one pass over all connections (``Connections.expire``, driven by ``server``), not by request timers.
+Timeouts are enforced by one pass over all connections (``Connections.expire``, driven by
+``server``), not by request timers.
 """
 
 import asyncio
@@ -38,13 +41,15 @@ from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.common.text.hosts import parse_address
 
 PLUG_BYTES = 16 * 1024
-"""Between two sendfile calls, this many bytes are sent with an ordinary write, so that asyncio's flow control applies."""
+"""Between two sendfile calls, this many bytes are sent with an ordinary write, so that asyncio's
+flow control applies."""
 TLS_PLUG_BYTES = 128 * 1024
 """The size of each write over TLS, where the whole file is sent with ordinary writes."""
 
 UNSENT_BYTES = 64 * 1024
-"""Limits the unsent data in a socket's kernel buffer. By default, the kernel buffers up to 4 MB, and accepts more only after
-it has sent a third of that. A legitimate client that reads 64 KiB/s would then appear stalled for 20 s."""
+"""Limits the unsent data in a socket's kernel buffer. By default, the kernel buffers up to 4 MB,
+and accepts more only after it has sent a third of that. A legitimate client that reads 64 KiB/s
+would then appear stalled for 20 s."""
 
 RELAYED = "relayed"
 """Set in a request's ``state`` when this node only forwards the request to another node."""
@@ -79,14 +84,16 @@ class Connections:
         self.request_log = request_log or RequestLog()
         self.refused = 0
         self.draining = False
-        """Whether the node is stopping. If so, a client's connection is closed after its next response."""
+        """Whether the node is stopping.
+        If so, a client's connection is closed after its next response."""
         self.leaving: set[Connection] = set()
-        """Refused connections that stay open until their error response is delivered. They do not count toward the limit."""
+        """Refused connections that stay open until their error response is delivered.
+        They do not count toward the limit."""
         self.served: set[Any] = set()
         """uvicorn's own set of connections, minus those in ``leaving``."""
         self.sending = asyncio.Lock()
-        """Keeps concurrent downloads from starving other tasks. Before a download sends a piece, it holds this lock for one
-        iteration of the event loop."""
+        """Keeps concurrent downloads from starving other tasks. Before a download sends a piece, it
+        holds this lock for one iteration of the event loop."""
 
     def admits(self) -> bool:
         admitted = len(self.served) <= self.limits.connections_max
@@ -98,7 +105,8 @@ class Connections:
         return Load(len(self.served), 0, self.limits.connections_max, self.refused)
 
     def by_side(self, peers_path: str) -> Counter[str]:
-        """Counts client and peer connections. A peer connection is one whose last request was under ``peers_path``."""
+        """Counts client and peer connections.
+        A peer connection is one whose last request was under ``peers_path``."""
         paths = ((each.scope or {}).get("path", "") for each in self.served)
         return Counter("peers" if path.startswith(peers_path) else "clients" for path in paths)
 
@@ -116,7 +124,8 @@ class Connections:
             connection.check(now, crowded=True)
 
     def release(self, connection: "Connection") -> bool:
-        """Frees a refused client's slot at once. Returns False if too many refused connections are still open."""
+        """Frees a refused client's slot at once.
+        Returns False if too many refused connections are still open."""
         self.served.discard(connection)
         if len(self.leaving) >= self.limits.leaving_max:
             return False
@@ -140,12 +149,14 @@ class Connection(HttpToolsProtocol):
         proxies: TrustedProxies,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
-        # Treat data after "Connection: close" as an error that closes the connection. uvicorn would tolerate such data.
+        # Treat data after "Connection: close" as an error that closes the connection. uvicorn would
+        # tolerate such data.
         self.parser.set_dangerous_leniencies(lenient_data_after_close=False)
         self._connections = connections
         self._proxies = proxies
         self.proxy: str | None = None
-        """The address at the other end, if it is a trusted proxy. The PROXY protocol replaces the socket's address."""
+        """The address at the other end, if it is a trusted proxy.
+        The PROXY protocol replaces the socket's address."""
         self._served_app = self.app
         self.app = self._serve
         self._phase = ConnectionPhase.IDLE
@@ -170,12 +181,14 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ the socket's events
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        # asyncio sets this option only on sockets created with IPPROTO_TCP, which socket.create_server omits. Without it, every
-        # response that takes two writes waits 40 ms for the client's delayed acknowledgement.
+        # asyncio sets this option only on sockets created with IPPROTO_TCP, which
+        # socket.create_server omits. Without it, every response that takes two writes waits 40 ms
+        # for the client's delayed acknowledgement.
         connected = transport.get_extra_info("socket")
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connected.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
-        transport.set_write_buffer_limits(high=0)  # the transport counts as writable only when its buffer is empty
+        # The transport counts as writable only when its buffer is empty.
+        transport.set_write_buffer_limits(high=0)
         self._encrypted = transport.get_extra_info("sslcontext") is not None
         super().connection_made(ClientTransport(transport, self.loop, self._limits))
         if self.client is not None:  # a socket that was reset at once has no address
@@ -184,7 +197,11 @@ class Connection(HttpToolsProtocol):
         self._enter(ConnectionPhase.IDLE)
         if not self._connections.admits():
             most = self._limits.connections_max
-            self._refuse("busy", f"This node has reached its connection limit of {most}; try again later, or ask another node.")
+            self._refuse(
+                "busy",
+                f"This node has reached its connection limit of {most}; try again later, "
+                "or ask another node.",
+            )
 
     def set_client(self, address: str) -> None:
         self.client = (address, 0)
@@ -203,18 +220,22 @@ class Connection(HttpToolsProtocol):
         try:
             self._feed(data)
         except httptools.HttpParserUpgrade:
-            # Upgrades are ignored (RFC 9110, 7.8). Further data may be in the new protocol, so this is the last request.
+            # Upgrades are ignored (RFC 9110, 7.8). Further data may be in the new protocol, so this
+            # is the last request.
             self._ignore_further_input()
         except httptools.HttpParserError as error:
             self._on_parse_error(error)
 
     def eof_received(self) -> bool | None:  # type: ignore[override]
-        """Keeps a half-closed connection open to send the response, unless the request is incomplete or came from a browser."""
+        """Keeps a half-closed connection open to send the response, unless the request is
+        incomplete or came from a browser."""
         self.transport.end_of_input()
         if self._phase is not ConnectionPhase.ANSWER:
             return None
         scope = self.cycle.scope
-        if scope["method"] == "GET" and any(name == b"accept" and b"text/html" in value for name, value in scope["headers"]):
+        if scope["method"] == "GET" and any(
+            name == b"accept" and b"text/html" in value for name, value in scope["headers"]
+        ):
             return None
         self.cycle.keep_alive = False
         return True
@@ -230,8 +251,10 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ reading a request
 
     def _feed(self, data: bytes) -> None:
-        """Feeds the parser. While headers are being read, the parser gets no more bytes than the header limit allows."""
-        while data and self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):  # forwarded requests get a higher limit
+        """Feeds the parser.
+        While headers are being read, the parser gets no more bytes than the header limit allows."""
+        # Forwarded requests get a higher limit.
+        while data and self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
             room = self._limits.header_bytes_max - self._head_bytes
             piece = data[:room]
             data = data[room:]
@@ -241,13 +264,22 @@ class Connection(HttpToolsProtocol):
                 self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD)
                 and self._head_bytes >= self._limits.header_bytes_max
             ):
-                self._refuse("headers-too-large", f"Headers may be at most {self._limits.header_bytes_max} bytes long.")
+                self._refuse(
+                    "headers-too-large",
+                    f"Headers may be at most {self._limits.header_bytes_max} bytes long.",
+                )
         if not data or self._phase is ConnectionPhase.DISCARDING:
             return
         self._wire_bytes += len(data)
         self.parser.feed_data(data)
-        if self._phase is ConnectionPhase.BODY and self._wire_bytes > self._limits.chunk_overhead_max + 16 * self._body_bytes:
-            self._refuse("bad-framing", "Chunk sizes, extensions and trailers take more room than the body itself.")
+        if (
+            self._phase is ConnectionPhase.BODY
+            and self._wire_bytes > self._limits.chunk_overhead_max + 16 * self._body_bytes
+        ):
+            self._refuse(
+                "bad-framing",
+                "Chunk sizes, extensions and trailers take more room than the body itself.",
+            )
 
     def on_message_begin(self) -> None:
         if self._phase is not ConnectionPhase.IDLE:
@@ -260,14 +292,19 @@ class Connection(HttpToolsProtocol):
         if self.url.startswith(_FORWARDED.encode()):
             self._limits = self._connections.forwarding_limits
         if len(self.url) > self._limits.target_bytes_max:
-            raise self._refusing("target-too-long", f"The URL must be at most {self._limits.target_bytes_max} bytes long.")
+            raise self._refusing(
+                "target-too-long",
+                f"The URL must be at most {self._limits.target_bytes_max} bytes long.",
+            )
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if self._phase is ConnectionPhase.BODY:
             return  # ignore trailers: nothing reads them, and they must not be mistaken for headers
         super().on_header(name, value)
         if len(self.headers) > self._limits.header_count_max:
-            raise self._refusing("headers-too-large", f"Send at most {self._limits.header_count_max} headers.")
+            raise self._refusing(
+                "headers-too-large", f"Send at most {self._limits.header_count_max} headers."
+            )
 
     def on_headers_complete(self) -> None:
         flaw = framing_flaw(self.parser.get_method(), self.parser.get_http_version(), self.headers)
@@ -276,7 +313,9 @@ class Connection(HttpToolsProtocol):
         if self.proxy is not None:
             self.scope["client"] = self._proxies.client_behind(self.proxy, self.headers), 0
         if self._encrypted:
-            self.scope["extensions"] = {"mutual_tls": {}} if self.transport.get_extra_info("mutual_tls") else {}
+            self.scope["extensions"] = (
+                {"mutual_tls": {}} if self.transport.get_extra_info("mutual_tls") else {}
+            )
         # This call creates the response task. The whole body may be parsed before that task starts.
         super().on_headers_complete()
         self._enter(ConnectionPhase.BODY)
@@ -284,8 +323,8 @@ class Connection(HttpToolsProtocol):
     def on_body(self, body: bytes) -> None:
         self._body_bytes += len(body)
         self._window_bytes += len(body)
-        # uvicorn copies the body into a bytearray and out again. Adding to empty ``bytes`` avoids both copies, but adding
-        # to any other ``bytes`` would take quadratic time.
+        # uvicorn copies the body into a bytearray and out again. Adding to empty ``bytes`` avoids
+        # both copies, but adding to any other ``bytes`` would take quadratic time.
         cycle: Any = self.cycle
         if not cycle.body:
             cycle.body = b""
@@ -299,7 +338,8 @@ class Connection(HttpToolsProtocol):
 
     def on_response_complete(self) -> None:
         if self._phase is not ConnectionPhase.ANSWER:
-            # The response ended before the request body did, so the connection is closing. Discard the rest of the body.
+            # The response ended before the request body did, so the connection is closing. Discard
+            # the rest of the body.
             self._phase = ConnectionPhase.DISCARDING
             self._leave()
         super().on_response_complete()
@@ -308,8 +348,9 @@ class Connection(HttpToolsProtocol):
             self._enter(ConnectionPhase.IDLE)
 
     async def _serve(self, scope: Any, receive: Any, send: Any) -> None:
-        """Wraps the application: measures how long the application waits for the client, sends the response headers together
-        with the first part of the body, and closes the connection if the request was not read completely."""
+        """Wraps the application: measures how long the application waits for the client, sends the
+        response headers together with the first part of the body, and closes the connection if the
+        request was not read completely."""
 
         async def watched_receive() -> Any:
             self.transport.uncork()  # the client may wait for the headers before it sends more
@@ -329,8 +370,13 @@ class Connection(HttpToolsProtocol):
                 await send(message)
                 self.transport.uncork()
                 return
-            if self._phase is not ConnectionPhase.ANSWER or (self._connections.draining and _is_for_client(scope)):
-                message = {**message, "headers": [*message.get("headers", ()), (b"connection", b"close")]}
+            if self._phase is not ConnectionPhase.ANSWER or (
+                self._connections.draining and _is_for_client(scope)
+            ):
+                message = {
+                    **message,
+                    "headers": [*message.get("headers", ()), (b"connection", b"close")],
+                }
             self.transport.cork()
             await send(message)
 
@@ -340,15 +386,17 @@ class Connection(HttpToolsProtocol):
             task = asyncio.current_task()
             if task is None or not task.cancelling():
                 raise
-            # The server is stopping. If we re-raised, uvicorn would log a traceback and report an unknown outcome as 500.
+            # The server is stopping. If we re-raised, uvicorn would log a traceback and report an
+            # unknown outcome as 500.
             self.cycle.disconnected = True
             self.transport.abort()
 
     async def _send_file(self, file: IO[bytes], at: int, size: int) -> None:
-        """Sends part of a file as one piece of a response. Aborts the response if the file is closed meanwhile.
+        """Sends part of a file as one piece of a response. Aborts the response if the file is
+        closed meanwhile.
 
-        Without TLS, sendfile calls alternate with ordinary writes. sendfile fills the socket directly. The ordinary write then
-        waits for buffer space, under the usual limits."""
+        Without TLS, sendfile calls alternate with ordinary writes. sendfile fills the socket
+        directly. The ordinary write then waits for buffer space, under the usual limits."""
         assert size, "an empty chunk would end the answer"
         async with self._connections.sending:
             await asyncio.sleep(0)
@@ -382,7 +430,8 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ refusals
 
     def _refusing(self, slug: str, detail: str) -> ValueError:
-        """Returns an error for a parser callback to raise. The parser then stops, and ``_on_parse_error`` sends the refusal."""
+        """Returns an error for a parser callback to raise.
+        The parser then stops, and ``_on_parse_error`` sends the refusal."""
         self._refusal = (slug, detail)
         return ValueError(detail)
 
@@ -390,11 +439,15 @@ class Connection(HttpToolsProtocol):
         if self._phase is ConnectionPhase.ANSWER:
             self._ignore_further_input()
             return
-        slug, detail = self._refusal or ("bad-framing", f"The request is not well-formed HTTP/1.1: {error}.")
+        slug, detail = self._refusal or (
+            "bad-framing",
+            f"The request is not well-formed HTTP/1.1: {error}.",
+        )
         self._refuse(slug, detail)
 
     def _ignore_further_input(self) -> None:
-        """Ignores further input. The current request is complete, and the connection closes once it has been answered."""
+        """Ignores further input.
+        The current request is complete, and the connection closes once it has been answered."""
         self._phase = ConnectionPhase.DISCARDING
         self.transport.expects_input = True
         if self.cycle is None or self.cycle.response_complete:
@@ -403,7 +456,8 @@ class Connection(HttpToolsProtocol):
             self.cycle.keep_alive = False
 
     def _refuse(self, slug: str, detail: str) -> None:
-        """Sends an error without involving the application, and closes. A response that has already started is aborted."""
+        """Sends an error without involving the application, and closes.
+        A response that has already started is aborted."""
         self._phase = ConnectionPhase.DISCARDING
         if self.transport.is_closing():
             return
@@ -422,7 +476,8 @@ class Connection(HttpToolsProtocol):
         self._leave()
 
     def _leave(self) -> None:
-        """Frees the connection's slot, and closes it gracefully. Aborts it instead if too many connections are closing."""
+        """Frees the connection's slot, and closes it gracefully.
+        Aborts it instead if too many connections are closing."""
         if self._connections.release(self):
             self.transport.close()
         else:
@@ -436,10 +491,14 @@ class Connection(HttpToolsProtocol):
         return self._since
 
     def check(self, now: float, crowded: bool) -> None:
-        """Closes the connection if the client is too slow. ``Connections.expire`` calls this periodically."""
+        """Closes the connection if the client is too slow.
+        ``Connections.expire`` calls this periodically."""
         if self.transport.overdue(now):
             self.transport.abort()
-        elif self.transport.is_closing() or self._phase in (ConnectionPhase.ANSWER, ConnectionPhase.DISCARDING):
+        elif self.transport.is_closing() or self._phase in (
+            ConnectionPhase.ANSWER,
+            ConnectionPhase.DISCARDING,
+        ):
             return
         elif self._phase is ConnectionPhase.BODY:
             self._check_body(now)
@@ -460,11 +519,15 @@ class Connection(HttpToolsProtocol):
             self._refuse("request-timeout", f"The headers did not arrive within {patience:g} s.")
 
     def _check_body(self, now: float) -> None:
-        waited_s = self._waited_s + (now - self._waiting_since if self._waiting_since is not None else 0.0)
+        waited_s = self._waited_s + (
+            now - self._waiting_since if self._waiting_since is not None else 0.0
+        )
         if waited_s < self._limits.body_stall_s:
             return
         if self._window_bytes < self._limits.body_bytes_min:
-            self._refuse("request-timeout", f"The body made no progress for {self._limits.body_stall_s:g} s.")
+            self._refuse(
+                "request-timeout", f"The body made no progress for {self._limits.body_stall_s:g} s."
+            )
             return
         self._window_bytes = 0
         self._waited_s = 0.0
@@ -474,7 +537,8 @@ class Connection(HttpToolsProtocol):
 
     @property
     def needs_peers(self) -> bool:
-        """Whether peers may need to connect to this node (to fetch a pack or to vote) before the current request can finish."""
+        """Whether peers may need to connect to this node (to fetch a pack or to vote) before the
+        current request can finish."""
         cycle = self.cycle
         if cycle is None or cycle.response_complete:
             return False
@@ -482,8 +546,11 @@ class Connection(HttpToolsProtocol):
 
     @property
     def expects_request(self) -> bool:
-        """Whether a request is about to arrive. Shutdown waits for it, because clients retry only on reused connections."""
-        waits = self._phase is ConnectionPhase.HEAD or (self._phase is ConnectionPhase.IDLE and self.cycle is None)
+        """Whether a request is about to arrive.
+        Shutdown waits for it, because clients retry only on reused connections."""
+        waits = self._phase is ConnectionPhase.HEAD or (
+            self._phase is ConnectionPhase.IDLE and self.cycle is None
+        )
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 
     def shutdown(self) -> None:
@@ -499,7 +566,8 @@ def _is_for_client(scope: Any) -> bool:
 
 
 def framing_flaw(method: bytes, version: str, headers: Iterable[tuple[bytes, bytes]]) -> str | None:
-    """Describes a framing error that llhttp accepts but this server refuses. Returns ``None`` if there is none."""
+    """Describes a framing error that llhttp accepts but this server refuses.
+    Returns ``None`` if there is none."""
     if version not in ("1.0", "1.1"):
         return "Use HTTP/1.1."
     if method == b"CONNECT":

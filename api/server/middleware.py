@@ -1,8 +1,10 @@
-"""The outermost ASGI middleware of every sub-application. It assigns request ids, handles errors, and counts requests.
+"""The outermost ASGI middleware of every sub-application. It assigns request ids, handles errors,
+and counts requests.
 
-Every response passes through here once, gets its ``X-Request-Id``, and is counted. Any exception from a sub-application becomes
-a problem document. ``BaseHTTPMiddleware`` is not used, because it buffers and breaks streaming.
-``connection`` has already dealt with the lower levels: framing, slow clients, and too many connections.
+Every response passes through here once, gets its ``X-Request-Id``, and is counted. Any exception
+from a sub-application becomes a problem document. ``BaseHTTPMiddleware`` is not used, because it
+buffers and breaks streaming. ``connection`` has already dealt with the lower levels: framing, slow
+clients, and too many connections.
 """
 
 import asyncio
@@ -52,8 +54,8 @@ _HEADER = b"x-request-id"
 
 
 class RequestMiddleware:
-    """Wraps one application. For a REST application, pass the node's configuration as ``rest``. Requests are then rejected if
-    they do not accept JSON, or if their ``Host`` is unknown."""
+    """Wraps one application. For a REST application, pass the node's configuration as ``rest``.
+    Requests are then rejected if they do not accept JSON, or if their ``Host`` is unknown."""
 
     def __init__(
         self,
@@ -64,7 +66,8 @@ class RequestMiddleware:
         rest: Config | None = None,
         explain: Callable[[Exception, Scope], Response] | None = None,
     ) -> None:
-        """``route`` is the label under which requests are counted, unless the application overrides it."""
+        """``route`` is the label under which requests are counted, unless the application overrides
+        it."""
         self._app = app
         self._request_log = request_log
         self._route = route
@@ -76,7 +79,9 @@ class RequestMiddleware:
             await self._app(scope, receive, send)
             return
         log_entry = RequestLogEntry(
-            request_id_of(scope["headers"]), "probe" if scope["path"] in PROBES else self._route, monotonic()
+            request_id_of(scope["headers"]),
+            "probe" if scope["path"] in PROBES else self._route,
+            monotonic(),
         )
         scope.setdefault("state", {}).update(request_id=log_entry.request_id, log_entry=log_entry)
         answer = _Answer(send, log_entry)
@@ -95,14 +100,16 @@ class RequestMiddleware:
         except Exception as error:
             if log_entry.status:
                 log_entry.record("failed", "the response was interrupted")
-                raise  # the response has started, so let uvicorn log the error and drop the connection
+                # The response has started, so let uvicorn log the error and drop the connection.
+                raise
             await self._explain(error, scope)(scope, receive, answer)
         finally:
             self._request_log.end(log_entry, scope)
 
 
 class _Answer:
-    """Wraps ``send`` to add the request id to the response. Also records the response's status and start time for the log."""
+    """Wraps ``send`` to add the request id to the response.
+    Also records the response's status and start time for the log."""
 
     def __init__(self, send: Send, log_entry: RequestLogEntry) -> None:
         self._send = send
@@ -111,25 +118,36 @@ class _Answer:
     async def __call__(self, message: Message) -> None:
         if message["type"] == "http.response.start":
             log_entry = self._log_entry
-            log_entry.status, log_entry.answered_at = message["status"], log_entry.answered_at or monotonic()
+            log_entry.status, log_entry.answered_at = (
+                message["status"],
+                log_entry.answered_at or monotonic(),
+            )
             if log_entry.status == HTTPStatus.ACCEPTED:
                 log_entry.accept(dict(message["headers"]).get(b"location", b"").decode("latin-1"))
             headers = [pair for pair in message.get("headers", ()) if pair[0].lower() != _HEADER]
-            message = {**message, "headers": [*headers, (_HEADER, log_entry.request_id.encode("ascii"))]}
+            message = {
+                **message,
+                "headers": [*headers, (_HEADER, log_entry.request_id.encode("ascii"))],
+            }
         await self._send(message)
 
 
 def explained(error: Exception, scope: Scope) -> Response:
     """Builds the response to a request that failed with this exception."""
-    return noted(error, scope).response(path=scope["path"], request_id=log_entry_of(scope).request_id)
+    return noted(error, scope).response(
+        path=scope["path"], request_id=log_entry_of(scope).request_id
+    )
 
 
 def noted(error: Exception, scope: Scope) -> Problem:
-    """Converts an exception to a problem and records it in the log entry. Internal and storage errors are also logged."""
+    """Converts an exception to a problem and records it in the log entry.
+    Internal and storage errors are also logged."""
     what = as_problem(error)
     log_entry = log_entry_of(scope)
     if what.kind.slug == "internal-error":
-        log.error("internal error", path=scope["path"], request_id=log_entry.request_id, exc_info=error)
+        log.error(
+            "internal error", path=scope["path"], request_id=log_entry.request_id, exc_info=error
+        )
     elif isinstance(error, StorageError | FetchFailed) and not isinstance(error, ArchiveRefused):
         log.error("storage failed", error=str(error), request_id=log_entry.request_id)
     log_entry.refuse(what)
@@ -145,14 +163,18 @@ def as_problem(error: Exception) -> Problem:
             return refusal(error.decision)
         case NameTaken() | UpgradeRefused():
             return problem(
-                "repository-exists" if isinstance(error, NameTaken) else "upgrade-blocked", f"{_sentence(str(error))}."
+                "repository-exists" if isinstance(error, NameTaken) else "upgrade-blocked",
+                f"{_sentence(str(error))}.",
             )
         case BasisChanged():
             return problem("precondition-failed", f"{_sentence(str(error))}.")
         case TokenExists():
             return problem("token-exists", f"{_sentence(str(error))}.")
         case HookExists() | HookAbsent():
-            return problem("hook-exists" if isinstance(error, HookExists) else "hook-absent", f"{_sentence(str(error))}.")
+            return problem(
+                "hook-exists" if isinstance(error, HookExists) else "hook-absent",
+                f"{_sentence(str(error))}.",
+            )
         case OwnerAbsent():
             return problem("owner-absent", f"{_sentence(str(error))}.")
         case RecordRefused():
@@ -168,13 +190,24 @@ def as_problem(error: Exception) -> Problem:
         case ArchiveRefused():
             return problem("invalid-request", f"{_sentence(str(error))}.")
         case ReadUnavailable():
-            slug = "version-not-reached" if isinstance(error, VersionNotReached) else "read-unavailable"
+            slug = (
+                "version-not-reached"
+                if isinstance(error, VersionNotReached)
+                else "read-unavailable"
+            )
             headers = position_headers(error.position)
-            return problem(slug, f"{_sentence(str(error))}.", headers=headers, **code_field(code_of(error.sentence)))
+            return problem(
+                slug,
+                f"{_sentence(str(error))}.",
+                headers=headers,
+                **code_field(code_of(error.sentence)),
+            )
         case QuotaExceeded():
             return problem("quota-exceeded", f"{_sentence(str(error))}.")
         case Busy():
-            return problem("busy", f"{_sentence(str(error))}.", **code_field(code_of(error.sentence)))
+            return problem(
+                "busy", f"{_sentence(str(error))}.", **code_field(code_of(error.sentence))
+            )
         case StorageError() | FetchFailed():
             return problem("storage-failed", **code_field(code_of(error.sentence)))
         case _:
@@ -182,8 +215,9 @@ def as_problem(error: Exception) -> Problem:
 
 
 def check_path(scope: Scope) -> None:
-    """Rejects a path that contains an escaped slash, an escaped control character or invalid UTF-8. A proxy and this node
-    could interpret such a path differently. The error type is ``bad-name``, because no valid name has these characters."""
+    """Rejects a path that contains an escaped slash, an escaped control character or invalid UTF-8.
+    A proxy and this node could interpret such a path differently. The error type is ``bad-name``,
+    because no valid name has these characters."""
     raw: bytes = scope.get("raw_path") or scope["path"].encode("utf-8", "surrogateescape")
     if b"%" not in raw:
         return
@@ -193,7 +227,9 @@ def check_path(scope: Scope) -> None:
     except UnicodeDecodeError as error:
         raise problem("bad-name", "The path is not UTF-8.") from error
     if any(_HIDDEN.fullmatch(byte) for byte in decoded):
-        raise problem("bad-name", "The path must not contain a percent-encoded slash or control character.")
+        raise problem(
+            "bad-name", "The path must not contain a percent-encoded slash or control character."
+        )
 
 
 def check_accept(scope: Scope) -> None:
@@ -207,7 +243,10 @@ def check_accept(scope: Scope) -> None:
 def _accepts_json(media_range: str) -> bool:
     media, *parameters = (part.strip().lower() for part in media_range.split(";"))
     refused = any(re.fullmatch(r"q\s*=\s*0(\.0*)?", parameter) for parameter in parameters)
-    return media in ("*/*", "application/*", "application/json", "application/problem+json") and not refused
+    return (
+        media in ("*/*", "application/*", "application/json", "application/problem+json")
+        and not refused
+    )
 
 
 def _sentence(text: str) -> str:

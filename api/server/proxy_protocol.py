@@ -1,6 +1,8 @@
-"""Reads the header of HAProxy's PROXY protocol, versions 1 and 2, with which a proxy names its client before any other data.
+"""Reads the header of HAProxy's PROXY protocol, versions 1 and 2, with which a proxy names its
+client before any other data.
 
-Only ``trusted_proxies`` may send the header, and they need not. Neither HTTP, TLS nor SSH can begin like it.
+Only ``trusted_proxies`` may send the header, and they need not. Neither HTTP, TLS nor SSH can begin
+like it.
 """
 
 import asyncio
@@ -42,7 +44,8 @@ class BadHeader(ValueError):
 
 
 def parse(data: bytes) -> Header | None:
-    """Parses the first bytes of a connection. Returns ``None`` if more are needed. Raises ``BadHeader``."""
+    """Parses the first bytes of a connection. Returns ``None`` if more are needed.
+    Raises ``BadHeader``."""
     if data.startswith(V1):
         return _version_1(data)
     if data.startswith(V2):
@@ -82,7 +85,10 @@ def _version_2(data: bytes) -> Header | None:
     kind, length = _V2_FAMILIES[family]
     if size < V2_FIXED_BYTES + 2 * length + 4:
         raise BadHeader("the header is too short for its addresses and ports")
-    return Header(size, str(parse_address(socket.inet_ntop(kind, data[V2_FIXED_BYTES : V2_FIXED_BYTES + length]))))
+    return Header(
+        size,
+        str(parse_address(socket.inet_ntop(kind, data[V2_FIXED_BYTES : V2_FIXED_BYTES + length]))),
+    )
 
 
 def log_refusal(proxy: str, reason: str) -> None:
@@ -93,10 +99,16 @@ def log_refusal(proxy: str, reason: str) -> None:
 class HeaderLayer(asyncio.Protocol):
     """Takes the header off an HTTP connection, and then leaves the socket to ``inner``.
 
-    ``inner`` gets the connection at once, so that its limits and deadlines also apply while the header is incomplete.
+    ``inner`` gets the connection at once, so that its limits and deadlines also apply while the
+    header is incomplete.
     """
 
-    def __init__(self, inner: asyncio.Protocol, proxy: Callable[[], str | None], on_client: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        inner: asyncio.Protocol,
+        proxy: Callable[[], str | None],
+        on_client: Callable[[str], None],
+    ) -> None:
         """Once connected, ``proxy`` returns the socket's address if it is trusted."""
         self._inner = inner
         self._proxy = proxy
@@ -146,9 +158,11 @@ class HeaderLayer(asyncio.Protocol):
 
 
 async def read_client(connected: socket.socket, silent_s: float) -> str | None:
-    """Takes the header off a non-blocking socket, and leaves all later bytes unread. Returns the client that it names.
+    """Takes the header off a non-blocking socket, and leaves all later bytes unread. Returns the
+    client that it names.
 
-    A connection that sends nothing for ``silent_s`` has no header. The caller limits the total time.
+    A connection that sends nothing for ``silent_s`` has no header. The caller limits the total
+    time.
 
     Raises:
         BadHeader.

@@ -1,14 +1,17 @@
-"""Runs the listening socket and the uvicorn server. The caller of ``serve`` starts, drains and stops them.
+"""Runs the listening socket and the uvicorn server. The caller of ``serve`` starts, drains and
+stops them.
 
-uvicorn runs inside the caller's event loop, which is stock asyncio. uvloop 0.24 takes twice as long to start git, closes pipe
-descriptors twice (which could hit the journal's), and can abort when a connection attempt is cancelled.
+uvicorn runs inside the caller's event loop, which is stock asyncio. uvloop 0.24 takes twice as long
+to start git, closes pipe descriptors twice (which could hit the journal's), and can abort when a
+connection attempt is cancelled.
 
-uvicorn would re-raise a captured signal on exit, killing the process before the composition root has closed the journal. So the
-loop handles signals instead, and ``serve`` simply returns.
+uvicorn would re-raise a captured signal on exit, killing the process before the composition root
+has closed the journal. So the loop handles signals instead, and ``serve`` simply returns.
 
-Clients and peers share one port, and a push cannot finish unless peers can connect to fetch its pack. So draining has two
-steps. First the port stays open until no request needs it. A client that connects meanwhile is served, because a load balancer
-would not retry a connection that was already established. Then the port closes, and the remaining requests finish.
+Clients and peers share one port, and a push cannot finish unless peers can connect to fetch its
+pack. So draining has two steps. First the port stays open until no request needs it. A client that
+connects meanwhile is served, because a load balancer would not retry a connection that was already
+established. Then the port closes, and the remaining requests finish.
 """
 
 import asyncio
@@ -38,7 +41,8 @@ from node.crypto.tls import ServerCertificate
 
 BACKLOG = 1024
 TICK_S, CROWDED_TICK_S = 1.0, 0.2
-"""How often connections are checked for timeouts and the ``Date`` header is updated. uvicorn itself would tick every 0.1 s."""
+"""How often connections are checked for timeouts and the ``Date`` header is updated. uvicorn itself
+would tick every 0.1 s."""
 IDLE_POLL_S = 0.02
 
 log = structlog.get_logger(__name__)
@@ -58,9 +62,10 @@ async def serve(
     stop: asyncio.Event | None = None,
     cut: asyncio.Event | None = None,
 ) -> bool:
-    """Serves until SIGTERM, SIGINT or ``stop``, then drains. Setting ``cut`` stops the server without waiting for requests.
-    Returns whether a signal was received at any point. Uses TLS if there is a ``certificate``. This port stays open while
-    ``busy()`` is true, because requests on other ports may depend on this one.
+    """Serves until SIGTERM, SIGINT or ``stop``, then drains. Setting ``cut`` stops the server
+    without waiting for requests. Returns whether a signal was received at any point. Uses TLS if
+    there is a ``certificate``. This port stays open while ``busy()`` is true, because requests on
+    other ports may depend on this one.
 
     Raises:
         OSError: the address cannot be listened on.
@@ -68,7 +73,9 @@ async def serve(
     connections = connections or Connections(Limits.of(config))
     listening = list(sockets) if sockets is not None else [listen(config.host, config.port)]
     proxies = TrustedProxies(config.trusted_proxies)
-    server = FrontServer(app, connections, proxies, certificate, peers, on_started, on_draining, busy)
+    server = FrontServer(
+        app, connections, proxies, certificate, peers, on_started, on_draining, busy
+    )
     watchers = [
         asyncio.create_task(ends(event), name="serve-stop")
         for event, ends in ((stop, server.stop_when), (cut, server.cut_when))
@@ -138,7 +145,11 @@ class FrontServer(uvicorn.Server):
 
     def _accept(self, **uvicorns: Any) -> asyncio.Protocol:
         connection = Connection(**uvicorns, connections=self._connections, proxies=self._proxies)
-        inner = connection if self._certificate is None else TlsLayer(self._certificate.context, connection, self._peers)
+        inner = (
+            connection
+            if self._certificate is None
+            else TlsLayer(self._certificate.context, connection, self._peers)
+        )
         return HeaderLayer(inner, lambda: connection.proxy, connection.set_client)
 
     async def stop_when(self, event: asyncio.Event) -> None:
@@ -146,13 +157,15 @@ class FrontServer(uvicorn.Server):
         self._exit()
 
     async def cut_when(self, event: asyncio.Event) -> None:
-        """Aborts everything once ``event`` is set, as if the process had died. This also ends a drain in progress."""
+        """Aborts everything once ``event`` is set, as if the process had died.
+        This also ends a drain in progress."""
         await event.wait()
         self._cut = True
         self._exit()
         while True:
             self._abort()
-            await asyncio.sleep(0.05)  # abort repeatedly: cancelled tasks may still respond, and new connections may arrive
+            # Abort repeatedly: cancelled tasks may still respond, and new connections may arrive.
+            await asyncio.sleep(0.05)
 
     def _abort(self) -> None:
         for task in list(self.server_state.tasks):
@@ -170,12 +183,22 @@ class FrontServer(uvicorn.Server):
         await self._exits.wait()
 
     def _tick(self) -> None:
-        """Updates the date and enforces timeouts. It also runs during a drain, so that slow clients cannot delay shutdown."""
+        """Updates the date and enforces timeouts.
+        It also runs during a drain, so that slow clients cannot delay shutdown."""
         loop = asyncio.get_running_loop()
         connections = self._connections
-        self.server_state.default_headers = [(b"date", format_date_time(time.time()).encode()), *self.config.encoded_headers]
-        pause_s = CROWDED_TICK_S if connections.crowded or connections.leaving or self.should_exit else TICK_S
-        self._timer = loop.call_later(min(pause_s, connections.limits.header_timeout_s / 4), self._tick)
+        self.server_state.default_headers = [
+            (b"date", format_date_time(time.time()).encode()),
+            *self.config.encoded_headers,
+        ]
+        pause_s = (
+            CROWDED_TICK_S
+            if connections.crowded or connections.leaving or self.should_exit
+            else TICK_S
+        )
+        self._timer = loop.call_later(
+            min(pause_s, connections.limits.header_timeout_s / 4), self._tick
+        )
         connections.expire(loop.time())
 
     async def serve(self, sockets: list[socket.socket] | None = None) -> None:
@@ -186,7 +209,11 @@ class FrontServer(uvicorn.Server):
                 self._timer.cancel()
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        log.info("draining", connections=len(self.server_state.connections), requests=len(self.server_state.tasks))
+        log.info(
+            "draining",
+            connections=len(self.server_state.connections),
+            requests=len(self.server_state.tasks),
+        )
         loop = asyncio.get_running_loop()
         limits = self._connections.limits
         served = self._connections.served
@@ -196,7 +223,10 @@ class FrontServer(uvicorn.Server):
         try:
             await until_idle(self._needs_port, overdue.when())
             await self._close_port(sockets or ())
-            await until_idle(lambda: any(each.expects_request for each in served), loop.time() + limits.first_request_s)
+            await until_idle(
+                lambda: any(each.expects_request for each in served),
+                loop.time() + limits.first_request_s,
+            )
             await super().shutdown(sockets=sockets)
         finally:
             overdue.cancel()
@@ -213,20 +243,30 @@ class FrontServer(uvicorn.Server):
             task.cancel()
 
     async def _close_port(self, listeners: Sequence[socket.socket]) -> None:
-        """Accepts all pending connections, then closes the port. Closing first would reset those connections."""
+        """Accepts all pending connections, then closes the port.
+        Closing first would reset those connections."""
         loop = asyncio.get_running_loop()
         accepted = []
         for listener in listeners:
             loop.remove_reader(listener)
-        await asyncio.sleep(IDLE_POLL_S)  # asyncio drops accepted connections if the server closes before they are set up
+        # asyncio drops accepted connections if the server closes before they are set up.
+        await asyncio.sleep(IDLE_POLL_S)
         for listener in listeners:
             with contextlib.suppress(OSError):
                 for _ in range(BACKLOG):
                     accepted.append(listener.accept()[0])
         for server in self.servers:
             server.close()
-        protocol = partial(self._accept, config=self.config, server_state=self.server_state, app_state=self.lifespan.state)
-        await asyncio.gather(*(loop.connect_accepted_socket(protocol, each) for each in accepted), return_exceptions=True)
+        protocol = partial(
+            self._accept,
+            config=self.config,
+            server_state=self.server_state,
+            app_state=self.lifespan.state,
+        )
+        await asyncio.gather(
+            *(loop.connect_accepted_socket(protocol, each) for each in accepted),
+            return_exceptions=True,
+        )
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:

@@ -1,8 +1,10 @@
-"""A TLS layer between a client's socket and its ``Connection``. It is the socket's protocol and the connection's transport.
+"""A TLS layer between a client's socket and its ``Connection``. It is the socket's protocol and the
+connection's transport.
 
-asyncio's own TLS is not used. It reports a connection only after the handshake, so a client that stalls the handshake would
-evade the connection limit and all deadlines. It also hides the amount of unsent output, which is needed to tell a slow reader
-from a stalled one. With this layer, the socket's transport does flow control, and the periodic timeout scan covers handshakes.
+asyncio's own TLS is not used. It reports a connection only after the handshake, so a client that
+stalls the handshake would evade the connection limit and all deadlines. It also hides the amount of
+unsent output, which is needed to tell a slow reader from a stalled one. With this layer, the
+socket's transport does flow control, and the periodic timeout scan covers handshakes.
 """
 
 import asyncio
@@ -19,7 +21,8 @@ HANDSHAKE_RECORD = 22
 RECORD_BYTES_MAX = 16 * 1024
 """The maximum payload of one TLS record."""
 UNREAD_BYTES_MAX = 1024**2
-"""Above this much unread output, a client is disconnected if it makes TLS send more, which it can do with KeyUpdate."""
+"""Above this much unread output, a client is disconnected if it makes TLS send more, which it can
+do with KeyUpdate."""
 
 log = structlog.get_logger(__name__)
 
@@ -27,10 +30,13 @@ log = structlog.get_logger(__name__)
 class TlsLayer(asyncio.Protocol, asyncio.Transport):
     """The TLS state of one connection."""
 
-    def __init__(self, context: ssl.SSLContext, connection: asyncio.Protocol, peers: PeerTls | None = None) -> None:
+    def __init__(
+        self, context: ssl.SSLContext, connection: asyncio.Protocol, peers: PeerTls | None = None
+    ) -> None:
         super().__init__()
         self._peers = peers
-        """The TLS contexts to use if the client is a peer. Set to ``None`` once the ClientHello is complete."""
+        """The TLS contexts to use if the client is a peer.
+        Set to ``None`` once the ClientHello is complete."""
         self._hello = bytearray()
         self._mutual = False
         self._context = context
@@ -42,11 +48,13 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._established = False
         """Whether the handshake is complete."""
         self._early = bytearray()
-        """Output that was written before the handshake completed. Only error responses are written that early."""
+        """Output that was written before the handshake completed.
+        Only error responses are written that early."""
         self._ending = False
         """Whether ``write_eof`` was called."""
         self._open_after_eof: bool | None = None
-        """Whether the connection stays open for the response after the client's EOF. It is ``None`` before the EOF."""
+        """Whether the connection stays open for the response after the client's EOF. It is ``None``
+        before the EOF."""
 
     # ------------------------------------------------------------ the socket's events
 
@@ -63,7 +71,9 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         if self._peers is not None and not self._choose_context(self._peers, data):
             return
         try:
-            received, ended = self._decrypted() if self._established or self._handshake() else (b"", False)
+            received, ended = (
+                self._decrypted() if self._established or self._handshake() else (b"", False)
+            )
         except ssl.SSLError as error:
             self._give_up(error)
             return
@@ -77,7 +87,8 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
             self.close()
 
     def eof_received(self) -> bool:
-        """Handles the end of input, whether signaled by TLS or only by TCP. HTTP itself detects truncated messages."""
+        """Handles the end of input, whether signaled by TLS or only by TCP. HTTP itself detects
+        truncated messages."""
         if self._open_after_eof is None:
             self._open_after_eof = bool(self._connection.eof_received())
         return self._open_after_eof
@@ -91,12 +102,16 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
     # ------------------------------------------------------------ TLS
 
     def _choose_context(self, peers: PeerTls, data: bytes) -> bool:
-        """Requires a node certificate if the first TLS record offers the peer protocol. Returns False for a partial record.
+        """Requires a node certificate if the first TLS record offers the peer protocol. Returns
+        False for a partial record.
 
-        The choice is made now because ``ssl`` cannot change it mid-handshake. A client gains nothing by posing as a peer.
+        The choice is made now because ``ssl`` cannot change it mid-handshake. A client gains
+        nothing by posing as a peer.
         """
         self._hello += data
-        if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < 5 + int.from_bytes(self._hello[3:5]):
+        if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < 5 + int.from_bytes(
+            self._hello[3:5]
+        ):
             return False
         if ALPN.encode() in self._hello:
             self._tls = peers.server().wrap_bio(self._incoming, self._outgoing, server_side=True)
@@ -126,13 +141,17 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         except ssl.SSLWantReadError:
             return b"".join(pieces), False
         except ssl.SSLZeroReturnError:
-            pass  # ``ssl`` raises this error if both sides have sent close_notify; treat it as the end of input
+            # ``ssl`` raises this error if both sides have sent close_notify; treat it as the end of
+            # input.
+            pass
         return b"".join(pieces), True
 
     def _give_up(self, error: ssl.SSLError) -> None:
         log.debug("no tls", reason=error.reason)
         if error.reason == "HTTP_REQUEST":
-            self._inner.write(raw_answer("bad-framing", "This port speaks TLS: use https:// instead of http://."))
+            self._inner.write(
+                raw_answer("bad-framing", "This port speaks TLS: use https:// instead of http://.")
+            )
         else:
             self._flush()  # send the TLS alert, which gives the client the reason
         self._inner.close()
@@ -167,8 +186,10 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._inner.close()
 
     def _send_close_notify(self) -> None:
-        """Sends close_notify, without which a client cannot distinguish a clean end from a broken connection."""
-        with suppress(ssl.SSLError):  # the client has not sent its own close_notify, and does not have to
+        """Sends close_notify, without which a client cannot distinguish a clean end from a broken
+        connection."""
+        # The client has not sent its own close_notify, and does not have to.
+        with suppress(ssl.SSLError):
             self._tls.unwrap()
         self._flush()
 

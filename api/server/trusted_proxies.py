@@ -1,10 +1,12 @@
 """Finds a client's address behind the proxies in ``trusted_proxies``.
 
-Each hop can only vouch for the one before it. So the search starts at the socket's address, and follows a claim only if a
-trusted address has made it: first the header of the PROXY protocol, and then ``X-Forwarded-For`` from right to left.
+Each hop can only vouch for the one before it. So the search starts at the socket's address, and
+follows a claim only if a trusted address has made it: first the header of the PROXY protocol, and
+then ``X-Forwarded-For`` from right to left.
 
-A trusted address need not make a claim, because health checks and peers come from such addresses too. So the node cannot
-detect a listed proxy that passes on its client's claim without adding its own.
+A trusted address need not make a claim, because health checks and peers come from such addresses
+too. So the node cannot detect a listed proxy that passes on its client's claim without adding its
+own.
 """
 
 import re
@@ -30,9 +32,11 @@ class TrustedProxies:
         return any(found in network for network in self._networks)
 
     def client_behind(self, proxy: str, headers: Iterable[tuple[bytes, bytes]]) -> str:
-        """Returns the client of a request that came from the trusted address ``proxy``. An entry that is not an address ends
-        the search, and the proxy that wrote it counts as the client."""
-        hops = b",".join(value for name, value in headers if name == b"x-forwarded-for").decode("latin-1")
+        """Returns the client of a request that came from the trusted address ``proxy``. An entry
+        that is not an address ends the search, and the proxy that wrote it counts as the client."""
+        hops = b",".join(value for name, value in headers if name == b"x-forwarded-for").decode(
+            "latin-1"
+        )
         client = proxy
         for hop in reversed(hops.rsplit(",", HOPS_MAX)):
             found = _WITH_PORT.fullmatch(hop.strip())

@@ -1,1 +1,2 @@
-"""Git over SSH: the listening port, authentication, and commands. `node/ssh` implements the SSH protocol itself."""
+"""Git over SSH: the listening port, authentication, and commands.
+`node/ssh` implements the SSH protocol itself."""

@@ -1,4 +1,5 @@
-"""Serves ``git archive --remote``. Git accepts only ref names as revisions, and options that read local files are rejected."""
+"""Serves ``git archive --remote``.
+Git accepts only ref names as revisions, and options that read local files are rejected."""
 
 import re
 import zlib
@@ -22,16 +23,20 @@ from node.service.lfs.archive_formats import Form
 from node.service.lfs.archives import LEVEL, Reader
 from node.workers.revisions import resolve
 
-_ARGUMENT = re.compile(rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|--verbose|--list|--|[^-\0][^\0]*)")
+_ARGUMENT = re.compile(
+    rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|--verbose|--list|--|[^-\0][^\0]*)"
+)
 _FORMS: Mapping[bytes, Form] = {b"tar": "tar", b"tgz": "tar.gz", b"tar.gz": "tar.gz", b"zip": "zip"}
 _DATA_BAND = b"\1"
 _DATA_BYTES_MAX = PACKET_BYTES_MAX - 5
 _UNDATED_AT = 315_532_800
-"""The time for a tag of a tree, which has no commit: the start of 1980, the earliest that a zip file can express."""
+"""The time for a tag of a tree, which has no commit: the start of 1980, the earliest that a zip
+file can express."""
 
 
 class _Conversion(NamedTuple):
-    """The client's request, rewritten to ask git for a plain tar. Also stores the original format and compression level."""
+    """The client's request, rewritten to ask git for a plain tar.
+    Also stores the original format and compression level."""
 
     request: bytes
     form: Form
@@ -47,11 +52,19 @@ async def archive(call: Call) -> None:
             request = await call.channel.section(SMALL_BYTES, "the list of arguments", share)
         for line in packets(request):
             if isinstance(line, bytes) and not _ARGUMENT.fullmatch(line):
-                raise BadFetchRequest("unsupported option: git archive takes only --format, --prefix, --list, -v and -0 to -9")
+                raise BadFetchRequest(
+                    "unsupported option: git archive takes only --format, --prefix, --list, "
+                    "-v and -0 to -9"
+                )
         register = await call.read(exchange)
         service = call.ssh_context.service
-        arguments = [line.removeprefix(b"argument ") for line in packets(request) if isinstance(line, bytes)]
-        named = (resolve(word.partition(b":")[0].decode(errors="replace"), register.refs) or "" for word in arguments)
+        arguments = [
+            line.removeprefix(b"argument ") for line in packets(request) if isinstance(line, bytes)
+        ]
+        named = (
+            resolve(word.partition(b":")[0].decode(errors="replace"), register.refs) or ""
+            for word in arguments
+        )
         hidden = next((ref for ref in named if ref.startswith(HIDDEN_PREFIX)), "")
         if hidden:  # git would not hide this ref
             raise BadFetchRequest(f"no such ref: {hidden}")
@@ -59,7 +72,9 @@ async def archive(call: Call) -> None:
         wanted = RemoteArchive(conversion.request if conversion else request, register)
 
         async def send() -> None:
-            async with aclosing(service.contents.export(register, wanted, client=exchange.client)) as pieces:
+            async with aclosing(
+                service.contents.export(register, wanted, client=exchange.client)
+            ) as pieces:
                 if conversion:
                     await _send_filled(call, exchange, register, Reader(pieces), conversion)
                 else:
@@ -87,21 +102,27 @@ async def _needed_conversion(
     return conversion._replace(large_files=large_files, modified_at=modified_at)
 
 
-async def _tree_time(call: Call, exchange: GitExchange, register: Register, revision: str) -> int | None:
-    """Chooses the time for a tree, such as ``main:docs``, for which git would use the clock. Returns ``None`` for a commit."""
+async def _tree_time(
+    call: Call, exchange: GitExchange, register: Register, revision: str
+) -> int | None:
+    """Chooses the time for a tree, such as ``main:docs``, for which git would use the clock.
+    Returns ``None`` for a commit."""
     name, has_path, _ = revision.partition(":")
     ref = resolve(register.head if name in ("HEAD", "@") else name, register.refs)
     if ref is None:
         return None
     oid = register.refs[RefName(ref)].oid
-    committed_at = await call.ssh_context.service.contents.commit_time(register, oid, client=exchange.client)
+    committed_at = await call.ssh_context.service.contents.commit_time(
+        register, oid, client=exchange.client
+    )
     if committed_at is None:
         return _UNDATED_AT
     return committed_at if has_path else None
 
 
 def _conversion(arguments: Sequence[bytes]) -> _Conversion | None:
-    """Rewrites the request to ask for a plain tar. Returns ``None`` if git would answer with a list of formats or an error."""
+    """Rewrites the request to ask for a plain tar.
+    Returns ``None`` if git would answer with a list of formats or an error."""
     form = b"tar"
     level = None
     kept = [b"--format=tar"]
@@ -125,7 +146,9 @@ def _conversion(arguments: Sequence[bytes]) -> _Conversion | None:
     return _Conversion(request, _FORMS[form], level, revision.decode(errors="replace"))
 
 
-async def _send_filled(call: Call, exchange: GitExchange, register: Register, answer: Reader, conversion: _Conversion) -> None:
+async def _send_filled(
+    call: Call, exchange: GitExchange, register: Register, answer: Reader, conversion: _Conversion
+) -> None:
     """Sends the rewritten archive. git's acknowledgment, progress and errors pass through."""
 
     async def tar() -> AsyncGenerator[bytes, None]:

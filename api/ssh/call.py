@@ -1,4 +1,5 @@
-"""One client's git command. It runs as a series of requests, each validated, counted and logged like an HTTP request."""
+"""One client's git command.
+It runs as a series of requests, each validated, counted and logged like an HTTP request."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -60,9 +61,15 @@ class Call:
 
     @asynccontextmanager
     async def request(
-        self, route: str, *, pack: ObjectFormat | None = None, shows: bool = True, kind: ReadKind = "unknown"
+        self,
+        route: str,
+        *,
+        pack: ObjectFormat | None = None,
+        shows: bool = True,
+        kind: ReadKind = "unknown",
     ) -> AsyncIterator[GitExchange]:
-        """Authorizes and logs one request (S2). Set ``shows`` if the response reveals refs or objects, so that it is audited.
+        """Authorizes and logs one request (S2). Set ``shows`` if the response reveals refs or
+        objects, so that it is audited.
 
         Raises:
             Failed: for every refusal.
@@ -72,12 +79,25 @@ class Call:
         access = ssh_context.service.access
         scope = self.channel.scope(log_entry)
         try:
-            who = await admitted(access, self.by, self.right, self.name, scope, ssh_context.rate_limiter)
+            who = await admitted(
+                access, self.by, self.right, self.name, scope, ssh_context.rate_limiter
+            )
             exchange = self.channel.exchange(scope, pack=pack)
-            exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.now)
+            exchange.client, exchange.warning = (
+                client_of(access, who, scope),
+                warning(who, access.now),
+            )
             ssh_context.rate_limiter.count(exchange.client)
             if shows:
-                note(access, who, f"ssh {self.program}", self.name.key, scope, reads=self.right is not Right.WRITE, kind=kind)
+                note(
+                    access,
+                    who,
+                    f"ssh {self.program}",
+                    self.name.key,
+                    scope,
+                    reads=self.right is not Right.WRITE,
+                    kind=kind,
+                )
             yield exchange
         except (ClientGone, ClientStalled) as gone:
             log_entry.record("left", str(gone))
@@ -89,7 +109,9 @@ class Call:
             problem = problem_of(error)
             log_entry.refuse(problem)
             log_entry.status, said = problem.kind.status, problem.detail or problem.kind.advice
-            raise Failed(not_found(said) if problem.kind.slug == "repository-absent" else said) from error
+            raise Failed(
+                not_found(said) if problem.kind.slug == "repository-absent" else said
+            ) from error
         except asyncio.CancelledError:
             log_entry.record("left", "the connection was closed")
             raise
@@ -105,7 +127,8 @@ class Call:
             ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:
-        """Reads the repository. Rechecks access first, because access may have been revoked while the client stalled."""
+        """Reads the repository.
+        Rechecks access first, because access may have been revoked while the client stalled."""
         await self.check()
         return await reads.to_fetch(self.ssh_context.service, exchange, self.name, self.fresh)
 

@@ -1,4 +1,5 @@
-"""Presents an SSH command's I/O to ``api/git`` as HTTP requests, so that SSH and HTTP share their limits and messages."""
+"""Presents an SSH command's I/O to ``api/git`` as HTTP requests, so that SSH and HTTP share their
+limits and messages."""
 
 import asyncio
 import os
@@ -28,9 +29,12 @@ _OPEN_ENDED = {b"transfer-encoding": b"chunked"}
 
 
 class Channel:
-    """The sockets of one command. ``exits`` carries the exit code. Only EOF on ``exits`` means that the client disconnected."""
+    """The sockets of one command. ``exits`` carries the exit code.
+    Only EOF on ``exits`` means that the client disconnected."""
 
-    def __init__(self, data: socket.socket, exits: socket.socket, address: str, config: Config) -> None:
+    def __init__(
+        self, data: socket.socket, exits: socket.socket, address: str, config: Config
+    ) -> None:
         data.setblocking(False)
         exits.setblocking(False)
         self.address = address
@@ -54,7 +58,8 @@ class Channel:
         ipc.send(self._exits, ipc.Exit(code, printable_lines(errors)[: ipc.TEXT_MAX]))
 
     async def delivered(self) -> None:
-        """Waits until the client disconnects. After the command exits, megabytes may still be on their way to a slow client."""
+        """Waits until the client disconnects.
+        After the command exits, megabytes may still be on their way to a slow client."""
         self.when_gone = None
         self._stop_polling()
         self._data.close()
@@ -84,7 +89,8 @@ class Channel:
         return bool(self._unread)
 
     async def poll(self, bytes_max: int, until_at: float) -> bytes | None:
-        """Returns raw input, ``b""`` at EOF, or ``None`` on timeout. Avoids ``sock_recv``: cancelling it can lose bytes."""
+        """Returns raw input, ``b""`` at EOF, or ``None`` on timeout.
+        Avoids ``sock_recv``: cancelling it can lose bytes."""
         readable = asyncio.Event()
         self._loop.add_reader(self._data, readable.set)
         try:
@@ -103,18 +109,25 @@ class Channel:
             self._loop.remove_reader(self._data)
 
     def ends(self) -> bool:
-        """Whether the next input is a flush packet, which means that the client has no further requests."""
+        """Whether the next input is a flush packet, which means that the client has no further
+        requests."""
         return self._unread.startswith(FLUSH_PKT)
 
     def unread(self, data: bytes) -> None:
         self._unread = data + self._unread
 
     def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """Yields input until the caller stops reading. The timeouts for HTTP request bodies apply. Raises ``BodyRefused``."""
-        return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(bytes_max + READ_BYTES, what)
+        """Yields input until the caller stops reading. The timeouts for HTTP request bodies apply.
+        Raises ``BodyRefused``."""
+        return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(
+            bytes_max + READ_BYTES, what
+        )
 
-    async def packets(self, bytes_max: int, what: str, share: Share) -> AsyncGenerator[bytes | Special, None]:
-        """Yields packets, and charges their size to ``share``. Closing the iterator leaves the remaining input unread."""
+    async def packets(
+        self, bytes_max: int, what: str, share: Share
+    ) -> AsyncGenerator[bytes | Special, None]:
+        """Yields packets, and charges their size to ``share``.
+        Closing the iterator leaves the remaining input unread."""
         parser = PktParser(bytes_max)
         try:
             async with aclosing(self.pieces(bytes_max, what)) as pieces:
@@ -146,20 +159,26 @@ class Channel:
 
     async def _receive(self) -> Message:
         piece = await self._read()
-        return {"type": "http.request", "body": piece, "more_body": True} if piece else {"type": "http.disconnect"}
+        return (
+            {"type": "http.request", "body": piece, "more_body": True}
+            if piece
+            else {"type": "http.disconnect"}
+        )
 
     async def _gone(self) -> Message:
         await self._has_gone.wait()
         return {"type": "http.disconnect"}
 
     def _pack(self, object_format: ObjectFormat) -> Receive:
-        """Returns a ``receive`` that stops at the pack's checksum, because JGit and libgit2 send no EOF after a pack (S5)."""
+        """Returns a ``receive`` that stops at the pack's checksum, because JGit and libgit2 send no
+        EOF after a pack (S5)."""
         before = object_format.hasher()
         last = b""
 
         async def receive() -> Message:
             nonlocal last
-            if before.digest() == last:  # git closes its side after the pack, and still waits for the report
+            # git closes its side after the pack, and still waits for the report.
+            if before.digest() == last:
                 return await self._gone()
             message = await self._receive()
             if "body" in message:
@@ -174,19 +193,23 @@ class Channel:
     # ------------------------------------------------------------ output
 
     async def write(self, pieces: Iterable[bytes]) -> None:
-        """Sends output. Raises ``ClientStalled`` if the client stops reading or has disconnected."""
+        """Sends output.
+        Raises ``ClientStalled`` if the client stops reading or has disconnected."""
         for piece in pieces:
             try:
                 async with asyncio.timeout(self._config.body_timeout_s):
                     await self._loop.sock_sendall(self._data, self._without_skipped(piece))
             except TimeoutError:
-                raise ClientStalled(f"the client read nothing for {self._config.body_timeout_s:g} s") from None
+                raise ClientStalled(
+                    f"the client read nothing for {self._config.body_timeout_s:g} s"
+                ) from None
             except ConnectionError:
                 raise ClientStalled("the client hung up") from None
             await asyncio.sleep(0)
 
     def skip_section(self) -> None:
-        """Drops the next output up to its first flush packet, because the client has already received that section."""
+        """Drops the next output up to its first flush packet, because the client has already
+        received that section."""
         self._skipping = PktParser(self._config.fetch_request_bytes_max)
 
     def _without_skipped(self, piece: bytes) -> bytes:
@@ -202,8 +225,12 @@ class Channel:
     async def _send(self, log_entry: RequestLogEntry, message: Message) -> None:
         if message["type"] == "http.response.zerocopysend":
             if message["file"].closed:
-                raise ClientStalled("the client read too slowly while other fetches waited for their turn")
-            await self.write([os.pread(message["file"].fileno(), message["count"], message["offset"])])
+                raise ClientStalled(
+                    "the client read too slowly while other fetches waited for their turn"
+                )
+            await self.write(
+                [os.pread(message["file"].fileno(), message["count"], message["offset"])]
+            )
         elif message["type"] == "http.response.start":
             log_entry.answered_at = log_entry.answered_at or monotonic()
         elif message.get("body"):
@@ -212,15 +239,20 @@ class Channel:
     # ------------------------------------------------------------ as requests
 
     def scope(self, log_entry: RequestLogEntry) -> Scope:
-        """Builds an ASGI scope with git's user agent. Errors are then reported in the response body, not in the HTTP status."""
+        """Builds an ASGI scope with git's user agent.
+        Errors are then reported in the response body, not in the HTTP status."""
         headers = [(b"user-agent", b"git/ssh")]
         state = {"log_entry": log_entry, "txn": self.txn}
         return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": state}
 
     def exchange(self, scope: Scope, *, pack: ObjectFormat | None = None) -> GitExchange:
-        """If ``pack`` is set, the request body is the client's pack in that object format. Otherwise the body is empty."""
+        """If ``pack`` is set, the request body is the client's pack in that object format.
+        Otherwise the body is empty."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
         return GitExchange(
-            scope, self._pack(pack) if pack else self._gone, partial(self._send, log_entry_of(scope)), self._config
+            scope,
+            self._pack(pack) if pack else self._gone,
+            partial(self._send, log_entry_of(scope)),
+            self._config,
         )

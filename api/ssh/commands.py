@@ -1,4 +1,5 @@
-"""Runs a client's SSH command. It must match a fixed pattern, and never reaches a shell or another program (S4)."""
+"""Runs a client's SSH command.
+It must match a fixed pattern, and never reaches a shell or another program (S4)."""
 
 import re
 from contextlib import nullcontext
@@ -23,15 +24,24 @@ from node.ssh.ipc import Command
 NOT_AVAILABLE = 127
 """The exit code that a shell uses for an unknown command."""
 
-_GIT = re.compile(r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?([^'"]*?)(?:\.git)?/?\2""")
-_LFS = re.compile(r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (download|upload)(?: [0-9a-f]{64})? ?""")
+_GIT = re.compile(
+    r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?([^'"]*?)(?:\.git)?/?\2"""
+)
+_LFS = re.compile(
+    r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (download|upload)(?: [0-9a-f]{64})? ?"""
+)
 
 
 async def run(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
     try:
-        for movable in (True, False):  # if no stand-in accepts the command, a degraded node runs it itself
+        # If no stand-in accepts the command, a degraded node runs it itself.
+        for movable in (True, False):
             try:
-                with RoutedRequest(ssh_context.upstream.routing, movable=movable) if ssh_context.upstream else nullcontext():
+                with (
+                    RoutedRequest(ssh_context.upstream.routing, movable=movable)
+                    if ssh_context.upstream
+                    else nullcontext()
+                ):
                     await execute(ssh_context, command, by, channel)
                 break
             except Elsewhere as elsewhere:
@@ -42,24 +52,38 @@ async def run(ssh_context: SshContext, command: Command, by: Credential, channel
     await channel.delivered()
 
 
-async def execute(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
-    """Runs the command. Raises ``Failed`` on error. ``Elsewhere`` can be raised only before any input or output."""
+async def execute(
+    ssh_context: SshContext, command: Command, by: Credential, channel: Channel
+) -> None:
+    """Runs the command. Raises ``Failed`` on error.
+    ``Elsewhere`` can be raised only before any input or output."""
     if found := _GIT.fullmatch(command.line):
         name = await _name(ssh_context, by, found[3])
         hint = await _git(ssh_context, channel, by, f"git-{found[1]}", name, command.protocol)
-        channel.exit(0, hint or moved.notice(name, channel.ssh_url))  # only an authorized command gets this far
+        # Only an authorized command gets this far.
+        channel.exit(0, hint or moved.notice(name, channel.ssh_url))
     elif found := _LFS.fullmatch(command.line):
         name = await _name(ssh_context, by, found[2])
-        await _ticket(Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], name), found[3])
+        await _ticket(
+            Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], name), found[3]
+        )
         channel.exit(0)
     elif not command.line:
         channel.exit(0, await _greeting(ssh_context, by))
     else:
-        channel.exit(NOT_AVAILABLE, "ERROR: this command is not available: git can only clone, fetch, push and archive")
+        channel.exit(
+            NOT_AVAILABLE,
+            "ERROR: this command is not available: git can only clone, fetch, push and archive",
+        )
 
 
 async def _git(
-    ssh_context: SshContext, channel: Channel, by: Credential, program: str, name: RepositoryName, protocol: str
+    ssh_context: SshContext,
+    channel: Channel,
+    by: Credential,
+    program: str,
+    name: RepositoryName,
+    protocol: str,
 ) -> str:
     """Runs a git program, and returns a hint for the user or an empty string."""
     if program == "git-receive-pack":
@@ -73,18 +97,23 @@ async def _git(
 
 
 async def _ticket(call: Call, direction: str) -> None:
-    """Sends the client a Git LFS URL and temporary credentials, because large files are transferred over HTTP."""
+    """Sends the client a Git LFS URL and temporary credentials, because large files are transferred
+    over HTTP."""
     ssh_context = call.ssh_context
     async with call.request("lfs", shows=False) as exchange:
         await reads.find(ssh_context.service, exchange, call.name)
-        link = action(ssh_context.service.access, call.by, call.name, direction, call.channel.client_url)
+        link = action(
+            ssh_context.service.access, call.by, call.name, direction, call.channel.client_url
+        )
         await call.channel.write([msgspec.json.encode(link)])
 
 
 async def _name(ssh_context: SshContext, by: Credential, path: str) -> RepositoryName:
     try:
         access = ssh_context.service.access
-        return nearest(access, await access.resolve(RepositoryName.parse(path), by), {"headers": ()})
+        return nearest(
+            access, await access.resolve(RepositoryName.parse(path), by), {"headers": ()}
+        )
     except BadRepositoryName as error:
         raise Failed(not_found(str(error))) from error
 

@@ -20,10 +20,14 @@ IDLE_S = 60.0
 NEXT_COMMAND_S = 1.0
 """How long a stopping node waits for an idle client to send its first command, or to disconnect."""
 TRIES = 3
-"""The number of attempts to reach a majority. If all fail, the node disconnects and the user must retype the passphrase."""
+"""The number of attempts to reach a majority.
+If all fail, the node disconnects and the user must retype the passphrase."""
 SIGNED_IN_MAX = 128
 
-_CROWDED = f"this node has too many SSH connections (at most {SIGNED_IN_MAX}): try again in a moment, or ask another node"
+_CROWDED = (
+    f"this node has too many SSH connections (at most {SIGNED_IN_MAX}): try again in a moment, "
+    "or ask another node"
+)
 
 log = structlog.get_logger(__name__)
 _breaks = Throttle("ssh connection broke")
@@ -34,7 +38,8 @@ class _Ended(Exception):
 
 
 class SshConnection:
-    """One client's connection. A separate process handles it, and exits when the socket ``line`` is closed."""
+    """One client's connection.
+    A separate process handles it, and exits when the socket ``line`` is closed."""
 
     def __init__(self, line: socket.socket, address: str, ssh_context: SshContext) -> None:
         self._line = line
@@ -49,17 +54,20 @@ class SshConnection:
 
     @property
     def busy(self) -> bool:
-        """Whether closing the connection would break a command, such as a push whose pack is still being built."""
+        """Whether closing the connection would break a command, such as a push whose pack is still
+        being built."""
         if self._idle_since is None or len(self._running):
             return True
         return asyncio.get_running_loop().time() - self._idle_since < NEXT_COMMAND_S
 
     async def run(self, admit: Callable[["SshConnection", str], bool]) -> None:
-        """Serves the connection. After sign-in, it calls ``admit``, which returns whether the connection may stay."""
+        """Serves the connection.
+        After sign-in, it calls ``admit``, which returns whether the connection may stay."""
         try:
             await self._serve_client(admit)
             self._line.shutdown(socket.SHUT_RDWR)
-            await self._running.finished()  # a fully received push continues even after its client has disconnected
+            # A fully received push continues even after its client has disconnected.
+            await self._running.finished()
         finally:
             await self._running.end()
 
@@ -87,7 +95,8 @@ class SshConnection:
         self._line.close()
 
     async def _sign_in(self) -> Credential:
-        """Waits until the client has proved a key. A client that offers none, such as ``ssh-keyscan``, is not logged."""
+        """Waits until the client has proved a key.
+        A client that offers none, such as ``ssh-keyscan``, is not logged."""
         offered = ""
         try:
             async with asyncio.timeout(ipc.SIGN_IN_S):
@@ -102,16 +111,19 @@ class SshConnection:
                             raise _Ended
         except (_Ended, TimeoutError) as ended:
             if offered:
-                self._log_failure(str(ended) or f"no key was accepted; the last one offered was {offered}")
+                self._log_failure(
+                    str(ended) or f"no key was accepted; the last one offered was {offered}"
+                )
             raise
 
     def _log_failure(self, reason: str) -> None:
         self._ssh_context.request_log.sign_in_failed(self._address, route="ssh", reason=reason)
 
     async def _known(self, fingerprint: str) -> Known:
-        """Looks up a key that the client offers. Expired keys are accepted, so that commands can report the expiry. Agents
-        offer many keys, so only the first unknown key triggers a refresh from a majority. If the refresh fails, the node
-        disconnects. It does not reject the key, because the user would then create a new key."""
+        """Looks up a key that the client offers. Expired keys are accepted, so that commands can
+        report the expiry. Agents offer many keys, so only the first unknown key triggers a refresh
+        from a majority. If the refresh fails, the node disconnects. It does not reject the key,
+        because the user would then create a new key."""
         access = self._access
         if not access.known or (not access.state.key_holders(fingerprint) and not self._refreshed):
             self._refreshed = True
@@ -119,9 +131,16 @@ class SshConnection:
                 if await access.try_refresh():
                     break
             else:
-                raise _Ended("this node cannot confirm access rights with its peers: try again, or use another node")
+                raise _Ended(
+                    "this node cannot confirm access rights with its peers: try again, "
+                    "or use another node"
+                )
         if not access.state.key_holders(fingerprint) and access.state.unreadable:
-            return Known(False, "This node cannot read every access record. If your key is refused, ask another node.")
+            return Known(
+                False,
+                "This node cannot read every access record. If your key is refused, "
+                "ask another node.",
+            )
         return Known(bool(access.state.key_holders(fingerprint)))
 
     async def _serve(self, by: Credential) -> None:
@@ -142,13 +161,23 @@ class SshConnection:
                     if not isinstance(message, Command) or len(sockets) != 2:
                         raise _Ended
                     idle.reschedule(None)
-                    channel = Channel(sockets[0], sockets[1], self._address, self._ssh_context.config)
-                    if len(self._running) >= 2 * ipc.COMMANDS_MAX:  # a push keeps running after its channel closes
-                        channel.exit(1, f"ERROR: this connection has too many commands (at most {2 * ipc.COMMANDS_MAX})")
+                    channel = Channel(
+                        sockets[0], sockets[1], self._address, self._ssh_context.config
+                    )
+                    # A push keeps running after its channel closes.
+                    if len(self._running) >= 2 * ipc.COMMANDS_MAX:
+                        channel.exit(
+                            1,
+                            "ERROR: this connection has too many commands (at most "
+                            f"{2 * ipc.COMMANDS_MAX})",
+                        )
                         channel.close()
                         continue
-                    task = self._running.spawn(commands.run(self._ssh_context, message, by, channel))
-                    channel.when_gone = task.cancel  # cancel the command if its client disconnects (S10)
+                    task = self._running.spawn(
+                        commands.run(self._ssh_context, message, by, channel)
+                    )
+                    # Cancel the command if its client disconnects (S10).
+                    channel.when_gone = task.cancel
                     task.add_done_callback(channel.close)
                     task.add_done_callback(ended)
         finally:

@@ -1,4 +1,5 @@
-"""Limits connections fairly. When the limit is reached, the client with the most connections loses its oldest connection."""
+"""Limits connections fairly.
+When the limit is reached, the client with the most connections loses its oldest connection."""
 
 from math import inf
 from time import monotonic
@@ -13,7 +14,8 @@ Who = TypeVar("Who", bound=Evictable)
 
 
 class ConnectionLimiter(Generic[Who]):
-    """A connection is evicted only if it is ``sure_s`` old, or its client has ``lead`` more connections than the new client."""
+    """A connection is evicted only if it is ``sure_s`` old, or its client has ``lead`` more
+    connections than the new client."""
 
     def __init__(self, count: int, *, lead: int, sure_s: float = inf) -> None:
         self._sure_s = sure_s
@@ -29,7 +31,8 @@ class ConnectionLimiter(Generic[Who]):
         return len(self._clients)
 
     def make_room(self, client: str) -> bool:
-        """Returns whether a slot is free for this client. Evicts another connection if necessary and allowed."""
+        """Returns whether a slot is free for this client.
+        Evicts another connection if necessary and allowed."""
         if len(self) < self._count:
             return True
         self.refused += 1

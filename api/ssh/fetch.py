@@ -1,6 +1,8 @@
-"""Translates an SSH fetch into the equivalent HTTP requests, so that SSH and HTTP clones share responses and one queue.
+"""Translates an SSH fetch into the equivalent HTTP requests, so that SSH and HTTP clones share
+responses and one queue.
 
-No git process waits for a client, so a client that is idle between two requests costs only its connection.
+No git process waits for a client, so a client that is idle between two requests costs only its
+connection.
 """
 
 from functools import partial
@@ -13,7 +15,8 @@ from api.ssh.call import Call, Failed
 from api.ssh.negotiation import negotiate
 
 SILENT_S = 600.0
-"""An idle fetch is closed silently after this time. Git (protocol v2) idles on the connection while it resolves deltas (S7)."""
+"""An idle fetch is closed silently after this time.
+Git (protocol v2) idles on the connection while it resolves deltas (S7)."""
 
 _WHAT = "the fetch request"
 
@@ -24,12 +27,16 @@ async def fetch_v2(call: Call) -> None:
     channel = call.channel
     bytes_max = call.ssh_context.config.fetch_request_bytes_max
     async with call.request("refs", shows=False) as exchange:
-        register = await reads.for_capabilities(ssh_context.service, exchange, call.name, call.fresh)
+        register = await reads.for_capabilities(
+            ssh_context.service, exchange, call.name, call.fresh
+        )
         await channel.write([advertise.upload_pack_v2(register)])
     while await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, bytes_max) as share:
             async with call.request("clone") as exchange:
-                await _answer(call, exchange, share, 2, await channel.section(bytes_max, _WHAT, share))
+                await _answer(
+                    call, exchange, share, 2, await channel.section(bytes_max, _WHAT, share)
+                )
 
 
 async def fetch_v0(call: Call) -> None:
@@ -42,12 +49,18 @@ async def fetch_v0(call: Call) -> None:
     if await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, ssh_context.config.fetch_request_bytes_max) as share:
             async with call.request("clone") as exchange:
-                await _answer(call, exchange, share, 0, await negotiate(call, exchange, register, share))
+                await _answer(
+                    call, exchange, share, 0, await negotiate(call, exchange, register, share)
+                )
 
 
-async def _answer(call: Call, exchange: GitExchange, share: Share, version: int, body: bytes) -> None:
+async def _answer(
+    call: Call, exchange: GitExchange, share: Share, version: int, body: bytes
+) -> None:
     share.complete()
-    answering = answer_fetch(exchange, call.ssh_context.service, share, version, body, partial(call.read, exchange))
+    answering = answer_fetch(
+        exchange, call.ssh_context.service, share, version, body, partial(call.read, exchange)
+    )
     del body  # identical requests share one copy of the body, so do not keep this copy alive
     await answering
     if exchange.log_entry.result:

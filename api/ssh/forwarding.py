@@ -1,7 +1,8 @@
 """Forwards an SSH command to a voter, over one full-duplex HTTP request.
 
-This node verifies the client's key and signs its fingerprint. The voter checks the key's permissions, and runs the command as
-if the client had connected directly. Both HTTP bodies consist of pkt-lines. The first byte of each packet gives its kind.
+This node verifies the client's key and signs its fingerprint. The voter checks the key's
+permissions, and runs the command as if the client had connected directly. Both HTTP bodies consist
+of pkt-lines. The first byte of each packet gives its kind.
 """
 
 import asyncio
@@ -28,10 +29,12 @@ from node.service.routing import Elsewhere, require_local
 from node.ssh import ipc
 
 DATA, END, PADDING = b"\x01", b"\x02", b"\x03"
-"""Packet kinds. In a request, ``END`` closes the command's input. In a response, it carries the exit status."""
+"""Packet kinds. In a request, ``END`` closes the command's input.
+In a response, it carries the exit status."""
 DATA_BYTES_MAX = 32 * 1024
 PADDING_BYTES, PADDING_S = 1024, 5.0
-"""Padding keeps the request alive: a client may be silent for hours (S6), but the voter drops a stalled request body."""
+"""Padding keeps the request alive: a client may be silent for hours (S6), but the voter drops a
+stalled request body."""
 _UNLIMITED = 2**62
 """The forwarded stream needs no size limit, because the command limits its own input."""
 
@@ -50,9 +53,11 @@ class _Context(msgspec.Struct, frozen=True):
     """Older releases neither send nor read this field."""
 
 
-async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, by: Credential, channel: Channel) -> bool:
-    """Runs the command on a node that has a copy, and passes on its exit status. Returns false if all stand-ins refused the
-    command, which has then read no input. Raises ``Failed``."""
+async def forward(
+    ssh_context: SshContext, to: Elsewhere, command: ipc.Command, by: Credential, channel: Channel
+) -> bool:
+    """Runs the command on a node that has a copy, and passes on its exit status. Returns false if
+    all stand-ins refused the command, which has then read no input. Raises ``Failed``."""
     assert ssh_context.upstream is not None
     pushes = command.line[4:].startswith("receive-pack")
     spoke = False
@@ -66,11 +71,26 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
 
     config = ssh_context.config
     signed = _Context(
-        to.repository, command, by.key, channel.address, config.client_url, to.read, config.consistency, config.ssh_url
+        to.repository,
+        command,
+        by.key,
+        channel.address,
+        config.client_url,
+        to.read,
+        config.consistency,
+        config.ssh_url,
     )
     context = json.dumps(msgspec.to_builtins(signed))
     try:
-        request = Outgoing(to.repository, "POST", "ssh?", context, write=not to.read, body=body, stand_ins=to.stand_ins)
+        request = Outgoing(
+            to.repository,
+            "POST",
+            "ssh?",
+            context,
+            write=not to.read,
+            body=body,
+            stand_ins=to.stand_ins,
+        )
         async with ssh_context.upstream.exchange(request) as response:
             async for kind, data in _packets(response.content.iter_any()):
                 if kind == END:
@@ -80,7 +100,11 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
                 await channel.write([data])
             raise ConnectionError("the response has no exit status")
     except VoterLost as lost:
-        raise Failed(lost.for_push(ssh_context.config.client_url) if pushes and spoke else f"{lost}; try again") from lost
+        raise Failed(
+            lost.for_push(ssh_context.config.client_url)
+            if pushes and spoke
+            else f"{lost}; try again"
+        ) from lost
     except (ReadUnavailable, ClientStalled) as error:
         if to.stand_ins and isinstance(error, ReadUnavailable):
             return False
@@ -88,7 +112,8 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
 
 
 async def _input(channel: Channel, padding_s: float) -> AsyncIterator[bytes]:
-    """Yields the client's input and periodic padding. Never ends: a client disconnect closes the connection to the voter."""
+    """Yields the client's input and periodic padding.
+    Never ends: a client disconnect closes the connection to the voter."""
     loop = asyncio.get_running_loop()
     padding_at = loop.time() + padding_s
     ended = False
@@ -113,7 +138,8 @@ async def _packets(pieces: AsyncIterator[bytes]) -> AsyncIterator[tuple[bytes, b
 
 
 class ForwardedCommands:
-    """The ASGI application that runs forwarded commands on the voter. It plays the role of the process that speaks SSH."""
+    """The ASGI application that runs forwarded commands on the voter.
+    It plays the role of the process that speaks SSH."""
 
     def __init__(self, ssh_context: SshContext, upstream: Upstream, execute: Execute) -> None:
         self._ssh_context = ssh_context
@@ -136,17 +162,32 @@ class ForwardedCommands:
             headers = [(SIGNATURE_HEADER.encode(), b"accepted")]
             await send({"type": "http.response.start", "status": HTTPStatus.OK, "headers": headers})
             status = await self._run(context, txn, _chain(first, pieces), send)
-            await send({"type": "http.response.body", "body": _frame(END + msgspec.json.encode(status)), "more_body": True})
-            with suppress(TimeoutError):  # let the peer close first: a reset could discard data that it has not read yet
+            await send(
+                {
+                    "type": "http.response.body",
+                    "body": _frame(END + msgspec.json.encode(status)),
+                    "more_body": True,
+                }
+            )
+            # Let the peer close first: a reset could discard data that it has not read yet.
+            with suppress(TimeoutError):
                 async with asyncio.timeout(DELIVERY_S):
                     while (await receive())["type"] != "http.disconnect":
                         pass
 
-    async def _run(self, context: _Context, txn: TxnId, pieces: AsyncIterator[bytes], send: Send) -> ipc.Packet | None:
+    async def _run(
+        self, context: _Context, txn: TxnId, pieces: AsyncIterator[bytes], send: Send
+    ) -> ipc.Packet | None:
         loop = asyncio.get_running_loop()
         data, their_data = socket.socketpair()
         exits, their_exits = ipc.pair()
-        with data, exits, closing(Channel(their_data, their_exits, context.address, self._ssh_context.config)) as channel:
+        with (
+            data,
+            exits,
+            closing(
+                Channel(their_data, their_exits, context.address, self._ssh_context.config)
+            ) as channel,
+        ):
             data.setblocking(False)
             exits.setblocking(False)
             async with asyncio.TaskGroup() as tasks:
@@ -155,10 +196,17 @@ class ForwardedCommands:
                 channel.ssh_url = context.ssh_url or channel.ssh_url
                 command = tasks.create_task(self._command(context, channel))
                 command.add_done_callback(lambda _: their_data.shutdown(socket.SHUT_RDWR))
-                channel.when_gone = command.cancel  # cancel the command if its client disconnects (S10)
+                # Cancel the command if its client disconnects (S10).
+                channel.when_gone = command.cancel
                 feeding = tasks.create_task(_feed(pieces, data, exits))
                 while output := await loop.sock_recv(data, DATA_BYTES_MAX):
-                    await send({"type": "http.response.body", "body": _frame(DATA + output), "more_body": True})
+                    await send(
+                        {
+                            "type": "http.response.body",
+                            "body": _frame(DATA + output),
+                            "more_body": True,
+                        }
+                    )
                     await asyncio.sleep(0)
                 feeding.cancel()
             if command.cancelled():
@@ -167,7 +215,9 @@ class ForwardedCommands:
 
     async def _command(self, context: _Context, channel: Channel) -> None:
         try:
-            await self._execute(self._ssh_context, context.command, Credential(key=context.key), channel)
+            await self._execute(
+                self._ssh_context, context.command, Credential(key=context.key), channel
+            )
         except Failed as failed:
             channel.exit(1, f"ERROR: {failed}")
         except Elsewhere:

@@ -1,7 +1,9 @@
-"""Listens on the SSH port. The node accepts each connection itself, and hands it to a process (``node/ssh``).
+"""Listens on the SSH port. The node accepts each connection itself, and hands it to a process
+(``node/ssh``).
 
-The port is open only while the node can serve reads (see ``/readyz``). A closed port makes ``ssh`` try the host's next address
-(S9). The port is also closed while the peers report host keys and none of them knows this node's keys (S8).
+The port is open only while the node can serve reads (see ``/readyz``). A closed port makes ``ssh``
+try the host's next address (S9). The port is also closed while the peers report host keys and none
+of them knows this node's keys (S8).
 """
 
 import asyncio
@@ -28,14 +30,16 @@ from node.service.cluster.readiness import SshState
 from node.ssh.fork_server import ForkServer
 
 SIGNING_IN_MAX = 100
-"""The limit on concurrent sign-ins. It allows for legitimate bursts, such as ``git submodule update --jobs 32``."""
+"""The limit on concurrent sign-ins.
+It allows for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
-"""After this time, a new connection may evict an unfinished sign-in, even if both come from one address, such as a proxy."""
+"""After this time, a new connection may evict an unfinished sign-in, even if both come from one
+address, such as a proxy."""
 UNNAMED_MAX = 256
 """The limit on connections from trusted proxies that have not named their client yet."""
 SILENT_S, HEADER_S = 1.0, 10.0
-"""How long a trusted proxy may take to begin and to end its header. Some clients and health checks wait for the server's
-greeting, so a silent connection is served without a header."""
+"""How long a trusted proxy may take to begin and to end its header. Some clients and health checks
+wait for the server's greeting, so a silent connection is served without a header."""
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
 """How often the node checks whether the port should be open."""
@@ -44,7 +48,8 @@ log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Serves SSH while ``serves()`` is true, provided there are ``host_keys``. Passes the port's state to ``report``."""
+    """Serves SSH while ``serves()`` is true, provided there are ``host_keys``.
+    Passes the port's state to ``report``."""
 
     def __init__(
         self,
@@ -61,7 +66,9 @@ class SshListener:
         self._report = report
         self._state = SshState()
         self._fork_server = ForkServer()
-        self._signing_in = ConnectionLimiter[SshConnection](SIGNING_IN_MAX, lead=1, sure_s=SIGN_IN_SURE_S)
+        self._signing_in = ConnectionLimiter[SshConnection](
+            SIGNING_IN_MAX, lead=1, sure_s=SIGN_IN_SURE_S
+        )
         self._signed_in = ConnectionLimiter[SshConnection](SIGNED_IN_MAX, lead=2)
         self._listener: socket.socket | None = None
         self._proxies = TrustedProxies(config.trusted_proxies)
@@ -75,7 +82,12 @@ class SshListener:
     @property
     def load(self) -> Load:
         limiter = self._signed_in
-        return Load(len(limiter), len(self._signing_in), SIGNED_IN_MAX, limiter.refused + self._signing_in.refused)
+        return Load(
+            len(limiter),
+            len(self._signing_in),
+            SIGNED_IN_MAX,
+            limiter.refused + self._signing_in.refused,
+        )
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
@@ -161,7 +173,9 @@ class SshListener:
                 with client:
                     self._start(client, address, host_keys)
             elif len(self._unnamed) < UNNAMED_MAX:
-                self._unnamed.spawn(self._start_proxied(client, address, host_keys)).add_done_callback(lambda _: client.close())
+                self._unnamed.spawn(
+                    self._start_proxied(client, address, host_keys)
+                ).add_done_callback(lambda _: client.close())
             else:
                 self._signing_in.refused += 1
                 client.close()
@@ -182,10 +196,14 @@ class SshListener:
     def _start(self, client: socket.socket, address: str, host_keys: HostKeys) -> None:
         network = network_of(address)
         if self._signing_in.make_room(network):
-            connection = SshConnection(self._fork_server.fork(client, host_keys.private), address, self._ssh_context)
+            connection = SshConnection(
+                self._fork_server.fork(client, host_keys.private), address, self._ssh_context
+            )
             self._signing_in.add(connection, network)
             self._open.add(connection)
-            self._connections.spawn(connection.run(self._admit)).add_done_callback(partial(self._left, connection))
+            self._connections.spawn(connection.run(self._admit)).add_done_callback(
+                partial(self._left, connection)
+            )
 
     @contextmanager
     def _refusing(self) -> Iterator[None]:
@@ -194,13 +212,16 @@ class SshListener:
             yield
         except (BlockingIOError, ConnectionError):
             self._signing_in.refused += 1
-        except OSError as error:  # out of file descriptors: close the port, or the event loop would retry accept endlessly
+        except OSError as error:
+            # Out of file descriptors: close the port, or the event loop would retry accept
+            # endlessly.
             if self._failures.admits():
                 log.warning("ssh connection refused", reason=str(error))
             self._close()
 
     def _admit(self, connection: SshConnection, client: str) -> bool:
-        """Moves a connection from the sign-in pool to the pool of signed-in clients. Returns False if that pool is full."""
+        """Moves a connection from the sign-in pool to the pool of signed-in clients.
+        Returns False if that pool is full."""
         self._signing_in.leave(connection)
         if not self._signed_in.make_room(client):
             return False

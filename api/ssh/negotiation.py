@@ -1,5 +1,6 @@
-"""Protocol v0 negotiation over SSH is stateful: the client sends its wants, and then its haves in rounds. The node keeps that
-state, and calls git statelessly, as an HTTP client would: each call repeats the wants and the common commits found so far.
+"""Protocol v0 negotiation over SSH is stateful: the client sends its wants, and then its haves in
+rounds. The node keeps that state, and calls git statelessly, as an HTTP client would: each call
+repeats the wants and the common commits found so far.
 
 Reference: gitprotocol-pack(5), "Packfile Negotiation".
 """
@@ -24,16 +25,19 @@ from node.service.read.upload_pack import UploadPackRequest
 
 NAK = pkt(b"NAK\n")
 CHECK_SHARE = 8
-"""The node collects haves, and calls git only once 1/CHECK_SHARE of them are unchecked. Acknowledgements may therefore be late.
-Clients send 32 haves per round, so one call per round would be too slow for a client with 100,000 unknown commits."""
+"""The node collects haves, and calls git only once 1/CHECK_SHARE of them are unchecked.
+Acknowledgements may therefore be late. Clients send 32 haves per round, so one call per round would
+be too slow for a client with 100,000 unknown commits."""
 HAVES_MAX = 4096
-"""Once this many haves are unchecked, or this many are common, further haves are ignored. That only makes the pack larger."""
+"""Once this many haves are unchecked, or this many are common, further haves are ignored.
+That only makes the pack larger."""
 
 _HAVE = re.compile(f"have {OID_PATTERN}".encode())
 
 
 async def negotiate(call: Call, exchange: GitExchange, register: Register, share: Share) -> bytes:
-    """Negotiates until the client sends ``done``. Returns the final request to git, whose response goes to the client."""
+    """Negotiates until the client sends ``done``.
+    Returns the final request to git, whose response goes to the client."""
     negotiation = _Negotiation(call, exchange, register)
     channel = call.channel
     async with aclosing(
@@ -56,14 +60,16 @@ async def negotiate(call: Call, exchange: GitExchange, register: Register, share
 class _Negotiation:
     def __init__(self, call: Call, exchange: GitExchange, register: Register) -> None:
         self.deepens = False
-        """Whether the fetch sets a depth. If so, each of git's responses starts with the list of shallow commits."""
+        """Whether the fetch sets a depth.
+        If so, each of git's responses starts with the list of shallow commits."""
         self._call = call
         self._exchange = exchange
         self._register = register
         self._wants = bytearray()
         self._wanting = True
         self._acknowledges = False
-        """Whether the client supports ``multi_ack``. Without it, common commits are acknowledged only at the end."""
+        """Whether the client supports ``multi_ack``.
+        Without it, common commits are acknowledged only at the end."""
         self._common: dict[bytes, None] = {}
         self._unchecked: list[bytes] = []
         self._haves = 0
@@ -78,8 +84,12 @@ class _Negotiation:
             self._haves += 1
             return
         if not self._wants:
-            words = [word for word in line.split(b" ") if word != b"no-done"]  # this capability would start the pack too early
-            self._acknowledges, line = not {b"multi_ack", b"multi_ack_detailed"}.isdisjoint(words), b" ".join(words)
+            # This capability would start the pack too early.
+            words = [word for word in line.split(b" ") if word != b"no-done"]
+            self._acknowledges, line = (
+                not {b"multi_ack", b"multi_ack_detailed"}.isdisjoint(words),
+                b" ".join(words),
+            )
         self.deepens |= line.startswith((b"deepen ", b"deepen-since ", b"deepen-not "))
         self._wants += pkt(line)
 
@@ -90,17 +100,28 @@ class _Negotiation:
         """Returns the reply to a flush packet, which ends either the wants or a round of haves."""
         if self._wanting:
             self._wanting = False
-            return b"".join(map(pkt, (await self._call_git(b""))[0])) + FLUSH_PKT if self.deepens else b""
-        if not (self._acknowledges and self._unchecked) or len(self._unchecked) < min(self._haves / CHECK_SHARE, HAVES_MAX / 2):
+            return (
+                b"".join(map(pkt, (await self._call_git(b""))[0])) + FLUSH_PKT
+                if self.deepens
+                else b""
+            )
+        if not (self._acknowledges and self._unchecked) or len(self._unchecked) < min(
+            self._haves / CHECK_SHARE, HAVES_MAX / 2
+        ):
             return NAK
-        new = [line for line in (await self._call_git(FLUSH_PKT))[1] if line.startswith(b"ACK ") and line not in self._acked]
+        new = [
+            line
+            for line in (await self._call_git(FLUSH_PKT))[1]
+            if line.startswith(b"ACK ") and line not in self._acked
+        ]
         self._acked.update(new)
         self._common |= dict.fromkeys(b"have " + line.split(b" ")[1] for line in new)
         self._unchecked.clear()
         return b"".join(pkt(line + b"\n") for line in new) + NAK
 
     async def _call_git(self, end: bytes) -> tuple[list[bytes], list[bytes]]:
-        """Sends the current request to git, and returns the response's lines before and after its flush packet."""
+        """Sends the current request to git, and returns the response's lines before and after its
+        flush packet."""
         ssh_context = self._call.ssh_context
         body = self.request(end)
         asked = await parse_request(body, 0)

@@ -1,4 +1,5 @@
-"""Serves a push over SSH: advertises the refs, waits for the client, and then uses the same code as HTTP."""
+"""Serves a push over SSH: advertises the refs, waits for the client, and then uses the same code as
+HTTP."""
 
 from contextlib import aclosing
 
@@ -8,21 +9,26 @@ from api.git.receive_pack import USE_IMPORT, answer_push, read_commands
 from api.ssh.call import Call
 
 SILENT_S = 6 * 3600.0
-"""How long to wait for the ref updates. Git connects first and then runs its hooks, which may take hours (S6)."""
+"""How long to wait for the ref updates.
+Git connects first and then runs its hooks, which may take hours (S6)."""
 PACKING_S = 3600.0
 """How long to wait for the pack. Git sends its commands before it computes deltas."""
 
 OLD_GIT_HINT = (
-    'hint: if git reports "unexpected capabilities^{}", it is older than 2.41 and the clone uses SHA-256. Send this first push '
-    "over HTTP, or push to a new repository: gitquorum repo create --object-format sha256 OWNER/NAME"
+    'hint: if git reports "unexpected capabilities^{}", it is older than 2.41 and the clone uses '
+    "SHA-256. Send this first push "
+    "over HTTP, or push to a new repository: "
+    "gitquorum repo create --object-format sha256 OWNER/NAME"
 )
-"""The hint for a client that hangs up after seeing an empty repository. Over SSH, the node cannot check git's version."""
+"""The hint for a client that hangs up after seeing an empty repository.
+Over SSH, the node cannot check git's version."""
 
 
 async def push(call: Call) -> str:
     """Serves a push, and returns a hint for the user or an empty string.
 
-    An idle client uses no push slot. As in git, rejected refs appear in the status report, and the exit code is still 0."""
+    An idle client uses no push slot. As in git, rejected refs appear in the status report, and the
+    exit code is still 0."""
     service = call.ssh_context.service
     config = call.ssh_context.config
     channel = call.channel
@@ -44,9 +50,14 @@ async def push(call: Call) -> str:
             return ""
         if request.sends_pack:
             await channel.more(PACKING_S)
-        channel.when_gone = None  # a truncated pack fails by itself, and a proposed push must finish (``ClientWait``)
-        async with call.request("push", pack=request.object_format if request.sends_pack else None) as exchange:
+        # A truncated pack fails by itself, and a proposed push must finish (``ClientWait``).
+        channel.when_gone = None
+        async with call.request(
+            "push", pack=request.object_format if request.sends_pack else None
+        ) as exchange:
             await reads.find(service, exchange, call.name)
-            async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)) as pack:
+            async with aclosing(
+                exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)
+            ) as pack:
                 await answer_push(exchange, service, config, call.name, call.by, request, b"", pack)
     return ""

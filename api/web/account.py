@@ -1,4 +1,5 @@
-"""The account page: the viewer's identity, groups, tokens and keys. A new token's secret is shown only once."""
+"""The account page: the viewer's identity, groups, tokens and keys.
+A new token's secret is shown only once."""
 
 from typing import Literal
 
@@ -18,21 +19,35 @@ MAY: dict[Literal["read", "write", "all"], str] = {
     "write": "read and push",
     "all": "use all permissions of the account",
 }
-DAYS = {"7": "a week", "30": "30 days", "90": "90 days", "365": "a year", "never": "until it is revoked"}
+DAYS = {
+    "7": "a week",
+    "30": "30 days",
+    "90": "90 days",
+    "365": "a year",
+    "never": "until it is revoked",
+}
 
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    """Shows the account. As in REST, only a token with full permissions can list the other tokens."""
+    """Shows the account.
+    As in REST, only a token with full permissions can list the other tokens."""
     access = req.service.access
-    await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
+    # Refresh if possible; without a majority, local records are still useful.
+    await access.try_refresh()
     who = req.who = await access.require(req.by, Right.FETCH, SELF)
     state = access.state
     current = who.name.rpartition("/")[2]
     user = state.user(who.holder)
     manages = who.may >= Right.ADMIN
     held = tokens_of(state.records.get(who.holder))
-    tokens = paging.entries(req, "tokens", held if manages else {name: held[name] for name in (current,) if name in held})
-    uses = await req.service.last_uses.of({**dict(tokens.rows), **keys_of(user if manages else None)})
+    tokens = paging.entries(
+        req,
+        "tokens",
+        held if manages else {name: held[name] for name in (current,) if name in held},
+    )
+    uses = await req.service.last_uses.of(
+        {**dict(tokens.rows), **keys_of(user if manages else None)}
+    )
     return req.page(
         "account.html",
         "Account",
@@ -45,7 +60,8 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         tokens=tokens,
         uses=uses,
         groups=[
-            (name, state.role_among(state.members(name), who.holder)) for name in state.groups_of(who.holder)[: forms.ROWS_MAX]
+            (name, state.role_among(state.members(name), who.holder))
+            for name in state.groups_of(who.holder)[: forms.ROWS_MAX]
         ],
         MAY=MAY,
         DAYS=DAYS,
@@ -55,7 +71,9 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
 async def change(req: PageRequest) -> Page | Response:
     changes = {"": _create, **CHANGES}
     has_account = req.service.access.state.user(req.who.holder)
-    return await forms.submit(req, changes if has_account else dict.fromkeys(changes, _refuse), show, at="name")
+    return await forms.submit(
+        req, changes if has_account else dict.fromkeys(changes, _refuse), show, at="name"
+    )
 
 
 async def _refuse(req: PageRequest, fields: Fields) -> None:
@@ -63,7 +81,8 @@ async def _refuse(req: PageRequest, fields: Fields) -> None:
 
 
 async def _create(req: PageRequest, fields: Fields) -> Page:
-    """Creates a token. Shows it directly, as a redirect would require storing the secret. A resubmission creates no token."""
+    """Creates a token. Shows it directly, as a redirect would require storing the secret.
+    A resubmission creates no token."""
     holder = forms.record_of(req)
     name = fields.get("name", "").strip()
     days = fields.get("days", "")
@@ -71,20 +90,34 @@ async def _create(req: PageRequest, fields: Fields) -> Page:
     if may is None or days not in DAYS:
         raise NotDone("Not done: choose a scope and a lifetime for the token.")
     forms.check_token(req, fields)
-    wish = TokenRequest(holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False)
+    wish = TokenRequest(
+        holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False
+    )
     try:
         made = await req.service.edits.create_token(req.by, wish)
     except TokenExists:
         has = "you already have" if holder == req.who.holder else f"{holder} already has"
-        message = f"Not done: {has} a token named {name}. Choose another name, or revoke it if you never saw it."
+        message = (
+            f"Not done: {has} a token named {name}. Choose another name, "
+            "or revoke it if you never saw it."
+        )
         raise NotDone(message, 409, "name") from None
-    forms.check(req, made.outcome, then=f"If {name} appears in the list, revoke it: its secret was never shown.")
-    title, tab = ("Your new token", "account") if holder == req.who.holder else (f"New token for {holder}", "admin")
+    forms.check(
+        req,
+        made.outcome,
+        then=f"If {name} appears in the list, revoke it: its secret was never shown.",
+    )
+    title, tab = (
+        ("Your new token", "account")
+        if holder == req.who.holder
+        else (f"New token for {holder}", "admin")
+    )
     return req.page("secret.html", title, status=201, tab=tab, secret=True, made=made, MAY=MAY)
 
 
 async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
-    """Revokes a token. Like the CLI, it also revokes the token's predecessor if the token was rotated."""
+    """Revokes a token.
+    Like the CLI, it also revokes the token's predecessor if the token was rotated."""
     holder = forms.record_of(req)
     name = check_token_name(fields.get("name", ""))
     own = not req.by.login and req.who.name in (f"{holder}/{name}", f"{holder}/{name}~")
@@ -95,5 +128,10 @@ async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
     return await sign_in.end(req) if own else None
 
 
-CHANGES: dict[str, forms.Change] = {"make": _create, "revoke": _revoke, **keys.CHANGES, **rules.CHANGES}
+CHANGES: dict[str, forms.Change] = {
+    "make": _create,
+    "revoke": _revoke,
+    **keys.CHANGES,
+    **rules.CHANGES,
+}
 """The forms for the tokens, keys and rules of an account. The administration pages use them too."""

@@ -1,6 +1,8 @@
-"""The web UI's routes, each with its required permission and its handler. Paths that are not in this table are not served.
+"""The web UI's routes, each with its required permission and its handler. Paths that are not in
+this table are not served.
 
-``Right.READ`` requires sign-in even for a public repository, because crawlers would request every line of every commit.
+``Right.READ`` requires sign-in even for a public repository, because crawlers would request every
+line of every commit.
 """
 
 import re
@@ -10,19 +12,35 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.authorization import ANYBODY, EVERYBODY, Needs, On
-from api.web import account, cluster, contents, downloads, new, pushes, releases, repositories, settings, sign_in, trash, undo
+from api.web import (
+    account,
+    cluster,
+    contents,
+    downloads,
+    new,
+    pushes,
+    releases,
+    repositories,
+    settings,
+    sign_in,
+    trash,
+    undo,
+)
 from api.web.admin import hooks, log, owners
 from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 
-FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
+FETCH, READ, ADMIN = (
+    Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN)
+)
 WRITE = Needs(Right.WRITE, On.REPOSITORY)
 CLUSTER_ADMIN = Needs(Right.ADMIN, On.CLUSTER)
 FULL_TOKEN = Needs(Right.ADMIN, On.SELF)
 VISITOR = Needs(Right.NONE, On.SELF)
-"""For pages that need no sign-in, but do need current access records. ``EVERYBODY`` pages need neither."""
+"""For pages that need no sign-in, but do need current access records.
+``EVERYBODY`` pages need neither."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,15 +50,24 @@ class Address:
     answer: Handler
     method: str = "GET"
     for_programs: bool = False
-    """Whether scripts and build tools use the route. If so, it ignores ``Accept``, and also accepts a token in a header."""
+    """Whether scripts and build tools use the route.
+    If so, it ignores ``Accept``, and also accepts a token in a header."""
 
 
 def _site(path: str, needs: Needs, answer: Handler, method: str = "GET") -> Address:
     return Address(re.compile(path), needs, answer, method)
 
 
-def _of(path: str, needs: Needs, answer: Handler, method: str = "GET", *, for_programs: bool = False) -> Address:
-    return Address(re.compile(f"/(?P<repository>[^/]+/[^/]+){path}", re.DOTALL), needs, answer, method, for_programs)
+def _of(
+    path: str, needs: Needs, answer: Handler, method: str = "GET", *, for_programs: bool = False
+) -> Address:
+    return Address(
+        re.compile(f"/(?P<repository>[^/]+/[^/]+){path}", re.DOTALL),
+        needs,
+        answer,
+        method,
+        for_programs,
+    )
 
 
 ADDRESSES = (
@@ -72,7 +99,12 @@ ADDRESSES = (
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
     _of("/?", FETCH, contents.front),
     _of("/files/(?P<location>.+)", FETCH, contents.files),
-    _of("/(?P<form>blob|tree|src)/(?P<location>.+)", FETCH, contents.of_other_servers, for_programs=True),
+    _of(
+        "/(?P<form>blob|tree|src)/(?P<location>.+)",
+        FETCH,
+        contents.of_other_servers,
+        for_programs=True,
+    ),
     _of("/(?:raw|media)/(?P<location>.+)", FETCH, downloads.raw, for_programs=True),
     _of("/(?:log|commits)(?:/(?P<location>.+))?", FETCH, contents.log),
     _of(r"/commit/(?P<rev>.+)\.patch", FETCH, downloads.patch, for_programs=True),
@@ -82,14 +114,26 @@ ADDRESSES = (
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
     _of("/releases/?", FETCH, releases.index, for_programs=True),
-    _of("/releases/(?:latest|tag/(?P<tag>.+)|(?P<bare_tag>[^/]+))", FETCH, releases.one, for_programs=True),
-    _of("/releases/(?:latest/download|download/(?P<tag>.+))/(?P<name>[^/]+)", FETCH, releases.asset, for_programs=True),
+    _of(
+        "/releases/(?:latest|tag/(?P<tag>.+)|(?P<bare_tag>[^/]+))",
+        FETCH,
+        releases.one,
+        for_programs=True,
+    ),
+    _of(
+        "/releases/(?:latest/download|download/(?P<tag>.+))/(?P<name>[^/]+)",
+        FETCH,
+        releases.asset,
+        for_programs=True,
+    ),
     _of("/pushes", READ, pushes.of_repository),
     _of("/restore", WRITE, undo.ask),
     _of("/restore", WRITE, undo.restore, "POST"),
     _of("/find/(?P<location>.+)", READ, contents.find),
     _of("/blame/(?P<location>.+)", READ, contents.blame),
-    _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", FETCH, downloads.archive, for_programs=True),
+    _of(
+        r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", FETCH, downloads.archive, for_programs=True
+    ),
     _of("/(?P<form>tarball|zipball)(?:/(?P<rev>.+))?", FETCH, downloads.archive, for_programs=True),
 )
 
@@ -97,6 +141,8 @@ ADDRESSES = (
 def find(method: str, path: str) -> tuple[Address, dict[str, str]] | None:
     """Returns the first matching route, and the named groups of its pattern."""
     for address in ADDRESSES:
-        if address.method == ("GET" if method == "HEAD" else method) and (found := address.pattern.fullmatch(path)):
+        if address.method == ("GET" if method == "HEAD" else method) and (
+            found := address.pattern.fullmatch(path)
+        ):
             return address, found.groupdict("")
     return None

@@ -1,6 +1,8 @@
-"""The web UI as an ASGI application: finds the route, authorizes the request, and wraps the result in the page layout.
+"""The web UI as an ASGI application: finds the route, authorizes the request, and wraps the result
+in the page layout.
 
-It handles static files, the routes that programs use, and browser requests for HTML on any path that is not a REST path.
+It handles static files, the routes that programs use, and browser requests for HTML on any path
+that is not a REST path.
 """
 
 import asyncio
@@ -43,7 +45,11 @@ class Web:
         path: str = scope["path"]
         if static.has(path):
             return True
-        if not path.startswith("/") or path.split("/", 2)[1] in REST_ROOTS or path == public_keys.SSH_PATH:
+        if (
+            not path.startswith("/")
+            or path.split("/", 2)[1] in REST_ROOTS
+            or path == public_keys.SSH_PATH
+        ):
             return False
         if path.endswith("/info/refs") and _WITHOUT_DOT_GIT.fullmatch(path):
             return True
@@ -83,28 +89,40 @@ class Web:
         if name:
             return go_import.answer(req, name)
         if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users mix up web URLs and clone URLs
-            return RedirectResponse(req.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""), 301)
+            return RedirectResponse(
+                req.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""),
+                301,
+            )
         address, req.parts = addresses.find(req.request.method, path) or (None, {})
         try:
             await authorization.admit(req, address, self._rate_limiter, self._watchers)
         except NotFound:
             if address and address.for_programs and not (req.signed_in or req.from_browser):
-                # wget, Maven and urllib send a password only after a 401. Private and missing repositories get the same 401.
-                raise problem("unauthenticated", "Send a token, either as the password or as a Bearer token.") from None
+                # wget, Maven and urllib send a password only after a 401. Private and missing
+                # repositories get the same 401.
+                raise problem(
+                    "unauthenticated", "Send a token, either as the password or as a Bearer token."
+                ) from None
             raise
         assert address is not None
-        if req.found is not None and req.request.method != "POST" and str(req.name) != req.parts["repository"]:
+        if (
+            req.found is not None
+            and req.request.method != "POST"
+            and str(req.name) != req.parts["repository"]
+        ):
             rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
         answer = await address.answer(req)
         if req.found is not None and isinstance(answer, Page):
             answer.html = await with_statuses(req, answer.html)
-        if req.found is not None and req.request.method != "POST":  # access may have been revoked during rendering
+        # Access may have been revoked during rendering.
+        if req.found is not None and req.request.method != "POST":
             await authorization.require_visible(req, req.name)
         return answer
 
 
 def _load() -> None:
-    """Loads the templates and static files. It is called on first use, so the cost is avoided if nobody uses the web UI."""
+    """Loads the templates and static files.
+    It is called on first use, so the cost is avoided if nobody uses the web UI."""
     templates()
     static.files()

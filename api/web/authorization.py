@@ -1,7 +1,8 @@
-"""The web UI's authorizer: identifies the viewer, checks permissions, and reads the requested repository.
+"""The web UI's authorizer: identifies the viewer, checks permissions, and reads the requested
+repository.
 
-As for git and REST, ``node/access/rules.py`` decides on every request, before any cache is used. Only this authorizer accepts
-the session cookie.
+As for git and REST, ``node/access/rules.py`` decides on every request, before any cache is used.
+Only this authorizer accepts the session cookie.
 """
 
 import asyncio
@@ -26,16 +27,21 @@ from node.service.read.reads import Consistency
 from node.service.routing import allow_stand_in, require_local
 
 MAJORITY_S = 0.3
-"""How long a page waits for a majority. After the timeout, the page shows this node's local data with a notice."""
+"""How long a page waits for a majority.
+After the timeout, the page shows this node's local data with a notice."""
 WATCHING_S = 60.0
-"""An operator's visits to the cluster page are logged only once per interval, because that page reloads every 2 s."""
+"""An operator's visits to the cluster page are logged only once per interval, because that page
+reloads every 2 s."""
 
 Watchers = BoundedDict[tuple[str, str], float]
 """Maps an operator's name and address to the time of the last logged visit."""
 
 
-async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLimiter, watchers: Watchers) -> None:
-    """Authorizes and fills in ``req``. Raises ``NotFound``, ``AccessRefused``, ``ReadRefused``, ``Busy``, ``Problem``."""
+async def admit(
+    req: PageRequest, address: Address | None, rate_limiter: RateLimiter, watchers: Watchers
+) -> None:
+    """Authorizes and fills in ``req``.
+    Raises ``NotFound``, ``AccessRefused``, ``ReadRefused``, ``Busy``, ``Problem``."""
     access = req.service.access
     scope = req.request.scope
     if req.request.method == "POST":
@@ -46,7 +52,8 @@ async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLim
     req.client = client_of(access, req.who, scope)
     log_entry_of(scope).account = req.who.name
     rate_limiter.count(req.client)
-    if address is None or (access.open and scope["path"].startswith("/-/admin/")):  # an open cluster has no access records
+    # An open cluster has no access records.
+    if address is None or (access.open and scope["path"].startswith("/-/admin/")):
         raise NotFound
     right, on = address.needs
     if on is On.REPOSITORY:
@@ -60,7 +67,14 @@ async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLim
     if address.answer is cluster.show and _is_repeat_visit(req, watchers):
         return
     repository = req.found.repository if req.found else ""
-    note(access, req.who, f"page {address.answer.__name__}", repository, scope, reads=req.request.method != "POST")
+    note(
+        access,
+        req.who,
+        f"page {address.answer.__name__}",
+        repository,
+        scope,
+        reads=req.request.method != "POST",
+    )
 
 
 def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
@@ -76,11 +90,18 @@ def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
 
 
 async def _identify(req: PageRequest, address: Address | None) -> None:
-    """Identifies the viewer. An invalid session token makes the viewer anonymous. An invalid token in a header is refused."""
+    """Identifies the viewer. An invalid session token makes the viewer anonymous.
+    An invalid token in a header is refused."""
     access = req.service.access
     request = req.request
-    secret = secret_of(authorizations(request), basic=True) if address and address.for_programs else ""
-    by = await access.credential(secret) if secret else access.session(request.cookies.get(COOKIE, ""))
+    secret = (
+        secret_of(authorizations(request), basic=True) if address and address.for_programs else ""
+    )
+    by = (
+        await access.credential(secret)
+        if secret
+        else access.session(request.cookies.get(COOKIE, ""))
+    )
     if address and address.needs is EVERYBODY and not (access.known or by.operator):
         return
     decision = await access.decide(by, Right.FETCH, SELF)
@@ -94,7 +115,8 @@ async def _identify(req: PageRequest, address: Address | None) -> None:
 
 
 async def _open(req: PageRequest, right: Right) -> None:
-    """Reads the repository. Access is checked first, so that a viewer without access learns nothing about the repository."""
+    """Reads the repository.
+    Access is checked first, so that a viewer without access learns nothing about the repository."""
     access = req.service.access
     try:
         name = await access.resolve(RepositoryName.parse(req.parts["repository"]), req.by)
@@ -104,7 +126,8 @@ async def _open(req: PageRequest, right: Right) -> None:
     await require_visible(req, name)
     await require_local(name.key, read=right <= Right.READ and req.request.method != "POST")
     wanted = freshness_of((), (), req.config).consistency
-    if wanted is Consistency.LOCAL or req.request.method == "POST":  # a form may find that it has nothing to do
+    # A form may find that it has nothing to do.
+    if wanted is Consistency.LOCAL or req.request.method == "POST":
         wanted = Consistency.LINEARIZABLE
     try:
         async with asyncio.timeout(MAJORITY_S):
@@ -118,7 +141,8 @@ async def _open(req: PageRequest, right: Right) -> None:
 
 
 async def require_visible(req: PageRequest, name: RepositoryName) -> None:
-    """Raises ``NotFound`` if the viewer may not see the repository, or ``AccessRefused`` if this node cannot tell."""
+    """Raises ``NotFound`` if the viewer may not see the repository, or ``AccessRefused`` if this
+    node cannot tell."""
     decision = await req.service.access.decide(req.by, Right.FETCH, name.key)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)
@@ -127,11 +151,14 @@ async def require_visible(req: PageRequest, name: RepositoryName) -> None:
 
 
 def _check_origin(req: PageRequest) -> None:
-    """Rejects cross-origin forms. ``SameSite`` is not enough, because it treats all ports of this host as the same site."""
+    """Rejects cross-origin forms.
+    ``SameSite`` is not enough, because it treats all ports of this host as the same site."""
     public = urlsplit(req.config.client_url)
     host = req.request.headers.get("host", "")
     own = [f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}"]
     if req.config.public_url:
         own.append("{0.scheme}://{0.netloc}".format(urlsplit(req.site_url)))
     if req.request.headers.get("origin", "").lower() not in (each.lower() for each in own):
-        raise problem("forbidden", "This form did not come from a page of this server. Nothing was changed.")
+        raise problem(
+            "forbidden", "This form did not come from a page of this server. Nothing was changed."
+        )

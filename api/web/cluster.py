@@ -1,7 +1,9 @@
-"""The cluster page, built from this node's own view. It contacts no other node, so it works even if none is reachable.
+"""The cluster page, built from this node's own view. It contacts no other node, so it works even if
+none is reachable.
 
-Anonymous viewers see only a one-line summary. Signed-in users see the nodes, the rates, and the pushes that they may read.
-Only cluster admins see the nodes' free-text messages, because these may name a repository or an address.
+Anonymous viewers see only a one-line summary. Signed-in users see the nodes, the rates, and the
+pushes that they may read. Only cluster admins see the nodes' free-text messages, because these may
+name a repository or an address.
 """
 
 from collections.abc import Sequence
@@ -62,38 +64,61 @@ def _page(req: PageRequest, state: NodeState, **values: Any) -> Page:
 
 
 async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
-    """Returns recent activity or an error message. Permissions are rechecked, as they may change while the journal is read."""
+    """Returns recent activity or an error message.
+    Permissions are rechecked, as they may change while the journal is read."""
     try:
         found = await req.service.overview.activity(
-            lambda repository: req.may(Right.READ, repository), SHOWN, earlier=req.may(Right.ADMIN, CLUSTER)
+            lambda repository: req.may(Right.READ, repository),
+            SHOWN,
+            earlier=req.may(Right.ADMIN, CLUSTER),
         )
     except NodeError as error:
         return None, str(error)
-    return replace(found, pushes=[push for push in found.pushes if req.may(Right.READ, push.repository)]), ""
+    return replace(
+        found, pushes=[push for push in found.pushes if req.may(Right.READ, push.repository)]
+    ), ""
 
 
 def _absent(activity: Activity) -> set[str]:
-    """Returns the repositories in ``activity`` that were deleted, or whose creation failed. They have no page to link to."""
-    latest = {push.repository: push.kind.value for push in reversed(activity.pushes) if push.version}
-    failed = {push.repository for push in activity.pushes if push.kind.value == "create"} - latest.keys()
+    """Returns the repositories in ``activity`` that were deleted, or whose creation failed.
+    They have no page to link to."""
+    latest = {
+        push.repository: push.kind.value for push in reversed(activity.pushes) if push.version
+    }
+    failed = {
+        push.repository for push in activity.pushes if push.kind.value == "create"
+    } - latest.keys()
     return {*failed, *(repository for repository, kind in latest.items() if kind == "delete")}
 
 
 def _of_outposts(req: PageRequest, activity: Activity) -> set[str]:
-    """Returns the ids of the outposts that appear in ``activity``. Outposts have no page to link to."""
+    """Returns the ids of the outposts that appear in ``activity``.
+    Outposts have no page to link to."""
     home_id = req.service.access.state.lists.home_id
-    return {push.repository for push in activity.pushes if home_id(push.repository) != push.repository}
+    return {
+        push.repository for push in activity.pushes if home_id(push.repository) != push.repository
+    }
 
 
 def _outposts(req: PageRequest) -> Sequence[OutpostState]:
-    return req.service.outposts.page("", OUTPOSTS_SHOWN + 1) if req.may(Right.ADMIN, CLUSTER) else ()
+    return (
+        req.service.outposts.page("", OUTPOSTS_SHOWN + 1) if req.may(Right.ADMIN, CLUSTER) else ()
+    )
 
 
 def _own(state: NodeState) -> Line:
     if state.ready:
         return Line(state.node, "good", "this node")
-    words = "disk failed" if state.failed else "starting" if state.member_state == "member" else state.member_state
-    return Line(state.node, "bad" if state.failed else "warn", f"{words}, this node", state.waits_for)
+    words = (
+        "disk failed"
+        if state.failed
+        else "starting"
+        if state.member_state == "member"
+        else state.member_state
+    )
+    return Line(
+        state.node, "bad" if state.failed else "warn", f"{words}, this node", state.waits_for
+    )
 
 
 def _of_peer(peer: PeerState, heard: bool) -> Line:
@@ -101,7 +126,11 @@ def _of_peer(peer: PeerState, heard: bool) -> Line:
         return Line(peer.node, "good", "reachable")
     if heard:
         return Line(peer.node, "warn", "reachable, but cannot vote", peer.reason)
-    words = "no heartbeat yet" if peer.last_seen_s is None else f"unreachable for {_duration(peer.last_seen_s)}"
+    words = (
+        "no heartbeat yet"
+        if peer.last_seen_s is None
+        else f"unreachable for {_duration(peer.last_seen_s)}"
+    )
     installation = installation_of(peer.node, peer.url)
     return Line(
         peer.node,

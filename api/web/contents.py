@@ -1,4 +1,5 @@
-"""Pages that show a repository's content. Each handler defines a job, and a worker renders the body (``node/workers/html``)."""
+"""Pages that show a repository's content.
+Each handler defines a job, and a worker renders the body (``node/workers/html``)."""
 
 import asyncio
 from collections.abc import Callable
@@ -10,7 +11,16 @@ from starlette.responses import RedirectResponse, Response
 
 from api.site import base_url
 from api.web.page_request import NotFound, Page, PageRequest
-from api.web.revisions import Rev, branches, default_branch, guess, qualified, rev_and_path, rev_of, tag_object
+from api.web.revisions import (
+    Rev,
+    branches,
+    default_branch,
+    guess,
+    qualified,
+    rev_and_path,
+    rev_of,
+    tag_object,
+)
 from node.access.rules import Right
 from node.ports.errors import FetchFailed
 from node.workers.html.job import PageJob, PageResult
@@ -20,7 +30,8 @@ from node.workers.links import fits
 PAGES_MAX = 100_000
 QUERY_LENGTH_MAX = 200
 MISSING_WAIT_S = 0.25
-"""How long the front page waits for the list of missing large files. If the list is not ready, a later visit shows it."""
+"""How long the front page waits for the list of missing large files.
+If the list is not ready, a later visit shows it."""
 
 
 async def front(req: PageRequest) -> Page | Response:
@@ -43,16 +54,21 @@ async def files(req: PageRequest) -> Page | Response:
 
 async def of_other_servers(req: PageRequest) -> Response:
     """Redirects file URLs that are in GitHub's or Gitea's format."""
-    found = (qualified if req.parts["form"] == "src" else guess)(req.register, req.parts["location"])
+    found = (qualified if req.parts["form"] == "src" else guess)(
+        req.register, req.parts["location"]
+    )
     if found is None:
         raise NotFound
     rev, path = found
-    if rev.oid and rev_of(req.register, rev.word) != rev:  # a ref has the same name as this short id, so use the full id
+    # A ref has the same name as this short id, so use the full id.
+    if rev.oid and rev_of(req.register, rev.word) != rev:
         oid = (await run_page(req, "archive", rev)).oid
         if not oid:
             raise NotFound
         rev = Rev(oid, oid)
-    return RedirectResponse(req.links.at(rev.word).to("raw" if req.query("raw") else "files", path), 302)
+    return RedirectResponse(
+        req.links.at(rev.word).to("raw" if req.query("raw") else "files", path), 302
+    )
 
 
 async def log(req: PageRequest) -> Page | Response:
@@ -68,7 +84,9 @@ async def log(req: PageRequest) -> Page | Response:
 
 async def find(req: PageRequest) -> Page | Response:
     rev, path = rev_and_path(req.register, req.parts["location"])
-    return await _with_bar(req, "find", rev, path, query=_search_text(req), names_only=bool(req.query("names")))
+    return await _with_bar(
+        req, "find", rev, path, query=_search_text(req), names_only=bool(req.query("names"))
+    )
 
 
 async def blame(req: PageRequest) -> Page | Response:
@@ -76,38 +94,70 @@ async def blame(req: PageRequest) -> Page | Response:
 
 
 async def commit(req: PageRequest) -> Page:
-    """Shows a commit and the branches that contain it. The page therefore depends on the repository's version."""
+    """Shows a commit and the branches that contain it.
+    The page therefore depends on the repository's version."""
     rev = rev_of(req.register, req.parts["rev"])
     tag_oid = tag_object(req.register, rev)
     version = req.register.position.version
-    return _page(await run_page(req, "commit", rev, tag_oid=tag_oid, version=version, **_diff_options(req)), "log")
+    return _page(
+        await run_page(req, "commit", rev, tag_oid=tag_oid, version=version, **_diff_options(req)),
+        "log",
+    )
 
 
 async def compare(req: PageRequest) -> Page:
     base, rev = (rev_of(req.register, req.parts[part] or "HEAD") for part in ("base", "rev"))
-    return _page(await run_page(req, "compare", rev, base=base.word, base_oid=base.oid, **_diff_options(req)), "refs")
+    return _page(
+        await run_page(
+            req, "compare", rev, base=base.word, base_oid=base.oid, **_diff_options(req)
+        ),
+        "refs",
+    )
 
 
 async def refs(req: PageRequest) -> Page:
     rev = Rev(req.register.head, rev_of(req.register, "HEAD").oid)
     page = req.number("page", 1, PAGES_MAX)
     return _page(
-        await run_page(req, "refs", rev, version=req.register.position.version, page=page, query=_search_text(req)), "refs"
+        await run_page(
+            req,
+            "refs",
+            rev,
+            version=req.register.position.version,
+            page=page,
+            query=_search_text(req),
+        ),
+        "refs",
     )
 
 
-async def run_page(req: PageRequest, kind: str, rev: Rev, path: str = "", **options: Any) -> PageResult:
-    job_of = partial(PageJob, kind=kind, repository=str(req.name), root=req.root, own_urls=_own_urls(req), **options)
+async def run_page(
+    req: PageRequest, kind: str, rev: Rev, path: str = "", **options: Any
+) -> PageResult:
+    job_of = partial(
+        PageJob,
+        kind=kind,
+        repository=str(req.name),
+        root=req.root,
+        own_urls=_own_urls(req),
+        **options,
+    )
     return await run_job(req, job_of, rev, path)
 
 
 def _own_urls(req: PageRequest) -> tuple[str, ...]:
     config = req.config
-    return base_url(config, req.request.scope), config.client_url, config.ssh_url, *config.urls.values()
+    return (
+        base_url(config, req.request.scope),
+        config.client_url,
+        config.ssh_url,
+        *config.urls.values(),
+    )
 
 
 async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, path: str) -> R:
-    """Runs a job for this repository in a worker process. Raises ``Busy``, ``ReadRefused``, ``FetchFailed``."""
+    """Runs a job for this repository in a worker process.
+    Raises ``Busy``, ``ReadRefused``, ``FetchFailed``."""
     contents = req.service.contents
     register = req.register
     folder = await contents.folder(register)
@@ -120,7 +170,8 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
 
 
 async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
-    """Runs the job. A disconnect cancels it only while it is queued: killing a worker costs more than finishing the job."""
+    """Runs the job. A disconnect cancels it only while it is queued: killing a worker costs more
+    than finishing the job."""
 
     async def watch() -> None:
         while (await req.request.receive())["type"] != "http.disconnect":
@@ -131,7 +182,9 @@ async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
         async with asyncio.timeout(None) as limit:
             watching = asyncio.create_task(watch())
             try:
-                return await req.workers.run(job, req.client if req.signed_in else None, watching.cancel, req.spent)
+                return await req.workers.run(
+                    job, req.client if req.signed_in else None, watching.cancel, req.spent
+                )
             finally:
                 watching.cancel()
     except TimeoutError:
@@ -156,15 +209,19 @@ def _page(result: PageResult, tab: str) -> Page:
 async def _with_bar(
     req: PageRequest, kind: str, rev: Rev, path: str, *, front: bool = False, **options: Any
 ) -> Page | Response:
-    """Renders a page with its navigation bar. The bar is built separately, because its branch menu can change independently.
+    """Renders a page with its navigation bar. The bar is built separately, because its branch menu
+    can change independently.
 
-    The menu links to the same path on other branches, where it may not exist. ``or=top`` then redirects to the root directory.
+    The menu links to the same path on other branches, where it may not exist. ``or=top`` then
+    redirects to the root directory.
     """
     result = await run_page(req, kind, rev, path, **options)
     page = _page(result, "log" if kind == "log" else "files")
     links = req.links.at(rev.word)
     if req.query("or") == "top" and rev.oid:
-        return RedirectResponse(links.to("files") if result.status == 404 else links.to(kind, path), 302)
+        return RedirectResponse(
+            links.to("files") if result.status == 404 else links.to(kind, path), 302
+        )
     page.rev = rev.word if result.commit and rev != rev_of(req.register, "HEAD") else ""
     bar = req.render(
         "bar.html",
@@ -174,7 +231,9 @@ async def _with_bar(
         result=result,
         known=bool(rev.oid),
         front=front,
-        missing=len((await req.service.missing_files.of(req.register, MISSING_WAIT_S)).files) if front else 0,
+        missing=len((await req.service.missing_files.of(req.register, MISSING_WAIT_S)).files)
+        if front
+        else 0,
         branches=branches(req.register),
     )
     page.html, page.title = bar + result.html, "" if front else result.title

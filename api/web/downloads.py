@@ -1,6 +1,7 @@
 """Streams raw files, patches and archives. Downloads share the concurrency limit of fetches.
 
-A file may be malicious and shares the web UI's origin, so it is always sandboxed and served as an image, text or attachment.
+A file may be malicious and shares the web UI's origin, so it is always sandboxed and served as an
+image, text or attachment.
 """
 
 import asyncio
@@ -37,10 +38,12 @@ TEXT = "text/plain; charset=utf-8"
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"
 ARCHIVES = {"tar.gz": "application/gzip", "zip": "application/zip"}
 BEGIN_S = 30.0
-"""How long a download may take to start, including queuing. Until the first write, a client's disconnect goes unnoticed."""
+"""How long a download may take to start, including queuing.
+Until the first write, a client's disconnect goes unnoticed."""
 
 _JOINERS = "\u200c\u200d"
-"""These characters are invisible, but they are part of the spelling in Persian, in Indic scripts and in emoji."""
+"""These characters are invisible, but they are part of the spelling in Persian, in Indic scripts
+and in emoji."""
 _LABEL = re.compile(r"[^/\\\x00-\x20\x7f]+")
 
 
@@ -59,17 +62,29 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
         return _absent(result)
     file = PurePosixPath(path or result.oid)
     named = [Digest(result.large_file)] if result.large_file else []
-    large = next(iter((await req.service.files.relatives.find(req.register, named, req.by)).values()), None)
+    large = next(
+        iter((await req.service.files.relatives.find(req.register, named, req.by)).values()), None
+    )
     if result.large_file and not large:
-        message = "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, run:"
+        message = (
+            "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, "
+            "run:"
+        )
         return req.page(
-            "trouble.html", "Not uploaded", status=404, message=message, sign_in=False, command="git lfs push --all origin"
+            "trouble.html",
+            "Not uploaded",
+            status=404,
+            message=message,
+            sign_in=False,
+            command="git lfs push --all origin",
         )
     media_type = IMAGES.get(file.suffix.lower()) or (
         f"text/plain; charset={result.charset.lower()}" if result.charset and not large else ""
     )
     wanted = large or Blob(result.oid, result.size_bytes)
-    return await download(req, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
+    return await download(
+        req, wanted, media_type or "application/octet-stream", "" if media_type else file.name
+    )
 
 
 async def patch(req: PageRequest) -> Page | ASGIApp:
@@ -89,30 +104,44 @@ async def archive(req: PageRequest) -> Page | ASGIApp:
 
 
 def _archived(req: PageRequest) -> tuple[Rev, str]:
-    """Returns the revision, and the label in the names of the archive and its top folder. ``ID/LABEL`` states both."""
+    """Returns the revision, and the label in the names of the archive and its top folder.
+    ``ID/LABEL`` states both."""
     word = req.parts["rev"] or "HEAD"
     oid, _, label = word.partition("/")
-    if FULL_ID.fullmatch(oid) and len(oid) == req.register.object_format.oid_digits and _LABEL.fullmatch(label):
+    if (
+        FULL_ID.fullmatch(oid)
+        and len(oid) == req.register.object_format.oid_digits
+        and _LABEL.fullmatch(label)
+    ):
         return rev_of(req.register, oid), label
     rev = rev_of(req.register, word)
     return rev, short_name(rev.word).replace("/", "-")
 
 
-async def download_archive(req: PageRequest, oid: str, form: str, stem: str, permanent_url: str) -> ASGIApp:
-    """Serves a commit's archive. ``permanent_url`` must yield the same archive after any later push.
+async def download_archive(
+    req: PageRequest, oid: str, form: str, stem: str, permanent_url: str
+) -> ASGIApp:
+    """Serves a commit's archive. ``permanent_url`` must yield the same archive after any later
+    push.
 
-    Nix locks that URL instead of the requested one (https://nix.dev/manual/nix/latest/protocols/tarball-fetcher). It reports
-    ``rev`` as the flake's revision, where it expects a SHA-1.
+    Nix locks that URL instead of the requested one
+    (https://nix.dev/manual/nix/latest/protocols/tarball-fetcher). It reports ``rev`` as the flake's
+    revision, where it expects a SHA-1.
     """
     query = f"?rev={oid}" if req.register.object_format is ObjectFormat.SHA1 else ""
     export = Export("zip" if form == "zip" else "tar.gz", oid, f"{stem}/", req.register)
-    return await download(req, export, ARCHIVES[form], f"{stem}.{form}", f'<{permanent_url}{query}>; rel="immutable"')
+    return await download(
+        req, export, ARCHIVES[form], f"{stem}.{form}", f'<{permanent_url}{query}>; rel="immutable"'
+    )
 
 
 def _attachment(name: str) -> str:
-    """Builds an RFC 6266 header, with ``filename`` for curl. Control and bidi characters are replaced to prevent spoofing."""
+    """Builds an RFC 6266 header, with ``filename`` for curl.
+    Control and bidi characters are replaced to prevent spoofing."""
     name = "".join(each if each.isprintable() or each in _JOINERS else "_" for each in name)
-    unaccented = "".join(each for each in unicodedata.normalize("NFD", name) if not unicodedata.combining(each))
+    unaccented = "".join(
+        each for each in unicodedata.normalize("NFD", name) if not unicodedata.combining(each)
+    )
     fallback = re.sub(r"[^A-Za-z0-9.+-]", "_", unaccented)
     return f"attachment; filename=\"{fallback}\"; filename*=UTF-8''{quote(name, safe='')}"
 
@@ -122,24 +151,40 @@ def _absent(result: PageResult) -> Page:
 
 
 async def download(
-    req: PageRequest, wanted: Export | Blob | LargeFile, media_type: str, save_as: str = "", link: str = ""
+    req: PageRequest,
+    wanted: Export | Blob | LargeFile,
+    media_type: str,
+    save_as: str = "",
+    link: str = "",
 ) -> ASGIApp:
-    """Returns a response that streams the download. The ``ETag`` is the object id or hash, which identifies the content.
+    """Returns a response that streams the download. The ``ETag`` is the object id or hash, which
+    identifies the content.
 
-    A file has a length and ranges. An ``Export`` has neither, and only a weak ``ETag``, because the commit does not fully
-    determine its bytes. An archive with large files has no ``ETag``, because uploading a missing file changes it.
+    A file has a length and ranges. An ``Export`` has neither, and only a weak ``ETag``, because the
+    commit does not fully determine its bytes. An archive with large files has no ``ETag``, because
+    uploading a missing file changes it.
     """
     etag = f'"{wanted.sha256 if isinstance(wanted, LargeFile) else wanted.oid}"'
     headers = {**GUARDS, "content-security-policy": POLICY, **({"link": link} if link else {})}
-    filled = isinstance(wanted, Export) and wanted.form in ARCHIVES and req.service.archives.enabled(req.register)
+    filled = (
+        isinstance(wanted, Export)
+        and wanted.form in ARCHIVES
+        and req.service.archives.enabled(req.register)
+    )
     if not filled:
         headers["etag"] = f"W/{etag}" if isinstance(wanted, Export) else etag
         if is_cached(req.request, etag):
             return Response(None, 304, headers)
-    part = None if isinstance(wanted, Export) else part_of(dict(req.request.headers.raw), wanted.size_bytes, etag)
+    part = (
+        None
+        if isinstance(wanted, Export)
+        else part_of(dict(req.request.headers.raw), wanted.size_bytes, etag)
+    )
     if save_as:
         headers["content-disposition"] = _attachment(save_as)
-    sent = [(name.encode(), value.encode()) for name, value in headers.items()] + (part.headers if part else [])
+    sent = [(name.encode(), value.encode()) for name, value in headers.items()] + (
+        part.headers if part else []
+    )
     status = part.status if part else HTTPStatus.OK
 
     async def stream(scope: Scope, receive: Receive, send: Send) -> None:
@@ -147,7 +192,8 @@ async def download(
         await exchange.until_gone(answer(exchange))
 
     async def answer(exchange: GitExchange) -> None:
-        """Delays the response until git's first output, so that an earlier failure can still become an error response."""
+        """Delays the response until git's first output, so that an earlier failure can still become
+        an error response."""
         try:
             if exchange.method != "HEAD":
                 await stream_to(exchange)
@@ -159,10 +205,14 @@ async def download(
         except NodeError as error:
             beyond = isinstance(error, FetchFailed) and BEYOND_GIT.search(str(error))
             if beyond and not exchange.started:
-                raise problem("invalid-request", "Git cannot generate this download. Clone the repository.") from error
+                raise problem(
+                    "invalid-request", "Git cannot generate this download. Clone the repository."
+                ) from error
             if not exchange.started:
                 raise
-            exchange.log_entry.record("refused" if beyond else "failed", f"the answer was cut short: {error}")
+            exchange.log_entry.record(
+                "refused" if beyond else "failed", f"the answer was cut short: {error}"
+            )
 
     def content() -> Pieces:
         service = req.service
@@ -181,7 +231,10 @@ async def download(
                 async with asyncio.timeout(BEGIN_S):
                     piece = await anext(pieces, None)
             except TimeoutError:
-                raise Busy(f"this download did not begin within {BEGIN_S:g} s; try again, or clone the repository") from None
+                raise Busy(
+                    f"this download did not begin within {BEGIN_S:g} s; try again, "
+                    "or clone the repository"
+                ) from None
             await exchange.start(status, media_type.encode(), sent)
             while piece is not None:
                 await exchange.write(piece)
@@ -194,4 +247,6 @@ def _part_of_file(req: PageRequest, file: Blob | LargeFile, part: Part) -> Piece
     """Git cannot seek in a blob, so the bytes before the part are read and dropped."""
     if isinstance(file, LargeFile):
         return part.cut(req.service.files.download(file, part.first), part.first)
-    return part.cut(req.service.contents.export(req.register, Export("blob", file.oid), client=req.client), 0)
+    return part.cut(
+        req.service.contents.export(req.register, Export("blob", file.oid), client=req.client), 0
+    )

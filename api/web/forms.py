@@ -1,6 +1,6 @@
-"""Helpers for all forms. Errors are shown next to the submitted values, irreversible actions need confirmation, and actions
-that can widen access require re-entering the token. The authorizer has already checked the form's origin, and the service
-decides whether the action is allowed.
+"""Helpers for all forms. Errors are shown next to the submitted values, irreversible actions need
+confirmation, and actions that can widen access require re-entering the token. The authorizer has
+already checked the form's origin, and the service decides whether the action is allowed.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -51,7 +51,8 @@ class NotDone(Exception):
 
 @dataclass(frozen=True, slots=True)
 class SubmittedForm:
-    """A submitted form, kept so that it can be shown again. Templates never print its ``token`` field."""
+    """A submitted form, kept so that it can be shown again.
+    Templates never print its ``token`` field."""
 
     fields: Fields = field(default_factory=dict)
     why: NotDone | None = None
@@ -72,19 +73,26 @@ class Unconfirmed(Exception):
 
 
 Change = Callable[[PageRequest, Fields], Awaitable[Page | Response | None]]
-"""A form handler. It returns ``None`` if the change is done and the form's page should be shown again."""
+"""A form handler.
+It returns ``None`` if the change is done and the form's page should be shown again."""
 
 
 async def submit(
-    req: PageRequest, changes: Mapping[str, Change], show: Callable[[PageRequest, SubmittedForm], Awaitable[Page]], at: str = ""
+    req: PageRequest,
+    changes: Mapping[str, Change],
+    show: Callable[[PageRequest, SubmittedForm], Awaitable[Page]],
+    at: str = "",
 ) -> Page | Response:
-    """Runs the handler named by the form's ``do`` field. If the change is refused, ``show`` renders the page and the reason."""
+    """Runs the handler named by the form's ``do`` field.
+    If the change is refused, ``show`` renders the page and the reason."""
     fields = await req.form()
     if (what := fields.get("do", "")) not in changes:
         raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
     try:
         with refusals(req, at):
-            result = await changes[what](req, fields) or redirect(f"{_address(req)}{position(req, done=what)}#{what}")
+            result = await changes[what](req, fields) or redirect(
+                f"{_address(req)}{position(req, done=what)}#{what}"
+            )
     except Unconfirmed as question:
         return question.page
     except NotDone as why:
@@ -96,56 +104,89 @@ async def submit(
 
 
 def record_of(req: PageRequest) -> str:
-    """Returns the name of the access record that the page manages: a repository, a named owner, or the viewer's account."""
+    """Returns the name of the access record that the page manages: a repository, a named owner, or
+    the viewer's account."""
     return str(req.name).lower() if req.found else req.parts.get("name", req.who.holder)
 
 
 async def edit(req: PageRequest, patch: object) -> None:
-    """Applies a merge patch to the access record that the page manages. A patch that depends on the record is given as a
-    function of it."""
+    """Applies a merge patch to the access record that the page manages. A patch that depends on the
+    record is given as a function of it."""
     check(req, await req.service.edits.edit(req.by, {record_of(req): patch}))
 
 
 @contextmanager
 def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
-    """Turns fixable or temporary errors into ``NotDone``. ``at`` names the form field to mark if a value is invalid."""
+    """Turns fixable or temporary errors into ``NotDone``.
+    ``at`` names the form field to mark if a value is invalid."""
     try:
         yield
-    except (RecordRefused, NameRefused, AccessRefused, Busy, QuotaExceeded, ReadUnavailable, UpgradeRefused, Problem) as error:
+    except (
+        RecordRefused,
+        NameRefused,
+        AccessRefused,
+        Busy,
+        QuotaExceeded,
+        ReadUnavailable,
+        UpgradeRefused,
+        Problem,
+    ) as error:
         if isinstance(error, AccessRefused) and error.decision.answer is not Ruling.FORBIDDEN:
             raise
         what = noted(error, req.request.scope)
-        message = what.detail if isinstance(error, Problem) else f"Not done: {shortened(str(error), MESSAGE_LENGTH_MAX)}."
-        raise NotDone(message, what.kind.status, at if what.kind.status in (409, 422) else "") from error
+        message = (
+            what.detail
+            if isinstance(error, Problem)
+            else f"Not done: {shortened(str(error), MESSAGE_LENGTH_MAX)}."
+        )
+        raise NotDone(
+            message, what.kind.status, at if what.kind.status in (409, 422) else ""
+        ) from error
 
 
 def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
-    """Raises unless the change is committed or unnecessary. ``then`` tells the user what to do if the outcome is unknown."""
+    """Raises unless the change is committed or unnecessary.
+    ``then`` tells the user what to do if the outcome is unknown."""
     note(req.request, outcome)
     req.notes += notes_of(outcome)
     if outcome is None or outcome.kind is OutcomeKind.COMMITTED:
         return
     if outcome.kind is OutcomeKind.UNKNOWN:
         push = transaction_path(outcome).replace("/transactions/", f"{req.root}/-/push/", 1)
-        message = "The outcome is unknown: too few nodes answered in time, and the change may still take effect."
+        message = (
+            "The outcome is unknown: too few nodes answered in time, "
+            "and the change may still take effect."
+        )
         raise NotDone(f"{message} {then or 'It is safe to send it again.'}", 202, push=push)
     if outcome.kind is OutcomeKind.ABORTED:
-        raise problem("quorum-not-reached", f"Not done: {outcome.reason or 'quorum not reached'}. Send it again.")
+        raise problem(
+            "quorum-not-reached",
+            f"Not done: {outcome.reason or 'quorum not reached'}. Send it again.",
+        )
     raise problem("invalid-request", f"Not done: {outcome.reason}.")
 
 
 def check_token(req: PageRequest, fields: Fields) -> None:
-    """Requires the user to re-enter the token that started this session. Someone who steals the cookie thus cannot widen
-    access, even with another valid token. A user who signed in through an issuer has no token, and must sign in again."""
+    """Requires the user to re-enter the token that started this session. Someone who steals the
+    cookie thus cannot widen access, even with another valid token. A user who signed in through an
+    issuer has no token, and must sign in again."""
     if req.login_words:
         if not req.confirmed:
-            raise NotDone(f"Not done: confirm with {req.login_words[0]} first, then submit the form again.", 403)
+            raise NotDone(
+                f"Not done: confirm with {req.login_words[0]} first, then submit the form again.",
+                403,
+            )
         return
-    secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
+    # An operator may paste the whole address.
+    secret = unquote(fields.get("token", "").rpartition("#")[2].strip())
     shown = req.service.access.signing_in(secret)
     if not (shown.operator if req.by.operator else shown == Credential(req.by.sha256)):
         log_entry_of(req.request.scope).sign_in_failed = True
-        wanted = "an address that gitquorum open printed in the last minute" if req.by.operator else f"the token {req.who.name}"
+        wanted = (
+            "an address that gitquorum open printed in the last minute"
+            if req.by.operator
+            else f"the token {req.who.name}"
+        )
         raise NotDone(f"Not done: the value you entered is not {wanted}.", 403, "token")
 
 
@@ -159,8 +200,8 @@ def confirm(
     template: str = "question.html",
     details: Mapping[str, Any] | None = None,
 ) -> None:
-    """Raises ``Unconfirmed`` until the user confirms. The confirmation page resubmits the form and adds the field ``sure``.
-    ``template`` may extend the usual one, and gets ``details``."""
+    """Raises ``Unconfirmed`` until the user confirms. The confirmation page resubmits the form and
+    adds the field ``sure``. ``template`` may extend the usual one, and gets ``details``."""
     if req.service.access.open or ("sure" in fields and not opens):
         return
     typed = SubmittedForm(fields)
@@ -169,15 +210,27 @@ def confirm(
             return check_token(req, fields)
         except NotDone as why:
             typed = SubmittedForm(fields, why)
-    kept = {name: value for name, value in fields.items() if name not in ("account", "token", "sure")}
-    tab = "settings" if req.found else req.request.scope["path"].split("/")[2]  # such as "account" or "admin"
+    kept = {
+        name: value for name, value in fields.items() if name not in ("account", "token", "sure")
+    }
+    # Such as "account" or "admin".
+    tab = "settings" if req.found else req.request.scope["path"].split("/")[2]
     back = _address(req) + position(req)
-    values: dict[str, Any] = {"message": message, "opens": opens, "kept": kept, "back": back, "typed": typed}
-    raise Unconfirmed(req.page(template, title, status=typed.status, tab=tab, **values, **details or {}))
+    values: dict[str, Any] = {
+        "message": message,
+        "opens": opens,
+        "kept": kept,
+        "back": back,
+        "typed": typed,
+    }
+    raise Unconfirmed(
+        req.page(template, title, status=typed.status, tab=tab, **values, **details or {})
+    )
 
 
 def _address(req: PageRequest) -> str:
-    """Returns the URL of the form's page. If the repository was just renamed, the URL has the new name."""
+    """Returns the URL of the form's page.
+    If the repository was just renamed, the URL has the new name."""
     return req.links("settings") if req.found else req.here
 
 

@@ -1,7 +1,8 @@
-"""Wraps a page's body in the common layout, and builds the response with its headers, ``ETag`` and compression. Also
-finds the labels that pages show beside a repository's name.
+"""Wraps a page's body in the common layout, and builds the response with its headers, ``ETag`` and
+compression. Also finds the labels that pages show beside a repository's name.
 
-Browsers may cache a page, but must revalidate it. So the Back button is fast, and a revoked permission takes effect at once.
+Browsers may cache a page, but must revalidate it. So the Back button is fast, and a revoked
+permission takes effect at once.
 """
 
 import asyncio
@@ -27,7 +28,8 @@ from node.protocol.model.names import RepositoryName
 from node.workers.html.formatting import with_times
 
 THREAD_ABOVE_BYTES = 48 * 1024
-"""A body above this size is hashed and compressed in a thread. At this size, the work takes a millisecond."""
+"""A body above this size is hashed and compressed in a thread.
+At this size, the work takes a millisecond."""
 
 POLICY = (
     "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; "
@@ -36,19 +38,22 @@ POLICY = (
 
 GUARDS = {
     "x-content-type-options": "nosniff",
-    "referrer-policy": "same-origin",  # with no-referrer, browsers would send "Origin: null", and every form would fail
+    # With no-referrer, browsers would send "Origin: null", and every form would fail.
+    "referrer-policy": "same-origin",
     "cross-origin-resource-policy": "same-origin",
     "cache-control": REVALIDATE,
 }
 
 GZIP_EFFORT = 3
 KEPT_BYTES = range(64 * 1024, 1024**2)
-"""Page bodies in this size range are cached. The cache keeps the ``KEPT_MAX`` most recently used bodies."""
+"""Page bodies in this size range are cached.
+The cache keeps the ``KEPT_MAX`` most recently used bodies."""
 KEPT_MAX = 16
 
 _HEADER = gzip.compress(b"", mtime=0)[:10]
 FORKS_WAIT_S = 1.0
-"""How long a page waits to learn which repositories are forks. A repository whose voters do not answer gets no such label."""
+"""How long a page waits to learn which repositories are forks.
+A repository whose voters do not answer gets no such label."""
 
 
 async def framed(req: PageRequest, page: Page) -> Response:
@@ -64,25 +69,43 @@ async def framed(req: PageRequest, page: Page) -> Response:
 def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
     now_s = time.time()
     before, middle, after = (with_times(part, now_s) for part in parts)
-    headers = {**GUARDS, "content-security-policy": POLICY, "vary": "Accept, Accept-Encoding, Cookie", **page.headers}
+    headers = {
+        **GUARDS,
+        "content-security-policy": POLICY,
+        "vary": "Accept, Accept-Encoding, Cookie",
+        **page.headers,
+    }
     if page.secret:
-        return Response(before + middle + after, page.status, {**headers, "cache-control": "no-store"}, "text/html")
+        return Response(
+            before + middle + after,
+            page.status,
+            {**headers, "cache-control": "no-store"},
+            "text/html",
+        )
     if page.status == 200 and request.method != "POST":
         headers["etag"] = etag_of(before + digest(middle) + after)
         if is_cached(request, headers["etag"]):
             return Response(None, 304, headers)
     if "gzip" in request.headers.get("accept-encoding", ""):
-        return Response(gzipped(before, middle, after), page.status, {**headers, "content-encoding": "gzip"}, "text/html")
+        return Response(
+            gzipped(before, middle, after),
+            page.status,
+            {**headers, "content-encoding": "gzip"},
+            "text/html",
+        )
     return Response(before + middle + after, page.status, headers, "text/html")
 
 
 def gzipped(before: bytes, middle: bytes, after: bytes) -> bytes:
-    """Returns one gzip stream (RFC 1951, 1952). A large body is compressed once, and reused in each viewer's layout."""
+    """Returns one gzip stream (RFC 1951, 1952).
+    A large body is compressed once, and reused in each viewer's layout."""
     if len(middle) not in KEPT_BYTES:
         return gzip.compress(before + middle + after, GZIP_EFFORT, mtime=0)
     checksum = zlib.crc32(after, zlib.crc32(middle, zlib.crc32(before)))
     trailer = struct.pack("<II", checksum, len(before) + len(middle) + len(after))
-    return b"".join((_HEADER, _blocks(before), _kept_blocks(middle), _blocks(after, zlib.Z_FINISH), trailer))
+    return b"".join(
+        (_HEADER, _blocks(before), _kept_blocks(middle), _blocks(after, zlib.Z_FINISH), trailer)
+    )
 
 
 def digest(middle: bytes) -> bytes:
@@ -94,7 +117,8 @@ def _digest(data: bytes) -> bytes:
 
 
 def _blocks(data: bytes, end: int = zlib.Z_SYNC_FLUSH) -> bytes:
-    """Returns deflate blocks that end on a byte boundary and refer to no earlier data, so that they can be concatenated."""
+    """Returns deflate blocks that end on a byte boundary and refer to no earlier data, so that they
+    can be concatenated."""
     deflater = zlib.compressobj(GZIP_EFFORT, wbits=-zlib.MAX_WBITS)
     return deflater.compress(data) + deflater.flush(end)
 
@@ -104,29 +128,42 @@ _kept_digest = lru_cache(KEPT_MAX)(_digest)
 
 
 async def labels_of(req: PageRequest, names: Sequence[RepositoryName]) -> list[list[str]]:
-    """Returns every label of each repository. A fork's parent may be hidden from the viewer, so it is not named."""
+    """Returns every label of each repository.
+    A fork's parent may be hidden from the viewer, so it is not named."""
     access = req.service.access
     forks = await _forks(req, names)
     labels = []
     for name in names:
         record = access.state.repository(name.key)
-        applies = {record.visibility: not access.open, "archived": record.archived, "fork": name.key in forks}
+        applies = {
+            record.visibility: not access.open,
+            "archived": record.archived,
+            "fork": name.key in forks,
+        }
         labels.append([label for label, is_true in applies.items() if is_true])
     return labels
 
 
 async def _forks(req: PageRequest, names: Sequence[RepositoryName]) -> set[RepoId]:
-    """Only the change that created a repository says whether it is a fork. A fork is placed by its parent's ID, so a list
-    reads that change only for the repositories that are not placed by their own."""
+    """Only the change that created a repository says whether it is a fork. A fork is placed by its
+    parent's ID, so a list reads that change only for the repositories that are not placed by their
+    own."""
     lists = req.service.access.state.lists
     forks = set[RepoId]()
 
     async def read(name: RepositoryName) -> None:
         with suppress(NodeError):
-            if any(entry.change.requests[0].parent for entry in await req.service.inspector.history(name, 0, 1)):
+            if any(
+                entry.change.requests[0].parent
+                for entry in await req.service.inspector.history(name, 0, 1)
+            ):
                 forks.add(name.key)
 
-    possible = (name for name in names if req.found or (listing := lists.get(name.key)) is None or listing.placed_by)
+    possible = (
+        name
+        for name in names
+        if req.found or (listing := lists.get(name.key)) is None or listing.placed_by
+    )
     with suppress(TimeoutError):
         async with asyncio.timeout(FORKS_WAIT_S):
             await asyncio.gather(*map(read, possible))

@@ -1,7 +1,7 @@
 """Tells the go command which repository holds an import path (``?go-get=1``).
 
-The answer is built from the address alone. It reveals nothing about private repositories, so it needs no credentials; git sends
-credentials when go fetches the module.
+The answer is built from the address alone. It reveals nothing about private repositories, so it
+needs no credentials; git sends credentials when go fetches the module.
 """
 
 from markupsafe import Markup
@@ -12,12 +12,18 @@ from api.web.frame import GUARDS, POLICY
 from api.web.page_request import PageRequest
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
-_PAGE = Markup('<!doctype html>\n<meta name="go-import" content="{module} git {url}.git">\n<title>go get {module}</title>\n')
+_PAGE = Markup(
+    '<!doctype html>\n<meta name="go-import" content="{module} git {url}.git">\n'
+    "<title>go get {module}</title>\n"
+)
 
 
 def repository_of(scope: Scope) -> RepositoryName | None:
-    """Returns the repository that the go command is requesting, or ``None`` for any other request."""
-    if scope["method"] not in ("GET", "HEAD") or b"go-get=1" not in scope["query_string"].split(b"&"):
+    """Returns the repository that the go command is requesting, or ``None`` for any other
+    request."""
+    if scope["method"] not in ("GET", "HEAD") or b"go-get=1" not in scope["query_string"].split(
+        b"&"
+    ):
         return None
     try:
         return RepositoryName.parse("/".join(scope["path"].split("/")[1:3]))
@@ -28,5 +34,7 @@ def repository_of(scope: Scope) -> RepositoryName | None:
 def answer(req: PageRequest, name: RepositoryName) -> Response:
     url = f"{req.site_url}/{name}"
     return HTMLResponse(
-        _PAGE.format(module=url.partition("://")[2], url=url), 200, GUARDS | {"content-security-policy": POLICY}
+        _PAGE.format(module=url.partition("://")[2], url=url),
+        200,
+        GUARDS | {"content-security-policy": POLICY},
     )

@@ -1,4 +1,5 @@
-"""The forms for SSH keys: an account's keys on the account page, and deploy keys in a repository's settings."""
+"""The forms for SSH keys: an account's keys on the account page, and deploy keys in a repository's
+settings."""
 
 from api.web import forms
 from api.web.forms import Fields, NotDone
@@ -19,13 +20,20 @@ async def add(req: PageRequest, fields: Fields) -> None:
     def patch_of(record: Record | None) -> object:
         old = keys_of(record).get(name)
         if old and old.key.split()[:2] != key.split():
-            raise NotDone(f"Not done: there is already a key named {name}. Choose another name, or remove the old key.", 409)
+            raise NotDone(
+                f"Not done: there is already a key named {name}. Choose another name, "
+                "or remove the old key.",
+                409,
+            )
         return {"keys": {name: {"key": key, "may": may}}}
 
     await req.service.access.try_refresh()
     holder = forms.record_of(req)
     patch_of(req.service.access.state.record(holder))  # refuses before it asks for the token
-    message = f"Anyone with the private key can {'read and push' if may == 'write' else 'read'} as {holder}."
+    message = (
+        "Anyone with the private key can "
+        f"{'read and push' if may == 'write' else 'read'} as {holder}."
+    )
     forms.confirm(req, fields, f"Add the key {name}", message, opens=True)
     await forms.edit(req, patch_of)
 

@@ -1,4 +1,5 @@
-"""The form that creates a repository. It carries an idempotency key, so submitting it twice creates only one repository."""
+"""The form that creates a repository.
+It carries an idempotency key, so submitting it twice creates only one repository."""
 
 import re
 import secrets
@@ -37,12 +38,17 @@ async def create(req: PageRequest) -> Page | Response:
 
 
 def owners(req: PageRequest) -> list[str]:
-    """Returns the owners under which the viewer may create repositories. Cluster admins may also use any other owner."""
+    """Returns the owners under which the viewer may create repositories.
+    Cluster admins may also use any other owner."""
     state = req.service.access.state
     me = req.who.holder
     own = (me, *state.groups_of(me)) if state.user(me) else ()
     judge = req.service.access.judge
-    return [name for name in own if judge(req.by, Right.ADMIN, Creation(OwnerId(name))).answer is Ruling.ALLOWED]
+    return [
+        name
+        for name in own
+        if judge(req.by, Right.ADMIN, Creation(OwnerId(name))).answer is Ruling.ALLOWED
+    ]
 
 
 def may_create(req: PageRequest) -> bool:
@@ -55,7 +61,9 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
     own = owners(req)
     anywhere = req.may(Right.ADMIN, CLUSTER)
     key = typed.fields.get("key", "")
-    kinds = (req.service.access.state.names(Term.KIND, kind) for kind in ("user", "group") if anywhere)
+    kinds = (
+        req.service.access.state.names(Term.KIND, kind) for kind in ("user", "group") if anywhere
+    )
     others = [name for name in islice(merge(*kinds), forms.ROWS_MAX) if name not in own]
     return req.page(
         "new.html",
@@ -65,13 +73,16 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
         owners=[*own, *others][: forms.ROWS_MAX],
         owner=req.query("owner") or next(iter(own), ""),
         anywhere=anywhere,
-        formats=[each.value for each in ObjectFormat] if req.service.status.state().levels.allows(Feature.SHA256) else [],
+        formats=[each.value for each in ObjectFormat]
+        if req.service.status.state().levels.allows(Feature.SHA256)
+        else [],
         key=key if _KEY.fullmatch(key) else secrets.token_hex(16),
     )
 
 
 async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
-    """Creates the repository, or raises ``NotDone``. Deletes the idempotency key from ``fields`` if a retry needs a new key."""
+    """Creates the repository, or raises ``NotDone``.
+    Deletes the idempotency key from ``fields`` if a retry needs a new key."""
     key = fields.get("key", "")
     about = forms.about_in(fields)
     if not _KEY.fullmatch(key):
@@ -79,17 +90,30 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
     with forms.refusals(req, "branch"):
         head = forms.branch_in(fields)
     try:
-        object_format = ObjectFormat.parse(fields["object_format"]) if fields.get("object_format") else None
+        object_format = (
+            ObjectFormat.parse(fields["object_format"]) if fields.get("object_format") else None
+        )
     except ValueError as error:
         raise NotDone(f"Not done: {error}.", 422, "object_format") from error
     with forms.refusals(req, "name"):
-        name = RepositoryName.new(f"{fields.get('owner', '').strip()}/{fields.get('name', '').strip()}")
-        outcome = await req.service.names.create(name, by=req.by, head=head, key=key, object_format=object_format)
+        name = RepositoryName.new(
+            f"{fields.get('owner', '').strip()}/{fields.get('name', '').strip()}"
+        )
+        outcome = await req.service.names.create(
+            name, by=req.by, head=head, key=key, object_format=object_format
+        )
         made = outcome.change
-        differs = made and (made.requests[0].head != head or made.chosen_format not in (None, object_format))
+        differs = made and (
+            made.requests[0].head != head or made.chosen_format not in (None, object_format)
+        )
         if outcome.kind is OutcomeKind.REJECTED or differs:
             del fields["key"]
-            raise NotDone(f"Not done: {name} exists already (names are case-insensitive). Choose another name.", 409, "name")
+            raise NotDone(
+                f"Not done: {name} exists already (names are case-insensitive). "
+                "Choose another name.",
+                409,
+                "name",
+            )
         forms.check(req, outcome)
     try:
         with forms.refusals(req):
@@ -97,17 +121,22 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
     except RepositoryAbsent:
         del fields["key"]
         raise NotDone(
-            f"{name} was created with this form and was then deleted. Submit the form again to recreate it.", 409
+            f"{name} was created with this form and was then deleted. "
+            "Submit the form again to recreate it.",
+            409,
         ) from None
     except NotDone as why:
         raise NotDone(
-            f"{name} was created, but its description was not saved. {why.message}", why.status, push=why.push
+            f"{name} was created, but its description was not saved. {why.message}",
+            why.status,
+            push=why.push,
         ) from why
     return name
 
 
 async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
-    """Sets the description only if there is none, so that a late resubmission cannot overwrite a newer description."""
+    """Sets the description only if there is none, so that a late resubmission cannot overwrite a
+    newer description."""
     access = req.service.access
     await req.service.reads.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
     if about and not access.open and not access.state.named(name.key).about:

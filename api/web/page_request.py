@@ -37,7 +37,8 @@ CONFIRMATION_COOKIE = "gitquorum-confirmed"
 
 @cache
 def templates() -> Environment:
-    """Compiles all templates. The first call takes a tenth of a second, so it is made in a thread."""
+    """Compiles all templates.
+    The first call takes a tenth of a second, so it is made in a thread."""
     made = environment(Path(__file__).with_name("templates"))
     for file in Path(__file__).with_name("templates").iterdir():
         made.get_template(file.name)
@@ -72,7 +73,8 @@ class Paged:
 
 @dataclass(slots=True, eq=False)
 class NotFound(Exception):
-    """The page does not exist, or the viewer may not see it. Both cases get the same response, byte for byte."""
+    """The page does not exist, or the viewer may not see it.
+    Both cases get the same response, byte for byte."""
 
 
 @dataclass(slots=True)
@@ -87,7 +89,8 @@ class PageRequest:
     by: Credential = field(default_factory=Credential)
     who: Who = ANONYMOUS
     stale_cookie: bool = False
-    """Whether the cookie's token is invalid. Such a cookie is deleted, because every use of it would cost a majority read."""
+    """Whether the cookie's token is invalid.
+    Such a cookie is deleted, because every use of it would cost a majority read."""
     client: str = ""
     """Identifies the client for fair queuing."""
     found: Register | None = None
@@ -109,8 +112,9 @@ class PageRequest:
 
     @property
     def spent(self) -> Spent:
-        """The time that workers have spent on this request. A write gets a new limit for each job, because it repeats its job
-        after losing a race, and a busy branch must not make a commit seem too large."""
+        """The time that workers have spent on this request. A write gets a new limit for each job,
+        because it repeats its job after losing a race, and a busy branch must not make a commit
+        seem too large."""
         if self.request.method not in ("GET", "HEAD"):
             return Spent()
         spent: Spent = self.request.scope.setdefault(SPENT, Spent())
@@ -136,13 +140,19 @@ class PageRequest:
 
     @property
     def issuer_site_url(self) -> str:
-        """Where a sign-in through an issuer begins and ends, because the issuer knows only one redirect URL."""
+        """Where a sign-in through an issuer begins and ends, because the issuer knows only one
+        redirect URL."""
         return self.config.public_url or self.site_url
 
     @property
     def login_words(self) -> list[str]:
-        """The issuer and subject of a session that began at an issuer. The list is empty for any other session."""
-        return [self.by.login.issuer, self.by.login.subject] if self.by.login and not self.by.sha256 else []
+        """The issuer and subject of a session that began at an issuer.
+        The list is empty for any other session."""
+        return (
+            [self.by.login.issuer, self.by.login.subject]
+            if self.by.login and not self.by.sha256
+            else []
+        )
 
     @property
     def confirmed(self) -> bool:
@@ -152,14 +162,18 @@ class PageRequest:
 
     @property
     def is_admin(self) -> bool:
-        """Whether the viewer is a cluster admin or an operator. Always false in a cluster without accounts."""
+        """Whether the viewer is a cluster admin or an operator.
+        Always false in a cluster without accounts."""
         return not self.service.access.open and self.may(Right.ADMIN, CLUSTER)
 
     @property
     def from_browser(self) -> bool:
-        """Whether the client is a browser. Checks the user agent too, because Java's HTTP client also accepts HTML."""
+        """Whether the client is a browser.
+        Checks the user agent too, because Java's HTTP client also accepts HTML."""
         accept, agent = (self.request.headers.get(name, "") for name in ("accept", "user-agent"))
-        return ("text/html" in accept or accept.startswith("image/")) and not agent.startswith("Java")
+        return ("text/html" in accept or accept.startswith("image/")) and not agent.startswith(
+            "Java"
+        )
 
     @property
     def signed_in(self) -> bool:
@@ -168,38 +182,69 @@ class PageRequest:
 
     @property
     def clone_urls(self) -> dict[str, str]:
-        """The base URLs for cloning, by the name of their protocol. SSH needs an account, so guests get only HTTP."""
+        """The base URLs for cloning, by the name of their protocol.
+        SSH needs an account, so guests get only HTTP."""
         http = self.site_url if self.config.public_url else self.config.client_url
         ssh = self.config.ssh_url
-        return {http.partition(":")[0].upper(): http, **({"SSH": ssh} if ssh and self.signed_in else {})}
+        return {
+            http.partition(":")[0].upper(): http,
+            **({"SSH": ssh} if ssh and self.signed_in else {}),
+        }
 
     def may(self, right: Right, on: Name) -> bool:
-        """Use this check only to hide links and list entries. The authorizer and the service enforce permissions."""
+        """Use this check only to hide links and list entries.
+        The authorizer and the service enforce permissions."""
         return right_of(self.service.access.state, self.who, on) >= right
 
     def query(self, name: str) -> str:
         return self.request.query_params.get(name, "")
 
     def number(self, name: str, least: int, most: int) -> int:
-        """Returns an integer query parameter, clamped to the range. Returns ``least`` if the parameter is not a number."""
+        """Returns an integer query parameter, clamped to the range.
+        Returns ``least`` if the parameter is not a number."""
         text = self.query(name)
-        return min(max(int(text), least), most) if text.isascii() and text.isdigit() and len(text) < 10 else least
+        return (
+            min(max(int(text), least), most)
+            if text.isascii() and text.isdigit() and len(text) < 10
+            else least
+        )
 
     def paged(self, rows: Sequence[object]) -> Paged:
         """Returns the rows that the query parameter ``page`` selects."""
         page = self.number("page", 1, max(1, -(-len(rows) // PAGE_ROWS)))
-        return Paged(rows[(page - 1) * PAGE_ROWS : page * PAGE_ROWS], len(rows), page, len(rows) > page * PAGE_ROWS)
+        return Paged(
+            rows[(page - 1) * PAGE_ROWS : page * PAGE_ROWS],
+            len(rows),
+            page,
+            len(rows) > page * PAGE_ROWS,
+        )
 
     async def form(self) -> Mapping[str, str]:
-        """Returns the fields of a POST. The authorizer has already checked its origin. Raises ``Problem``."""
-        body = await read_body(self.request, bytes_max=FORM_BYTES_MAX, timeout_s=self.config.body_timeout_s)
+        """Returns the fields of a POST. The authorizer has already checked its origin.
+        Raises ``Problem``."""
+        body = await read_body(
+            self.request, bytes_max=FORM_BYTES_MAX, timeout_s=self.config.body_timeout_s
+        )
         try:
             return dict(parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=FIELDS_MAX))
         except ValueError:
-            raise problem("invalid-request", "The form data is invalid. Reload the page and try again.") from None
+            raise problem(
+                "invalid-request", "The form data is invalid. Reload the page and try again."
+            ) from None
 
     def render(self, template: str, **values: Any) -> bytes:
-        return templates().get_template(template).render(req=self, **values).encode("utf-8", "replace")
+        return (
+            templates().get_template(template).render(req=self, **values).encode("utf-8", "replace")
+        )
 
-    def page(self, template: str, title: str, *, status: int = 200, tab: str = "", secret: bool = False, **values: Any) -> Page:
+    def page(
+        self,
+        template: str,
+        title: str,
+        *,
+        status: int = 200,
+        tab: str = "",
+        secret: bool = False,
+        **values: Any,
+    ) -> Page:
         return Page(title, self.render(template, title=title, **values), status, tab, secret=secret)

@@ -1,7 +1,8 @@
 """Shows a long list that is sorted by name a page at a time, at the same cost for every page.
 
-A page begins at the name in the query parameter ``LIST_from``. The link to the next page sets it, and so does a form that jumps
-to a name. Each list has its own parameter, because a page can have several lists.
+A page begins at the name in the query parameter ``LIST_from``. The link to the next page sets it,
+and so does a form that jumps to a name. Each list has its own parameter, because a page can have
+several lists.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -32,16 +33,25 @@ class Listed(Generic[Row]):
 
 
 def start_of(req: PageRequest, name: str) -> str:
-    """Returns the name at which the viewer wants the list ``name`` to begin. Only names of owners are in lower case."""
+    """Returns the name at which the viewer wants the list ``name`` to begin.
+    Only names of owners are in lower case."""
     start = req.query(name + SUFFIX).strip()[:NAME_LENGTH_MAX]
     return start if name == "tokens" or start.startswith("/") else start.lower()
 
 
-def listed(req: PageRequest, name: str, rows: Iterable[tuple[str, Row]], following: str = "") -> Listed[Row]:
-    """Takes one page from ``rows``, which begin at ``start_of``. If they end early, the list continues at ``following``."""
+def listed(
+    req: PageRequest, name: str, rows: Iterable[tuple[str, Row]], following: str = ""
+) -> Listed[Row]:
+    """Takes one page from ``rows``, which begin at ``start_of``.
+    If they end early, the list continues at ``following``."""
     size = page_request.PAGE_ROWS
     taken = list(islice(rows, size + 1))
-    return Listed(name + SUFFIX, start_of(req, name), taken[:size], taken[size][0] if len(taken) > size else following)
+    return Listed(
+        name + SUFFIX,
+        start_of(req, name),
+        taken[:size],
+        taken[size][0] if len(taken) > size else following,
+    )
 
 
 def entries(req: PageRequest, name: str, given: Mapping[str, Row]) -> Listed[Row]:
@@ -52,6 +62,11 @@ def entries(req: PageRequest, name: str, given: Mapping[str, Row]) -> Listed[Row
 
 
 def position(req: PageRequest, **more: str) -> str:
-    """Returns a query that keeps every list at its current page, so that a form returns to where it was sent from."""
-    kept = {name: value for name, value in req.request.query_params.items() if name.endswith(SUFFIX) and value}
+    """Returns a query that keeps every list at its current page, so that a form returns to where it
+    was sent from."""
+    kept = {
+        name: value
+        for name, value in req.request.query_params.items()
+        if name.endswith(SUFFIX) and value
+    }
     return f"?{urlencode(kept | more)}" if kept or more else ""

@@ -1,4 +1,5 @@
-"""Pages for a repository's changes and replicas, and for one push and its votes. Visibility follows the REST API's rules."""
+"""Pages for a repository's changes and replicas, and for one push and its votes.
+Visibility follows the REST API's rules."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -27,7 +28,8 @@ from node.workers.links import Links
 CHANGES_SHOWN = 30
 SEARCHED_MAX = 1000
 ROWS_MAX = 136
-"""No more changes are listed after this many rows. A change is never split, and may add up to 64 rows, one per push."""
+"""No more changes are listed after this many rows.
+A change is never split, and may add up to 64 rows, one per push."""
 REFS_SHOWN = 100
 
 
@@ -45,8 +47,11 @@ async def of_repository(req: PageRequest) -> Page:
             change = entry.change
             older = entry.change.base.version
             if change.kind is not ChangeKind.UPLOAD:
-                pushes += (Push.of(str(req.name), change, request) for request in reversed(change.requests))
-            elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # consecutive uploads share one row
+                pushes += (
+                    Push.of(str(req.name), change, request) for request in reversed(change.requests)
+                )
+            elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:
+                # Consecutive uploads share one row.
                 pushes.append(Push.of(str(req.name), change, change.requests[-1]))
     copies = await req.service.inspector.replicas(req.name)
     values: dict[str, Any] = {
@@ -60,19 +65,28 @@ async def of_repository(req: PageRequest) -> Page:
 
 
 def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
-    """Returns a link that undoes the update, if the viewer may push and the ref is not already back at its old value."""
+    """Returns a link that undoes the update, if the viewer may push and the ref is not already back
+    at its old value."""
     register = req.register
     current = register.refs.get(update.ref)
-    if update.old in (ZERO_OID, current and current.oid) or (push.version or 0) <= register.deleted_at_version:
+    if (
+        update.old in (ZERO_OID, current and current.oid)
+        or (push.version or 0) <= register.deleted_at_version
+    ):
         return ""
     archived = req.service.access.state.repository(register.repository).archived
-    if archived or register.repository == ACCESS_REPOSITORY.key or not req.may(Right.WRITE, register.repository):
+    if (
+        archived
+        or register.repository == ACCESS_REPOSITORY.key
+        or not req.may(Right.WRITE, register.repository)
+    ):
         return ""
     return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
 
 
 async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Like ``_entries``, but merges consecutive status or release changes. Reads older history to find more pushes."""
+    """Like ``_entries``, but merges consecutive status or release changes.
+    Reads older history to find more pushes."""
 
     def run_of(entry: HistoryEntry) -> object:
         kinds = set(map(metadata_written, entry.change.requests))
@@ -81,24 +95,33 @@ async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[History
     entries = found = await _entries(req, until, admin)
     while True:
         listed = [next(run) for _, run in groupby(entries, run_of)]
-        if not found or len(listed) == len(entries) or len(listed) >= CHANGES_SHOWN or len(entries) >= SEARCHED_MAX:
+        if (
+            not found
+            or len(listed) == len(entries)
+            or len(listed) >= CHANGES_SHOWN
+            or len(entries) >= SEARCHED_MAX
+        ):
             return listed
         found = await _entries(req, entries[0].change.base.version, admin)
         entries = [*found, *entries]
 
 
 async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Returns the latest history entries up to version ``until``. If reading them takes several calls, keeps the last batch."""
+    """Returns the latest history entries up to version ``until``.
+    If reading them takes several calls, keeps the last batch."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
-    while since < until and (found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)):
+    while since < until and (
+        found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)
+    ):
         entries = [each for each in found if each.change.base.version < until]
         since = found[-1].change.base.version + 1
     return entries
 
 
 async def one(req: PageRequest) -> Page:
-    """Shows one push. If the URL has ``repo`` and ``base``, the outcome is found even if no record of the push is left."""
+    """Shows one push. If the URL has ``repo`` and ``base``, the outcome is found even if no record
+    of the push is left."""
     try:
         txn = check_txn_id(req.parts["txn"])
     except BadIdentifier:
@@ -128,18 +151,24 @@ def _base(req: PageRequest) -> Base | None:
     """Parses the query parameters ``repo`` and ``base``. Raises ``Problem``, ``NameRefused``."""
     text = req.query("base")
     version = int(text) if text.isascii() and text.isdigit() and len(text) < 20 else None
-    return base_of(req.query("repo") or None, version if version is not None and version <= VERSION_MAX else None)
+    return base_of(
+        req.query("repo") or None,
+        version if version is not None and version <= VERSION_MAX else None,
+    )
 
 
 async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool) -> dict[str, Any]:
-    """Loads the push's refs and signatures from history. As in REST, they require read access, even for the push's sender."""
+    """Loads the push's refs and signatures from history.
+    As in REST, they require read access, even for the push's sender."""
     found: dict[str, Any] = {"links": None, "push": None, "flaw": None}
     if record.repository == ACCESS_REPOSITORY.key or not req.may(Right.READ, record.repository):
         return found
     name = RepositoryName.parse(record.repository)
     found["links"] = await _links(req, name)
     if record.position is not None:
-        for entry in await req.service.inspector.history(name, record.position.version - 1, 1, earlier=admin):
+        for entry in await req.service.inspector.history(
+            name, record.position.version - 1, 1, earlier=admin
+        ):
             for request in entry.change.requests:
                 if request.txn == record.txn:
                     found["push"] = Push.of(record.repository, entry.change, request, REFS_SHOWN)
@@ -150,7 +179,8 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
 
 
 async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
-    """Returns the repository's links, or ``None`` if it has no page now. Looks up the display name: ``name`` is lowercase."""
+    """Returns the repository's links, or ``None`` if it has no page now.
+    Looks up the display name: ``name`` is lowercase."""
     lists = req.service.access.state.lists
     if lists.complete:
         return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None

@@ -23,14 +23,20 @@ SHOWN = 10
 
 async def visible_releases(req: PageRequest) -> list[Release]:
     sees_drafts = req.may(Right.WRITE, req.register.repository)
-    return [each for each in await read_releases(req.service.metadata, req.register) if sees_drafts or not each.draft]
+    return [
+        each
+        for each in await read_releases(req.service.metadata, req.register)
+        if sees_drafts or not each.draft
+    ]
 
 
 async def index(req: PageRequest) -> Page:
     releases = await visible_releases(req)
     page = req.number("page", 1, PAGES_MAX)
     shown = releases[(page - 1) * SHOWN : page * SHOWN]
-    return await _page(req, "Releases", shown, latest_of(releases), page=page, more=len(releases) > page * SHOWN)
+    return await _page(
+        req, "Releases", shown, latest_of(releases), page=page, more=len(releases) > page * SHOWN
+    )
 
 
 async def one(req: PageRequest) -> Page | ASGIApp:
@@ -40,14 +46,24 @@ async def one(req: PageRequest) -> Page | ASGIApp:
         raise problem("content-absent", "This release does not exist.")
     if not req.parts["tag"]:
         return RedirectResponse(req.links.release(release.address), 302, GUARDS)
-    if req.request.headers.get("accept") == "application/json":  # GoReleaser's install scripts read the tag from this answer
+    # GoReleaser's install scripts read the tag from this answer.
+    if req.request.headers.get("accept") == "application/json":
         return JSONResponse({"id": release.id, "tag_name": release.tag}, headers=GUARDS)
-    return await _page(req, f"Release {release.name or release.tag}", [release], latest_of(releases), page=1, more=False)
+    return await _page(
+        req,
+        f"Release {release.name or release.tag}",
+        [release],
+        latest_of(releases),
+        page=1,
+        more=False,
+    )
 
 
 async def asset(req: PageRequest) -> ASGIApp:
     release = _named(req, await visible_releases(req))
-    found = release and next((each for each in release.assets if each.name == req.parts["name"]), None)
+    found = release and next(
+        (each for each in release.assets if each.name == req.parts["name"]), None
+    )
     if found:
         return await download_asset(req, found)
     raise problem("content-absent", "This release or its file does not exist.")
@@ -57,28 +73,57 @@ async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
     """Serves the asset as an attachment, whatever type its uploader has declared."""
     listed = req.register.files.get(asset.sha256)
     if not listed:
-        raise problem("content-absent", "The asset's file is lost. Delete the asset, and upload it again.")
+        raise problem(
+            "content-absent", "The asset's file is lost. Delete the asset, and upload it again."
+        )
     return await download(req, listed.file, "application/octet-stream", asset.name)
 
 
 def _named(req: PageRequest, releases: list[Release]) -> Release | None:
-    """Returns the release whose tag is in the URL. If the URL has no tag, returns the latest release."""
+    """Returns the release whose tag is in the URL. If the URL has no tag, returns the latest
+    release."""
     tag = req.parts["tag"] or req.parts.get("bare_tag")
-    return next((each for each in releases if each.address == tag), None) if tag else latest_of(releases)
+    return (
+        next((each for each in releases if each.address == tag), None)
+        if tag
+        else latest_of(releases)
+    )
 
 
-async def _page(req: PageRequest, title: str, shown: list[Release], latest: Release | None, *, page: int, more: bool) -> Page:
+async def _page(
+    req: PageRequest,
+    title: str,
+    shown: list[Release],
+    latest: Release | None,
+    *,
+    page: int,
+    more: bool,
+) -> Page:
     notes = await _rendered_notes(req, shown)
-    return req.page("releases.html", title, tab="releases", releases=shown, notes=notes, latest=latest, page=page, more=more)
+    return req.page(
+        "releases.html",
+        title,
+        tab="releases",
+        releases=shown,
+        notes=notes,
+        latest=latest,
+        page=page,
+        more=more,
+    )
 
 
 async def _rendered_notes(req: PageRequest, releases: list[Release]) -> dict[int, Markup]:
-    """Renders notes within the page's limits on time and size, the shortest first. The page shows the others as plain text."""
+    """Renders notes within the page's limits on time and size, the shortest first.
+    The page shows the others as plain text."""
     notes = {}
     left_bytes = RESULT_BYTES_MAX
     with suppress(Busy):
-        for release in sorted((each for each in releases if each.body), key=lambda each: len(each.body or "")):
-            rev = rev_of(req.register, release.target if release.draft else f"refs/tags/{release.tag}")
+        for release in sorted(
+            (each for each in releases if each.body), key=lambda each: len(each.body or "")
+        ):
+            rev = rev_of(
+                req.register, release.target if release.draft else f"refs/tags/{release.tag}"
+            )
             result = await run_page(req, "notes", rev, text=release.body)
             if result.status == HTTPStatus.OK and len(result.html) <= left_bytes:
                 notes[release.id] = Markup(result.html.decode())

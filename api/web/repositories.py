@@ -1,8 +1,9 @@
 """Lists the repositories that the viewer may read, most recently changed first.
 
-No index sorts one viewer's repositories by time. So the order applies only to the ``RECENT_MAX`` most recently changed
-repositories of the whole cluster. Older repositories follow in alphabetical order, without a time. A search lists first the
-older repositories that the index of words finds, and then those that it can find only by reading the names.
+No index sorts one viewer's repositories by time. So the order applies only to the ``RECENT_MAX``
+most recently changed repositories of the whole cluster. Older repositories follow in alphabetical
+order, without a time. A search lists first the older repositories that the index of words finds,
+and then those that it can find only by reading the names.
 """
 
 from collections.abc import Callable, Collection
@@ -27,11 +28,13 @@ SHOWN = 50
 PAGES_MAX = 1000
 RECENT_MAX = 5000
 SEARCHED_MAX = 20_000
-"""Each pass of a page examines at most this many repositories that the viewer may read. The next page continues there."""
+"""Each pass of a page examines at most this many repositories that the viewer may read.
+The next page continues there."""
 
 
 async def index(req: PageRequest) -> Page | Response:
-    """Lists the repositories of one owner or all owners, filtered by ``q``. If ``q`` is a push's ID, redirects to that push."""
+    """Lists the repositories of one owner or all owners, filtered by ``q``.
+    If ``q`` is a push's ID, redirects to that push."""
     asked = req.parts.get("owner", "").lower()
     owner = req.service.access.state.present_owner(asked)
     wanted = req.query("q").strip()
@@ -39,26 +42,42 @@ async def index(req: PageRequest) -> Page | Response:
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
     if len(wanted) > LENGTH_MAX:
-        raise problem("invalid-request", f"A search can have at most {LENGTH_MAX} characters. Use fewer words.")
+        raise problem(
+            "invalid-request",
+            f"A search can have at most {LENGTH_MAX} characters. Use fewer words.",
+        )
     search = Search.parse(wanted)
     after = req.query("after") or req.query("described_after")
-    found, has_older = await _readable(req, _test(req, owner, search), RECENT_MAX + 1 if after else page * SHOWN + 1)
+    found, has_older = await _readable(
+        req, _test(req, owner, search), RECENT_MAX + 1 if after else page * SHOWN + 1
+    )
     shown = [] if after else found[(page - 1) * SHOWN : page * SHOWN]
     more = not after and len(found) > page * SHOWN
     following = dict[str, str]()
     if has_older or after:
         older, following = await _older(req, owner, search, {each.repository for each in found})
         shown += older
-    if owner and not (found or shown or wanted or after or following) and not req.may(Right.READ, OwnerId(owner)):
+    if (
+        owner
+        and not (found or shown or wanted or after or following)
+        and not req.may(Right.READ, OwnerId(owner))
+    ):
         raise NotFound
     lists = req.service.access.state.lists
-    labels = await labels_of(req, [lists.resolve(RepositoryName.parse(each.name)) for each in shown])
+    labels = await labels_of(
+        req, [lists.resolve(RepositoryName.parse(each.name)) for each in shown]
+    )
     records = [req.service.access.state.repository(each.repository) for each in shown]
     return req.page(
         "repositories.html",
-        (owner if shown else asked) or "Repositories",  # the viewer may have no right to learn an owner's new name
+        # The viewer may have no right to learn an owner's new name.
+        (owner if shown else asked) or "Repositories",
         tab="repositories",
-        rows=[row for row in zip(shown, records, labels, strict=True) if req.may(Right.FETCH, row[0].repository)],
+        rows=[
+            row
+            for row in zip(shown, records, labels, strict=True)
+            if req.may(Right.FETCH, row[0].repository)
+        ],
         wanted=wanted,
         page=page,
         more=more,
@@ -69,7 +88,8 @@ async def index(req: PageRequest) -> Page | Response:
 
 
 def _test(req: PageRequest, owner: str, search: Search) -> Callable[[str], bool]:
-    """Returns a function that tells whether the repository with a given lower-case name belongs in the list."""
+    """Returns a function that tells whether the repository with a given lower-case name belongs in
+    the list."""
 
     def fits(name: str) -> bool:
         theirs = name.startswith(f"{owner}/") if owner else not name.startswith(f"{SYSTEM}/")
@@ -78,11 +98,15 @@ def _test(req: PageRequest, owner: str, search: Search) -> Callable[[str], bool]
     return fits
 
 
-async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> tuple[list[Changed], bool]:
-    """Returns the first ``count`` matches that the viewer may read, and whether the search stopped at ``RECENT_MAX``.
+async def _readable(
+    req: PageRequest, fits: Callable[[str], bool], count: int
+) -> tuple[list[Changed], bool]:
+    """Returns the first ``count`` matches that the viewer may read, and whether the search stopped
+    at ``RECENT_MAX``.
 
-    Pages are numbered, because a cursor would reveal activity in hidden repositories. Permission is checked before ``fits`` is
-    called, because the running time of ``fits`` could reveal their names."""
+    Pages are numbered, because a cursor would reveal activity in hidden repositories. Permission is
+    checked before ``fits`` is called, because the running time of ``fits`` could reveal their
+    names."""
     found = list[Changed]()
     examined = 0
     async with aclosing(req.service.contents.latest()) as rows:
@@ -99,9 +123,11 @@ async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -
 async def _older(
     req: PageRequest, owner: str, search: Search, recent: Collection[RepoId]
 ) -> tuple[list[Changed], dict[str, str]]:
-    """Returns the next matches that are not in ``recent``, and the query parameter that continues the list, if there is more.
+    """Returns the next matches that are not in ``recent``, and the query parameter that continues
+    the list, if there is more.
 
-    The first pass finds the repositories that match without their names. Only the second has to read all names."""
+    The first pass finds the repositories that match without their names. Only the second has to
+    read all names."""
     reach = await req.service.directory.reach(req.service.access.state, req.who)
     described = search if search.keys else replace(search, fields=FIELDS - {"name"})
     fits = _test(req, owner, search)
@@ -109,7 +135,9 @@ async def _older(
     rows = list[Changed]()
     if described.keys and not req.query("after"):
         narrowed = described.narrowed(req.service.access.state, reach)
-        rows, last = await _by_name(req, owner, narrowed, is_described, req.query("described_after"), recent)
+        rows, last = await _by_name(
+            req, owner, narrowed, is_described, req.query("described_after"), recent
+        )
         if last or search.keys:
             return rows, {"described_after": last} if last else {}
 
@@ -123,10 +151,16 @@ async def _older(
 
 
 async def _by_name(
-    req: PageRequest, owner: str, reach: Reach, fits: Callable[[str], bool], after: str, recent: Collection[RepoId]
+    req: PageRequest,
+    owner: str,
+    reach: Reach,
+    fits: Callable[[str], bool],
+    after: str,
+    recent: Collection[RepoId],
 ) -> tuple[list[Changed], str]:
-    """Returns the next matches that the viewer may read, except those in ``recent``. If more names remain, also returns the
-    last name that was searched. That name never belongs to a hidden repository."""
+    """Returns the next matches that the viewer may read, except those in ``recent``. If more names
+    remain, also returns the last name that was searched. That name never belongs to a hidden
+    repository."""
     access = req.service.access
     directory = req.service.directory
     ids = list[RepoId]()
@@ -143,4 +177,6 @@ async def _by_name(
             ids += [each] * matches
             after = name
             searched = searched + 1
-    return [Changed(0, each.repository, each.name, 0) for each in await directory.located(ids)], after if has_more else ""
+    return [
+        Changed(0, each.repository, each.name, 0) for each in await directory.located(ids)
+    ], after if has_more else ""

@@ -1,4 +1,5 @@
-"""Resolves ``REV:PATH`` in a URL. Refs are looked up in the register that the authorizer has read, never on disk."""
+"""Resolves ``REV:PATH`` in a URL. Refs are looked up in the register that the authorizer has read,
+never on disk."""
 
 import heapq
 import re
@@ -15,23 +16,31 @@ MENU_MAX = 30
 
 REF_DEPTH_MAX = 20
 
-_NAMESPACES = {"branch/": "refs/heads/", "tag/": "refs/tags/", "refs/heads/": "refs/heads/", "refs/tags/": "refs/tags/"}
+_NAMESPACES = {
+    "branch/": "refs/heads/",
+    "tag/": "refs/tags/",
+    "refs/heads/": "refs/heads/",
+    "refs/tags/": "refs/tags/",
+}
 _SHORT = re.compile("[0-9a-fA-F]{7,63}")
-"""An abbreviated id. Shorter ids could be guessed, which would expose commits that a force push has removed."""
+"""An abbreviated id.
+Shorter ids could be guessed, which would expose commits that a force push has removed."""
 
 _menus = BoundedDict[tuple[RepoId, Position], list[str]](64)
 
 
 @dataclass(frozen=True, slots=True)
 class Rev:
-    """A resolved revision. ``oid`` may be abbreviated. It is empty if the revision was not found."""
+    """A resolved revision. ``oid`` may be abbreviated.
+    It is empty if the revision was not found."""
 
     word: str
     oid: str
 
 
 def rev_of(register: Register, word: str) -> Rev:
-    """Resolves a revision as git does: tries a full id, then a ref, then a short id. So a ref cannot shadow a full id."""
+    """Resolves a revision as git does: tries a full id, then a ref, then a short id.
+    So a ref cannot shadow a full id."""
     if FULL_ID.fullmatch(word) and len(word) == register.object_format.oid_digits:
         return Rev(word, word.lower())
     if word == "HEAD":
@@ -43,13 +52,15 @@ def rev_of(register: Register, word: str) -> Rev:
 
 
 def tag_object(register: Register, rev: Rev) -> str:
-    """Returns the id of the tag object if the revision is the name of an annotated tag, and otherwise an empty string."""
+    """Returns the id of the tag object if the revision is the name of an annotated tag, and
+    otherwise an empty string."""
     ref = register.refs.get(RefName(resolve(rev.word, register.refs) or ""))
     return ref.oid if ref and ref.peeled == rev.oid else ""
 
 
 def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
-    """Parses the revision and path from ``REV:PATH``, or from one of the forms that ``guess`` accepts."""
+    """Parses the revision and path from ``REV:PATH``, or from one of the forms that ``guess``
+    accepts."""
     word, colon, path = text.partition(":")
     rev = rev_of(register, word or "HEAD")
     if text and not (colon and rev.oid) and (guessed := guess(register, text))[0].oid:
@@ -58,7 +69,8 @@ def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
 
 
 def guess(register: Register, text: str) -> tuple[Rev, str]:
-    """Splits a location from another server's URL, such as ``main/src/pkt.py`` or ``tag/1.0/src``, into revision and path."""
+    """Splits a location from another server's URL, such as ``main/src/pkt.py`` or ``tag/1.0/src``,
+    into revision and path."""
     found = qualified(register, text)
     if found:
         return found
@@ -67,7 +79,8 @@ def guess(register: Register, text: str) -> tuple[Rev, str]:
 
 
 def qualified(register: Register, text: str) -> tuple[Rev, str] | None:
-    """Resolves an address that names the kind of revision: ``tag/1.0/…``, ``refs/heads/main/…``, ``commit/9f3c2a1/…``."""
+    """Resolves an address that names the kind of revision: ``tag/1.0/…``, ``refs/heads/main/…``,
+    ``commit/9f3c2a1/…``."""
     if found := re.fullmatch("commit/([0-9a-f]{7,64})(?:/(.*))?", text):
         return Rev(found[1], found[1]), (found[2] or "").strip("/")
     for prefix, namespace in _NAMESPACES.items():
@@ -79,7 +92,10 @@ def qualified(register: Register, text: str) -> tuple[Rev, str] | None:
 
 def _splits(text: str) -> list[tuple[str, str]]:
     parts = text.strip("/").split("/")
-    return [("/".join(parts[:count]), "/".join(parts[count:])) for count in range(1, min(len(parts), REF_DEPTH_MAX) + 1)]
+    return [
+        ("/".join(parts[:count]), "/".join(parts[count:]))
+        for count in range(1, min(len(parts), REF_DEPTH_MAX) + 1)
+    ]
 
 
 def _of_ref(register: Register, name: str) -> Rev:
@@ -92,10 +108,18 @@ def default_branch(register: Register) -> str:
 
 
 def branches(register: Register) -> list[str]:
-    """Returns the default branch, then the first few others by name. The list is cached, as there may be 100,000 refs."""
+    """Returns the default branch, then the first few others by name.
+    The list is cached, as there may be 100,000 refs."""
     key = register.repository, register.position
     if key not in _menus:
-        others = (name for name in register.refs.resident if name.startswith("refs/heads/") and name != register.head)
-        names = [*([register.head] if register.head in register.refs else []), *heapq.nsmallest(MENU_MAX, others)]
+        others = (
+            name
+            for name in register.refs.resident
+            if name.startswith("refs/heads/") and name != register.head
+        )
+        names = [
+            *([register.head] if register.head in register.refs else []),
+            *heapq.nsmallest(MENU_MAX, others),
+        ]
         _menus[key] = [link_name(name, register.refs) for name in names]
     return _menus[key]

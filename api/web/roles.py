@@ -12,20 +12,33 @@ from node.protocol.model.names import check_owner
 
 
 async def _change(req: PageRequest, fields: Fields) -> Response | None:
-    """Changes a role. Even a demotion needs the token again, because another admin may just have withdrawn the old role."""
+    """Changes a role. Even a demotion needs the token again, because another admin may just have
+    withdrawn the old role."""
     record = forms.record_of(req)
     name = check_owner(fields.get("name", "").strip().lower())
     role = None
-    part, scope = ("grants", record) if req.found else ("members", f"the group {record} and all its repositories")
+    part, scope = (
+        ("grants", record)
+        if req.found
+        else ("members", f"the group {record} and all its repositories")
+    )
     if fields["do"] == "withdraw":
-        forms.confirm(req, fields, f"Remove {name} from {record}", f"{name} keeps any access from other groups and grants.")
+        forms.confirm(
+            req,
+            fields,
+            f"Remove {name} from {record}",
+            f"{name} keeps any access from other groups and grants.",
+        )
     elif (role := fields.get("role")) in ROLES:
-        forms.confirm(req, fields, f"Give {name} the {role} role", f"The role applies to {scope}.", opens=True)
+        forms.confirm(
+            req, fields, f"Give {name} the {role} role", f"The role applies to {scope}.", opens=True
+        )
     else:
         raise NotDone("Not done: choose a role.")
     await forms.edit(req, {part: {name: role}})
     await req.service.access.try_refresh()
-    if not req.may(Right.ADMIN, req.name.key if req.found else OwnerId(record)):  # the viewer may have lost access
+    # The viewer may have lost access.
+    if not req.may(Right.ADMIN, req.name.key if req.found else OwnerId(record)):
         return forms.redirect(f"{req.root}/" if req.found else f"{req.root}/-/admin/groups")
     return None
 

@@ -1,4 +1,5 @@
-"""The forms that set and remove protection rules, in a repository's settings and on the page of an account or a group."""
+"""The forms that set and remove protection rules, in a repository's settings and on the page of an
+account or a group."""
 
 from typing import Any
 
@@ -7,7 +8,14 @@ from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.protect import ALWAYS, full_pattern
-from node.access.records import CREDENTIAL_PREFIX, EVERY_WRITER, NAME_LISTS, Protection, RepositoryRecord, protect_of
+from node.access.records import (
+    CREDENTIAL_PREFIX,
+    EVERY_WRITER,
+    NAME_LISTS,
+    Protection,
+    RepositoryRecord,
+    protect_of,
+)
 from node.access.reporters import why_unknown
 from node.common.text.access_records import ANY_REPORTER
 
@@ -15,23 +23,34 @@ _LABELS = {"reporters": "Whose statuses count"}
 
 
 async def _protect(req: PageRequest, fields: Fields) -> None:
-    """Sets a protection rule. If any field is filled in, the user must re-enter the token, because the rule may replace a
-    stricter one that was just added. Otherwise no token is needed, because the rule cannot widen access."""
+    """Sets a protection rule. If any field is filled in, the user must re-enter the token, because
+    the rule may replace a stricter one that was just added. Otherwise no token is needed, because
+    the rule cannot widen access."""
     typed = fields.get("pattern", "").strip()
     lists = {how: names for how in NAME_LISTS if (names := _names(fields.get(how, "")))}
     rule: dict[str, Any] = dict(lists)
-    said = [f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(names)}." for how, names in lists.items()]
+    said = [
+        f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(names)}." for how, names in lists.items()
+    ]
     contexts = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
     if contexts:
-        rule |= {"statuses": contexts, "strict": fields.get("strict") == "yes", "bypass": lists.get("bypass", ())}
+        rule |= {
+            "statuses": contexts,
+            "strict": fields.get("strict") == "yes",
+            "bypass": lists.get("bypass", ()),
+        }
         said.append(f"Required statuses{' (strict)' * rule['strict']}: {', '.join(contexts)}.")
-        present = protect_of(req.service.access.state.record(forms.record_of(req))).get(full_pattern(typed), Protection())
+        present = protect_of(req.service.access.state.record(forms.record_of(req))).get(
+            full_pattern(typed), Protection()
+        )
         if present.strict and not rule["strict"]:
             said.append("The rule is no longer strict.")
         if present.bypass and not rule["bypass"]:
             said.append(f"It no longer exempts {', '.join(present.bypass)}.")
         if lists.get("reporters", present.reporters) == EVERY_WRITER:
-            said.append(f"{ANY_REPORTER.capitalize()}, even those of a token that is limited to other refs.")
+            said.append(
+                f"{ANY_REPORTER.capitalize()}, even those of a token that is limited to other refs."
+            )
     elif lists.keys() & {"bypass", "reporters"} or fields.get("strict") == "yes":
         raise NotDone("Not done: enter the required statuses too.", at="statuses")
     try:
@@ -57,13 +76,26 @@ async def _check_reporters(req: PageRequest, pattern: str, reporters: tuple[str,
 
 def _names(typed: str) -> tuple[str, ...]:
     """Only the name of a token keeps its case."""
-    return tuple(each if each.startswith(CREDENTIAL_PREFIX) else each.lower() for each in typed.replace(",", " ").split())
+    return tuple(
+        each if each.startswith(CREDENTIAL_PREFIX) else each.lower()
+        for each in typed.replace(",", " ").split()
+    )
 
 
 async def _unprotect(req: PageRequest, fields: Fields) -> None:
     pattern = fields.get("pattern", "")
-    message = "The default rule applies again." if pattern in ALWAYS and req.found else "Other rules still apply."
-    forms.confirm(req, fields, f"Remove the rule for {pattern.removeprefix('refs/heads/')}", message, opens=True)
+    message = (
+        "The default rule applies again."
+        if pattern in ALWAYS and req.found
+        else "Other rules still apply."
+    )
+    forms.confirm(
+        req,
+        fields,
+        f"Remove the rule for {pattern.removeprefix('refs/heads/')}",
+        message,
+        opens=True,
+    )
     await forms.edit(req, {"protect": {pattern: None}})
 
 

@@ -1,6 +1,8 @@
-"""A repository's settings page. Each form patches only its own setting, so concurrent changes to other settings are kept.
+"""A repository's settings page. Each form patches only its own setting, so concurrent changes to
+other settings are kept.
 
-Changes that can remove a protection require the token again. That includes a new default branch, which moves the ``HEAD`` rule.
+Changes that can remove a protection require the token again. That includes a new default branch,
+which moves the ``HEAD`` rule.
 """
 
 import asyncio
@@ -38,13 +40,16 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Shows the settings, with the same hooks that REST lists for the repository."""
     access = req.service.access
     key = req.name.key
-    hooks = await req.service.hooks.states(req.by, forms.record_of(req))  # this asks a majority for the newest records
+    # This asks a majority for the newest records.
+    hooks = await req.service.hooks.states(req.by, forms.record_of(req))
     await access.require(req.by, Right.ADMIN, key)
     state = access.state
     refs = req.register.refs
     holders = _holders(state, key, access.now, paging.start_of(req, "permissions"))
     permissions = await asyncio.to_thread(paging.listed, req, "permissions", holders)
-    branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
+    branches = sorted(
+        islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1)
+    )
     tokens = paging.entries(req, "tokens", state.repository(key).tokens)
     return req.page(
         "settings.html",
@@ -68,13 +73,18 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     )
 
 
-def _holders(state: AccessState, repository: RepoId, now: datetime, start: str) -> Iterator[tuple[str, Holder]]:
-    """Yields everyone with access, from the place ``start`` on. An account's place is its name, so that a viewer can type it.
-    Any other place is a slash and a position of ``roles_of``."""
+def _holders(
+    state: AccessState, repository: RepoId, now: datetime, start: str
+) -> Iterator[tuple[str, Holder]]:
+    """Yields everyone with access, from the place ``start`` on. An account's place is its name, so
+    that a viewer can type it. Any other place is a slash and a position of ``roles_of``."""
     first = start[1:] if start.startswith("/") else start and ACCOUNTS + start
     just_before = first and f"{first[:-1]}{chr(max(ord(first[-1]), 1) - 1)}\x7f"
     for position, holder in roles_of(state, repository, now, just_before):
-        yield position.removeprefix(ACCOUNTS) if position.startswith(ACCOUNTS) else f"/{position}", holder
+        yield (
+            position.removeprefix(ACCOUNTS) if position.startswith(ACCOUNTS) else f"/{position}",
+            holder,
+        )
 
 
 async def change(req: PageRequest) -> Page | Response:
@@ -95,7 +105,10 @@ async def _set_topics(req: PageRequest, fields: Fields) -> None:
     try:
         msgspec.convert({"topics": topics}, RepositoryRecord)
     except msgspec.ValidationError:
-        message = "Not done: enter at most 20 topics. Each has up to 50 letters, digits and hyphens, and begins with no hyphen."
+        message = (
+            "Not done: enter at most 20 topics. Each has up to 50 letters, digits and hyphens, "
+            "and begins with no hyphen."
+        )
         raise NotDone(message, at="topics") from None
     await forms.edit(req, {"topics": topics})
 
@@ -106,7 +119,9 @@ async def _set_head(req: PageRequest, fields: Fields) -> None:
     if head == old and not req.old:
         return
     message = f"The rule for the default branch then no longer protects {old.removeprefix(HEADS)}."
-    forms.confirm(req, fields, f"Make {head.removeprefix(HEADS)} the default branch", message, opens=True)
+    forms.confirm(
+        req, fields, f"Make {head.removeprefix(HEADS)} the default branch", message, opens=True
+    )
     forms.check(req, await req.service.pushes.set_head(req.name, head, by=req.by))
 
 
@@ -124,7 +139,10 @@ async def _rename(req: PageRequest, fields: Fields) -> None:
         return
     message = "The old name keeps working until it is used again."
     if new.owner_id != old.owner_id:
-        message += f" The repository then belongs to {new.owner}, and loses its grants, tokens, deploy keys and CI jobs."
+        message += (
+            f" The repository then belongs to {new.owner}, and loses its grants, tokens, "
+            "deploy keys and CI jobs."
+        )
     wiki = _following_wiki(req)
     if wiki:
         message += f" The same happens to the wiki {wiki}."
@@ -150,14 +168,19 @@ def _trash_days(req: PageRequest) -> int:
 
 
 async def _set_visibility(req: PageRequest, fields: Fields) -> None:
-    """Even a change from public to internal needs the token again, because another admin may just have made it private."""
+    """Even a change from public to internal needs the token again, because another admin may just
+    have made it private."""
     to: Visibility = next((each for each in VISIBILITIES if each == fields.get("to")), "private")
     message = f"{_READERS[to]} can then read its files and history."
     forms.confirm(req, fields, f"Make {req.name} {to}", message, opens=to != "private")
     await forms.edit(req, patch_for(to))
 
 
-_OF_THE_REPOSITORY: dict[str, forms.Change] = {"branch": _set_head, "rename": _rename, "delete": _delete}
+_OF_THE_REPOSITORY: dict[str, forms.Change] = {
+    "branch": _set_head,
+    "rename": _rename,
+    "delete": _delete,
+}
 _OF_THE_RECORD: dict[str, forms.Change] = {
     "about": _describe,
     "topics": _set_topics,

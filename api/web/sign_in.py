@@ -1,7 +1,9 @@
-"""Signing in and out. Users sign in with a token, a JWT, the secret from ``gitquorum open``, or through an issuer.
+"""Signing in and out. Users sign in with a token, a JWT, the secret from ``gitquorum open``, or
+through an issuer.
 
-A sign-in through an issuer keeps its state in a signed cookie, so its two routes may run on different nodes. Such a session has
-no token to re-enter. To confirm a form that widens access, the user signs in again, and gets a second, short-lived cookie.
+A sign-in through an issuer keeps its state in a signed cookie, so its two routes may run on
+different nodes. Such a session has no token to re-enter. To confirm a form that widens access, the
+user signs in again, and gets a second, short-lived cookie.
 """
 
 import re
@@ -21,14 +23,17 @@ from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavaila
 COOKIE = "gitquorum"
 ATTEMPT_COOKIE = "gitquorum-sign-in"
 BACK_LENGTH_MAX = 600
-"""A sign-in through an issuer stores the return URL in a cookie. A URL above this length is dropped, as it might not fit."""
+"""A sign-in through an issuer stores the return URL in a cookie.
+A URL above this length is dropped, as it might not fit."""
 
 _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
-"""Matches a path on this server. Browsers treat ``//host`` and ``/\\host`` as another host, and strip tabs and newlines."""
+"""Matches a path on this server.
+Browsers treat ``//host`` and ``/\\host`` as another host, and strip tabs and newlines."""
 
 
 async def ask(req: PageRequest) -> Page | Response:
-    """Shows the form. ``next`` defaults to the referrer, so that pages need not embed their URL and all 404s are identical."""
+    """Shows the form. ``next`` defaults to the referrer, so that pages need not embed their URL and
+    all 404s are identical."""
     back = _own(req.query("next") or _referrer(req))
     return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
 
@@ -51,7 +56,8 @@ async def end(req: PageRequest) -> Response:
 
 
 async def go_to_issuer(req: PageRequest) -> Page | Response:
-    """Redirects to the issuer. Pages reach this route by a link, because their CSP blocks forms that lead to another site."""
+    """Redirects to the issuer.
+    Pages reach this route by a link, because their CSP blocks forms that lead to another site."""
     issuer = _issuer(req)
     back = _own(req.query("next"))
     confirms = req.query("confirm") and "confirm"
@@ -75,16 +81,29 @@ async def return_from_issuer(req: PageRequest) -> Page | Response:
         return _refused(req, "/", SignInRefused(reason))
     *attempt, back, confirms = words
     try:
-        by = await req.service.sign_ins.finish(issuer, Attempt(*attempt), req.request.query_params, again=bool(confirms))
+        by = await req.service.sign_ins.finish(
+            issuer, Attempt(*attempt), req.request.query_params, again=bool(confirms)
+        )
         if confirms and not (by.login and req.login_words == [by.login.issuer, by.login.subject]):
-            raise SignInRefused(f"nothing was confirmed: your {issuer.name} login does not match your current session")
+            raise SignInRefused(
+                f"nothing was confirmed: your {issuer.name} login does not match "
+                "your current session"
+            )
     except (SignInRefused, RecordRefused) as refused:
         return _refused(req, back, refused)
     if confirms:
         is_dated = by.login is not None and "auth_time" in dict(by.login.claims)
-        page = req.page("confirmed.html", "Confirmed", secret=True, minutes=sessions.CONFIRMATION_S // 60, is_dated=is_dated)
+        page = req.page(
+            "confirmed.html",
+            "Confirmed",
+            secret=True,
+            minutes=sessions.CONFIRMATION_S // 60,
+            is_dated=is_dated,
+        )
         cookie = access.seal(sessions.CONFIRMATION, req.login_words, sessions.CONFIRMATION_S)
-        answer = _set_cookie(req, await framed(req, page), CONFIRMATION_COOKIE, cookie, sessions.CONFIRMATION_S)
+        answer = _set_cookie(
+            req, await framed(req, page), CONFIRMATION_COOKIE, cookie, sessions.CONFIRMATION_S
+        )
     else:
         answer = _with_session(req, back, by)
     return _set_cookie(req, answer, ATTEMPT_COOKIE, "", 0)
@@ -97,9 +116,15 @@ def _issuer(req: PageRequest) -> Issuer:
 
 
 def _refused(req: PageRequest, back: str, error: Exception) -> Page:
-    """Shows the form again after a failed sign-in. The message gets no final period, because it may end in a command."""
+    """Shows the form again after a failed sign-in.
+    The message gets no final period, because it may end in a command."""
     _log_failure(req, error)
-    return _form(req, back, 503 if isinstance(error, SignInUnavailable) else 422, failure=f"Not signed in: {error}")
+    return _form(
+        req,
+        back,
+        503 if isinstance(error, SignInUnavailable) else 422,
+        failure=f"Not signed in: {error}",
+    )
 
 
 def _log_failure(req: PageRequest, error: Exception) -> None:
@@ -108,25 +133,47 @@ def _log_failure(req: PageRequest, error: Exception) -> None:
     log_entry.record("refused" if log_entry.sign_in_failed else "failed", str(error))
 
 
-def _form(req: PageRequest, back: str, status: int = 200, *, problem: str = "", failure: str = "") -> Page:
-    return req.page("sign_in.html", "Sign in", status=status, tab="sign-in", back=back, problem=problem, failure=failure)
+def _form(
+    req: PageRequest, back: str, status: int = 200, *, problem: str = "", failure: str = ""
+) -> Page:
+    return req.page(
+        "sign_in.html",
+        "Sign in",
+        status=status,
+        tab="sign-in",
+        back=back,
+        problem=problem,
+        failure=failure,
+    )
 
 
 def _with_session(req: PageRequest, to: str, by: Credential | None) -> Response:
-    """Starts a session for the credential ``by``, or ends the session if ``by`` is ``None``. Redirects to a local path."""
+    """Starts a session for the credential ``by``, or ends the session if ``by`` is ``None``.
+    Redirects to a local path."""
     answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
-    if req.root:  # public_url may once have had no path; a cookie from that time would keep the user signed in
+    # public_url may once have had no path; a cookie from that time would keep the user signed in.
+    if req.root:
         answer.delete_cookie(COOKIE)
     if CONFIRMATION_COOKIE in req.request.cookies:  # a confirmation must not outlive its session
         _set_cookie(req, answer, CONFIRMATION_COOKIE, "", 0)
-    value, for_s = (req.service.access.begin_session(by), sessions.lifetime_s(by)) if by else ("", 0)
+    value, for_s = (
+        (req.service.access.begin_session(by), sessions.lifetime_s(by)) if by else ("", 0)
+    )
     return _set_cookie(req, answer, COOKIE, value, for_s)
 
 
 def _set_cookie(req: PageRequest, answer: Response, name: str, value: str, for_s: int) -> Response:
     site = req.request.headers["origin"] if req.request.method == "POST" else req.issuer_site_url
     secure = site.lower().startswith("https:")
-    answer.set_cookie(name, value, max_age=for_s, path=req.root or "/", httponly=True, samesite="lax", secure=secure)
+    answer.set_cookie(
+        name,
+        value,
+        max_age=for_s,
+        path=req.root or "/",
+        httponly=True,
+        samesite="lax",
+        secure=secure,
+    )
     return answer
 
 

@@ -1,4 +1,5 @@
-"""Shows commit statuses on pages. Pages rendered by workers are cached, so they contain placeholders that this module fills in.
+"""Shows commit statuses on pages. Pages rendered by workers are cached, so they contain
+placeholders that this module fills in.
 
 <!--status OID-->       a symbol for the commit's combined status
 <!--statuses OID-->     a table with the latest status of each context
@@ -14,7 +15,8 @@ _PLACEHOLDER = re.compile(rb"<!--(status|statuses) ([0-9a-f]+)-->")
 
 
 async def with_statuses(req: PageRequest, html: bytes) -> bytes:
-    """Fills in the status placeholders. If the statuses cannot be read, the page is shown without them."""
+    """Fills in the status placeholders.
+    If the statuses cannot be read, the page is shown without them."""
     commits = {oid.decode() for _, oid in _PLACEHOLDER.findall(html)}
     if not commits:
         return html

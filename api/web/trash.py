@@ -1,4 +1,5 @@
-"""Deleted repositories that the viewer may undelete. The web UI cannot erase them; the command line can."""
+"""Deleted repositories that the viewer may undelete.
+The web UI cannot erase them; the command line can."""
 
 from datetime import UTC, datetime
 
@@ -30,10 +31,14 @@ async def undelete(req: PageRequest) -> Page | Response:
 
 
 async def _undelete(req: PageRequest, fields: Fields) -> Response:
-    """Undeletes a repository. The user must re-enter the sign-in token, because the repository's access rights return too."""
+    """Undeletes a repository.
+    The user must re-enter the sign-in token, because the repository's access rights return too."""
     repository = check_repo_id(fields.get("id", ""))
     name = RepositoryName.new(fields.get("name", "").strip())
-    message = "Its settings are restored too. Grants, tokens, deploy keys and CI jobs are restored only for the same owner."
+    message = (
+        "Its settings are restored too. Grants, tokens, "
+        "deploy keys and CI jobs are restored only for the same owner."
+    )
     forms.confirm(req, fields, f"Undelete {name}", message, opens=True)
     try:
         forms.check(req, await req.service.names.undelete(repository, name, by=req.by))

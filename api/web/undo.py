@@ -1,4 +1,5 @@
-"""The confirmation page for restoring a ref to an earlier value. The list of pushes links to this page."""
+"""The confirmation page for restoring a ref to an earlier value.
+The list of pushes links to this page."""
 
 from starlette.responses import Response
 
@@ -17,13 +18,19 @@ async def ask(req: PageRequest) -> Page:
 
 
 async def restore(req: PageRequest) -> Page | Response:
-    """Restores the ref. The form includes the ref's value as shown to the user, so that a later push is not overwritten."""
+    """Restores the ref. The form includes the ref's value as shown to the user, so that a later
+    push is not overwritten."""
     fields = await req.form()
     update = _update(fields, fields.get("expected", ""))
     try:
         with forms.refusals(req):
             try:
-                forms.check(req, await restore_ref(req.service.pushes, req.name, update, req.by, take_txn(req.request.scope)))
+                forms.check(
+                    req,
+                    await restore_ref(
+                        req.service.pushes, req.name, update, req.by, take_txn(req.request.scope)
+                    ),
+                )
             except NotRestored as error:
                 raise problem("ref-not-restored", f"Not restored: {error}.") from error
     except NotDone as why:
@@ -34,7 +41,15 @@ async def restore(req: PageRequest) -> Page | Response:
 def _page(req: PageRequest, typed: SubmittedForm) -> Page:
     current = req.register.refs.get(RefName(typed.fields.get("ref", "")))
     update = _update(typed.fields, current.oid if current else ZERO_OID)
-    return req.page("restore.html", "Restore", status=typed.status, tab="pushes", typed=typed, update=update, current=current)
+    return req.page(
+        "restore.html",
+        "Restore",
+        status=typed.status,
+        tab="pushes",
+        typed=typed,
+        update=update,
+        current=current,
+    )
 
 
 def _update(fields: Fields, old: str) -> RefUpdate:

@@ -1,9 +1,10 @@
-"""Measures one curve on three nodes without a broker, and prints it as a table for ``docs/internals/performance.md``.
+"""Measures one curve on three nodes without a broker, and prints it as a table for
+``docs/internals/performance.md``.
 
     .venv/bin/python -m bench.growth idle|refs [--sizes 1000,100000] [--json]
 
-The cluster is kept in ``TMPDIR``. 100,000 idle repositories take 1.3 million files. ``TMPDIR=/dev/shm`` avoids the disk, but
-needs several GB of memory.
+The cluster is kept in ``TMPDIR``. 100,000 idle repositories take 1.3 million files.
+``TMPDIR=/dev/shm`` avoids the disk, but needs several GB of memory.
 """
 
 import argparse
@@ -31,8 +32,13 @@ def main() -> None:
 
 
 def table(curve: Curve, points: Mapping[int, Point]) -> str:
-    rows = [[f"{size:,}", *(_number(point[key]) for key in curve.columns)] for size, point in points.items()]
-    head, *body = (f"| {' | '.join(row)} |" for row in ([curve.axis, *curve.columns.values()], *rows))
+    rows = [
+        [f"{size:,}", *(_number(point[key]) for key in curve.columns)]
+        for size, point in points.items()
+    ]
+    head, *body = (
+        f"| {' | '.join(row)} |" for row in ([curve.axis, *curve.columns.values()], *rows)
+    )
     return "\n".join([head, "|---" * (len(curve.columns) + 1) + "|", *body])
 
 
@@ -48,9 +54,13 @@ def _sizes(text: str) -> list[int]:
 
 
 def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m bench.growth", description="What grows with repositories and refs.")
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.growth", description="What grows with repositories and refs."
+    )
     parser.add_argument("curve", choices=CURVES)
-    parser.add_argument("--sizes", type=_sizes, help="such as 100,1000,100000, instead of the curve's own")
+    parser.add_argument(
+        "--sizes", type=_sizes, help="such as 100,1000,100000, instead of the curve's own"
+    )
     parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
     return parser.parse_args()
 

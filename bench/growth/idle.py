@@ -1,8 +1,10 @@
-"""Measures node 1's start time and disk use per repository, as the number of idle repositories grows.
+"""Measures node 1's start time and disk use per repository, as the number of idle repositories
+grows.
 
-The repositories are written into the journals of the stopped nodes. Only node 1 gets their folders. A first start lets the
-nodes read each other's journals; a cluster that grew by pushes has done that long ago. Then node 1 is stopped and started, and
-killed and started again. A start ends when the node accepts writes. Memory is read once the node is quiet.
+The repositories are written into the journals of the stopped nodes. Only node 1 gets their folders.
+A first start lets the nodes read each other's journals; a cluster that grew by pushes has done that
+long ago. Then node 1 is stopped and started, and killed and started again. A start ends when the
+node accepts writes. Memory is read once the node is quiet.
 """
 
 import asyncio
@@ -21,7 +23,8 @@ from tests.support.waiting import wait
 
 TIMEOUT_S = 1800.0
 QUIET_S, QUIET_SHARE = 6.0, 0.1
-"""A node is quiet once it has used less than ``QUIET_SHARE`` of a core for ``QUIET_S``, which exceeds a bookmark's delay."""
+"""A node is quiet once it has used less than ``QUIET_SHARE`` of a core for ``QUIET_S``, which
+exceeds a bookmark's delay."""
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
@@ -33,7 +36,15 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
         processes.stop(cluster.nodes, TIMEOUT_S)
         for config in configs:
             say(f"  {config.me} gets {size - made:,} repositories")
-            asyncio.run(idlers.add(config.data_dir, config.me, config.cluster, range(made, size), folders=config is configs[0]))
+            asyncio.run(
+                idlers.add(
+                    config.data_dir,
+                    config.me,
+                    config.cluster,
+                    range(made, size),
+                    folders=config is configs[0],
+                )
+            )
             asyncio.run(list_idlers(config, range(made, size)))
         made = size
         for node in cluster.nodes:
@@ -41,14 +52,25 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
         cluster.wait_well(TIMEOUT_S)
         _wait_quiet([process_of(cluster, number) for number in (1, 2, 3)])
         processes.stop(cluster.nodes[:1], TIMEOUT_S)
-        journal_kb = sum(file.stat().st_size for file in (configs[0].data_dir / ".journal").iterdir()) / 1000 / size
+        journal_kb = (
+            sum(file.stat().st_size for file in (configs[0].data_dir / ".journal").iterdir())
+            / 1000
+            / size
+        )
         start_s = ready_s(cluster)
         process = process_of(cluster, 1)
         _wait_quiet([process])
         memory_mb = process.memory_info().rss / 1e6
-        assert cluster.local(1, f"/repos/{name_of(size - 1)}").get("version") == 2, "node-1 lacks the last repository"
+        assert cluster.local(1, f"/repos/{name_of(size - 1)}").get("version") == 2, (
+            "node-1 lacks the last repository"
+        )
         cluster.kill(1)
-        yield {"start_s": start_s, "killed_s": ready_s(cluster), "memory_mb": memory_mb, "journal_kb": journal_kb}
+        yield {
+            "start_s": start_s,
+            "killed_s": ready_s(cluster),
+            "memory_mb": memory_mb,
+            "journal_kb": journal_kb,
+        }
 
 
 def ready_s(cluster: Lab) -> float:
@@ -79,6 +101,11 @@ def _processor_s(nodes: Sequence[psutil.Process]) -> float:
 CURVE = Curve(
     "Idle repositories",
     (1000, 10_000),
-    {"start_s": "Start, s", "killed_s": "After `kill -9`, s", "memory_mb": "Memory, MB", "journal_kb": "Journal, kB each"},
+    {
+        "start_s": "Start, s",
+        "killed_s": "After `kill -9`, s",
+        "memory_mb": "Memory, MB",
+        "journal_kb": "Journal, kB each",
+    },
     measure,
 )

@@ -1,4 +1,5 @@
-"""Measures a small push on the wire, excluding the ref advertisement, as the number of tags in the repository grows."""
+"""Measures a small push on the wire, excluding the ref advertisement, as the number of tags in the
+repository grows."""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -46,7 +47,8 @@ def _push_ms(cluster: Lab, repository: str, branch: str) -> float:
 
 
 def _tag(cluster: Lab, repository: str, tip: str, numbers: range) -> None:
-    """Pushes tags, with retries. A push with an unknown outcome may have committed, so a higher version counts as success."""
+    """Pushes tags, with retries.
+    A push with an unknown outcome may have committed, so a higher version counts as success."""
 
     def version() -> int:
         return int(cluster.local(1, f"/repos/{repository}").get("version", 0))
@@ -65,7 +67,9 @@ def _push_tags(cluster: Lab, repository: str, tip: str, numbers: range) -> tuple
     lines = [f"{ZERO} {tip} refs/tags/v{number}" for number in numbers]
     lines[0] += f"\0{CAPABILITIES} atomic"
     body = b"".join(pkt(line.encode()) for line in lines) + FLUSH_PKT + EMPTY_PACK
-    with closing(HTTPConnection("127.0.0.1", cluster.node(1).port, timeout=PUSH_TIMEOUT_S)) as connection:
+    with closing(
+        HTTPConnection("127.0.0.1", cluster.node(1).port, timeout=PUSH_TIMEOUT_S)
+    ) as connection:
         headers = {"Content-Type": "application/x-git-receive-pack-request"}
         connection.request("POST", f"/{repository}.git/git-receive-pack", body, headers)
         return meaning(connection.getresponse().read())

@@ -1,8 +1,8 @@
 """Times work, and splits the machine's processor time between clients and servers.
 
-Clients are this process and the programs that it waits for. All other CPU time counts for the server, including the broker and
-the kernel's writes, minus the machine's idle load. So nothing else may run. A node's own time includes its child
-processes, but not the broker.
+Clients are this process and the programs that it waits for. All other CPU time counts for the
+server, including the broker and the kernel's writes, minus the machine's idle load. So nothing else
+may run. A node's own time includes its child processes, but not the broker.
 """
 
 import os
@@ -16,9 +16,11 @@ from dataclasses import dataclass, field
 import psutil
 
 IDLE_S, IDLE_SAMPLES = 2.0, 8
-"""The idle load is the lowest sample. They take this long because a node's heartbeats slow down only after 10 s."""
+"""The idle load is the lowest sample.
+They take this long because a node's heartbeats slow down only after 10 s."""
 QUIET_S = 0.03
-"""The pause after each measurement, because voters are still busy with a push when its client gets the response."""
+"""The pause after each measurement, because voters are still busy with a push when its client gets
+the response."""
 SETTLE_S, SETTLE_S_MAX = 1.2, 300.0
 """A node syncs to disk a second after a push."""
 SETTLED_CORES = 0.25
@@ -52,8 +54,8 @@ class Meter:
             time.sleep(QUIET_S)
 
     def settle(self, row: str, column: str) -> None:
-        """Ends a round. Waits for the server's background work, so that it counts as this server's CPU time and delays no
-        other server."""
+        """Ends a round. Waits for the server's background work, so that it counts as this server's
+        CPU time and delays no other server."""
         with self._counting(self.cells[row][column]) as cell:
             self.wait_idle()
         before = zip(self._nodes[column], self._round_began.pop((row, column)), strict=True)
@@ -73,7 +75,9 @@ class Meter:
         yield cell
         clients_s = _clients_s() - clients_s
         cell.client_cpu_s += clients_s
-        cell.server_cpu_s += _machine_s() - machine_s - clients_s - self._idle_cores * (time.monotonic() - began)
+        cell.server_cpu_s += (
+            _machine_s() - machine_s - clients_s - self._idle_cores * (time.monotonic() - began)
+        )
 
 
 def _cores_used(seconds: float) -> float:
@@ -83,7 +87,8 @@ def _cores_used(seconds: float) -> float:
 
 
 def _machine_s() -> float:
-    """Returns the machine's busy CPU time, plus a constant. It is derived from idle time, which the kernel measures exactly."""
+    """Returns the machine's busy CPU time, plus a constant.
+    It is derived from idle time, which the kernel measures exactly."""
     times = psutil.cpu_times()
     return time.monotonic() * (os.cpu_count() or 1) - float(times.idle + times.iowait + times.steal)
 
@@ -99,4 +104,6 @@ def tree_s(pid: int) -> float:
 
 
 def _clients_s() -> float:
-    return sum(sum(resource.getrusage(who)[:2]) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
+    return sum(
+        sum(resource.getrusage(who)[:2]) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)
+    )

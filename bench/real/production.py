@@ -1,4 +1,5 @@
-"""The rows for the transports of production, on the servers of ``sites.py``. Each case has new repositories."""
+"""The rows for the transports of production, on the servers of ``sites.py``.
+Each case has new repositories."""
 
 import hashlib
 import os
@@ -24,7 +25,9 @@ MIB = 1024 * 1024
 
 
 class Production:
-    def __init__(self, folder: Path, repository: Path, sites: Mapping[str, Site], meter: Meter) -> None:
+    def __init__(
+        self, folder: Path, repository: Path, sites: Mapping[str, Site], meter: Meter
+    ) -> None:
         self._folder = folder
         self._sites = sites
         self._meter = meter
@@ -43,8 +46,17 @@ class Production:
         cases.push_and_fetch(pushes, f", {transport}, {tags:,} tags", "--no-tags")
 
     def large(self, size_mib: int, rounds: int) -> None:
-        """Times curl, because git-lfs also hashes and stores the file. Each round has a new file."""
-        curl = ["curl", "--disable", "--fail", "--silent", "--show-error", "--cacert", str(self._folder / CA)]
+        """Times curl, because git-lfs also hashes and stores the file.
+        Each round has a new file."""
+        curl = [
+            "curl",
+            "--disable",
+            "--fail",
+            "--silent",
+            "--show-error",
+            "--cacert",
+            str(self._folder / CA),
+        ]
         environment = git_environment(self._folder)
         for site in self._sites.values():
             site.create("large")
@@ -54,10 +66,16 @@ class Production:
                 row = f"{operation} of {size_mib} MiB, {TLS}"
                 for column, site in in_turn(self._sites):
                     command = [*curl, *site.transfer("large", operation, file)]
-                    self._meter.time(row, column, partial(run, command, environment, subprocess.DEVNULL, None, TIMEOUT_S))
+                    self._meter.time(
+                        row,
+                        column,
+                        partial(run, command, environment, subprocess.DEVNULL, None, TIMEOUT_S),
+                    )
                     self._meter.settle(row, column)
 
-    def _cases(self, history: History, name: str, transport: str, source: Path | None = None) -> Cases:
+    def _cases(
+        self, history: History, name: str, transport: str, source: Path | None = None
+    ) -> Cases:
         servers = {}
         for column, site in self._sites.items():
             urls = site.create(f"{name}-{transport.lower()}", source)

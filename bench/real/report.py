@@ -24,14 +24,17 @@ Fleets = Mapping[int, Mapping[str, Mapping[str, float]]]
 
 
 def changes(cells: Cells) -> dict[str, dict[str, Comparison]]:
-    """Divides this checkout's times by those of the other checkouts, by row and by the other checkout's column."""
+    """Divides this checkout's times by those of the other checkouts, by row and by the other
+    checkout's column."""
     found: dict[str, dict[str, Comparison]] = {}
     for name, row in cells.items():
         for column, before in row.items():
             after = column.partition(":")[2]
             if after:
                 rounds_per_turn = BLOCK if name.startswith(IN_BLOCKS) else 1
-                found.setdefault(name, {})[column] = compare(row[after].seconds, before.seconds, rounds_per_turn)
+                found.setdefault(name, {})[column] = compare(
+                    row[after].seconds, before.seconds, rounds_per_turn
+                )
     return found
 
 
@@ -42,16 +45,33 @@ def report(cells: Cells, fleets: Fleets, costs: Costs, columns: Iterable[str]) -
     ratios = {name: _divided(row, PLAIN) for name, row in cells.items()}
     if GITEA in cells.get(CREATE, {}):
         ratios[f"create, divided by {GITEA}"] = _divided(cells[CREATE], GITEA)
-    times = {name: {column: _milliseconds(cell) for column, cell in row.items()} for name, row in cells.items()}
-    processor = {name: {column: _processor(cell) for column, cell in row.items()} for name, row in cells.items()}
+    times = {
+        name: {column: _milliseconds(cell) for column, cell in row.items()}
+        for name, row in cells.items()
+    }
+    processor = {
+        name: {column: _processor(cell) for column, cell in row.items()}
+        for name, row in cells.items()
+    }
     busiest = {name: _busiest(row) for name, row in cells.items() if name != CREATE}
     tables = [
         table("Time (median, ms)", times),
-        table(f"Time, divided by that of {PLAIN} (median of the rounds' ratios; below 1 is faster)", ratios),
-        table(f"Time of this checkout, divided by that before (95% interval, from {TURNS_MIN} turns on)", changes(cells)),
+        table(
+            f"Time, divided by that of {PLAIN} (median of the rounds' ratios; below 1 is faster)",
+            ratios,
+        ),
+        table(
+            "Time of this checkout, divided by that before (95% interval, "
+            f"from {TURNS_MIN} turns on)",
+            changes(cells),
+        ),
         table("Processor time of clients + servers (mean, ms)", processor),
         table(f"Processor time of the busiest node, divided by that of {PLAIN}", busiest),
-        table("Costs on all nodes together, including deferred work (the CPU time of a push is above idle)", costs),
+        table(
+            "Costs on all nodes together, "
+            "including deferred work (the CPU time of a push is above idle)",
+            costs,
+        ),
         table("Pushes a second, including the clones", _of_fleets(fleets, "pushes_per_s")),
         table("p99 of a push, s", _of_fleets(fleets, "p99_s")),
         table("Refused pushes", _of_fleets(fleets, "refused")),
@@ -63,14 +83,27 @@ def report(cells: Cells, fleets: Fleets, costs: Costs, columns: Iterable[str]) -
 def _table(title: str, rows: Mapping[str, Mapping[str, object]], columns: Iterable[str]) -> str:
     """Leaves out empty rows and columns. Returns an empty string if nothing is left."""
     used = [column for column in columns if any(column in row for row in rows.values())]
-    lines = [["", *used], *([name, *(str(row.get(column, "-")) for column in used)] for name, row in rows.items() if row)]
+    lines = [
+        ["", *used],
+        *(
+            [name, *(str(row.get(column, "-")) for column in used)]
+            for name, row in rows.items()
+            if row
+        ),
+    ]
     first, *widths = (max(map(len, texts)) for texts in zip(*lines, strict=True))
-    padded = ["   ".join([name.ljust(first), *map(str.rjust, texts, widths)]) for name, *texts in lines]
+    padded = [
+        "   ".join([name.ljust(first), *map(str.rjust, texts, widths)]) for name, *texts in lines
+    ]
     return "\n".join([title, *padded]) if used else ""
 
 
 def _divided(row: Mapping[str, Cell], by: str) -> dict[str, str]:
-    return {column: f"{ratio(cell.seconds, row[by].seconds):.2f}" for column, cell in row.items() if column != by}
+    return {
+        column: f"{ratio(cell.seconds, row[by].seconds):.2f}"
+        for column, cell in row.items()
+        if column != by
+    }
 
 
 def _milliseconds(cell: Cell) -> str:
@@ -78,16 +111,25 @@ def _milliseconds(cell: Cell) -> str:
 
 
 def _processor(cell: Cell) -> str:
-    return "+".join(f"{1000 * seconds / len(cell.seconds):.0f}" for seconds in (cell.client_cpu_s, cell.server_cpu_s))
+    return "+".join(
+        f"{1000 * seconds / len(cell.seconds):.0f}"
+        for seconds in (cell.client_cpu_s, cell.server_cpu_s)
+    )
 
 
 def _busiest(row: Mapping[str, Cell]) -> dict[str, str]:
     plain_s = row[PLAIN].server_cpu_s
-    return {column: f"{cell.busiest_cpu_s / plain_s:.2f}" for column, cell in row.items() if cell.busiest_cpu_s}
+    return {
+        column: f"{cell.busiest_cpu_s / plain_s:.2f}"
+        for column, cell in row.items()
+        if cell.busiest_cpu_s
+    }
 
 
 def _of_fleets(fleets: Fleets, key: str, without: str = "") -> dict[str, dict[str, str]]:
     return {
-        f"fleet of {clients}": {column: f"{figures[key]:g}" for column, figures in found.items() if column != without}
+        f"fleet of {clients}": {
+            column: f"{figures[key]:g}" for column, figures in found.items() if column != without
+        }
         for clients, found in fleets.items()
     }

@@ -37,7 +37,8 @@ class Server:
     protect: Callable[[], object] = _unsupported
     """Forbids force pushes to ``main``."""
     create: Callable[[str], Sequence[str]] = _unsupported
-    """Creates another repository with this name, and returns its URL on each node that clients use."""
+    """Creates another repository with this name, and returns its URL on each node that clients
+    use."""
     pids: Sequence[int] = ()
     """The process IDs of its nodes."""
     folders: Sequence[Path] = ()
@@ -45,13 +46,17 @@ class Server:
 
 
 def of_backend(backend: Backend, *, password: bool) -> Server:
-    """Returns the column for ``git http-backend``. It has no SSH server, so it uses HTTP in the SSH row. It has no API
-    either, so ``git init`` creates its repositories."""
+    """Returns the column for ``git http-backend``. It has no SSH server, so it uses HTTP in the SSH
+    row. It has no API either, so ``git init`` creates its repositories."""
     name = "bench/password" if password else "bench/plain"
 
     def create(name: str) -> str:
         url = backend.create(name)
-        return with_password(url.replace(backend.url, backend.password_url), PASSWORD) if password else url
+        return (
+            with_password(url.replace(backend.url, backend.password_url), PASSWORD)
+            if password
+            else url
+        )
 
     url, bare = create(name), backend.root / f"{name}.git"
     return Server(
@@ -65,7 +70,9 @@ def of_backend(backend: Backend, *, password: bool) -> Server:
 def of_gitea(gitea: Gitea, public_key: str) -> Server:
     def post(path: str, body: object) -> None:
         headers = {"Authorization": f"token {gitea.token}"}
-        answer = urllib3.request("POST", f"{gitea.url}/api/v1{path}", json=body, headers=headers, timeout=60)
+        answer = urllib3.request(
+            "POST", f"{gitea.url}/api/v1{path}", json=body, headers=headers, timeout=60
+        )
         assert answer.status == 201, answer.data
 
     def create(name: str) -> list[str]:
@@ -76,14 +83,19 @@ def of_gitea(gitea: Gitea, public_key: str) -> Server:
     return Server(
         cycle(create("real")),
         cycle([f"ssh://git@127.0.0.1:{gitea.ssh_port}/bench/real.git"]),
-        lambda: post("/repos/bench/real/branch_protections", {"rule_name": "main", "enable_push": True}),
+        lambda: post(
+            "/repos/bench/real/branch_protections", {"rule_name": "main", "enable_push": True}
+        ),
         create,
     )
 
 
 @contextmanager
-def cluster(broker: str, public_key: str, environment: Mapping[str, str], *, far: bool) -> Iterator[Callable[[int], Server]]:
-    """Runs three nodes with these extra variables. Yields a function that builds the column for clients that use N nodes."""
+def cluster(
+    broker: str, public_key: str, environment: Mapping[str, str], *, far: bool
+) -> Iterator[Callable[[int], Server]]:
+    """Runs three nodes with these extra variables.
+    Yields a function that builds the column for clients that use N nodes."""
     with ExitStack() as stack:
         with patch.dict(os.environ, environment):
             made = stack.enter_context(lab(broker, access="tokens"))
@@ -92,8 +104,14 @@ def cluster(broker: str, public_key: str, environment: Mapping[str, str], *, far
         url = made.node(1).url
         record = {"kind": "user", "keys": {"desk": {"key": public_key}}}
         assert request(url, "PATCH", "/access", body={"bench": record}).ok
-        token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
-        wait(lambda: all(made.local(number, "/health").get("ssh") == "open" for number in (1, 2, 3)), 60, "SSH is open")
+        token = request(
+            url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}
+        ).body["token"]
+        wait(
+            lambda: all(made.local(number, "/health").get("ssh") == "open" for number in (1, 2, 3)),
+            60,
+            "SSH is open",
+        )
         yield lambda count: _of_cluster(made, token, count)
 
 

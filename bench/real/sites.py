@@ -1,4 +1,5 @@
-"""Servers that are set up as in production: three nodes with TLS, mutual TLS and SSH, and one bare server with nginx and sshd.
+"""Servers that are set up as in production: three nodes with TLS, mutual TLS and SSH, and one bare
+server with nginx and sshd.
 
 One certificate authority, in the benchmark's folder, issues all their certificates.
 """
@@ -53,7 +54,8 @@ class Site(Protocol):
         """Creates a repository, which is empty or a copy of ``source``."""
 
     def transfer(self, name: str, operation: str, file: LargeFile) -> list[str]:
-        """Returns the arguments with which curl does this ``upload`` or ``download`` in a repository."""
+        """Returns the arguments with which curl does this ``upload`` or ``download`` in a
+        repository."""
 
 
 def create_authority(folder: Path) -> None:
@@ -88,7 +90,9 @@ def bare(folder: Path, workers: int, public_key: str) -> Iterator[BareSite]:
     """Runs nginx, and also sshd if a key is given."""
     with ExitStack() as stack:
         backend = stack.enter_context(http_backend(folder / "bare-site", workers, tls=folder))
-        yield BareSite(backend, stack.enter_context(sshd(backend, public_key)) if public_key else "")
+        yield BareSite(
+            backend, stack.enter_context(sshd(backend, public_key)) if public_key else ""
+        )
 
 
 class ClusterSite:
@@ -112,13 +116,24 @@ class ClusterSite:
         answer = self._cluster.https.request(
             "POST",
             f"{next(self._urls)}/{self._full(name)}.git/info/lfs/objects/batch",
-            json={"operation": operation, "objects": [{"oid": file.sha256, "size": file.path.stat().st_size}]},
+            json={
+                "operation": operation,
+                "objects": [{"oid": file.sha256, "size": file.path.stat().st_size}],
+            },
             headers={"Accept": LFS_JSON, "Content-Type": LFS_JSON, **signed_in},
         )
         assert answer.status == 200, answer.data
         action = answer.json()["objects"][0]["actions"][operation]
-        headers = [word for key, value in (action.get("header") or signed_in).items() for word in ("-H", f"{key}: {value}")]
-        return [*headers, *(["--upload-file", str(file.path)] if operation == "upload" else []), action["href"]]
+        headers = [
+            word
+            for key, value in (action.get("header") or signed_in).items()
+            for word in ("-H", f"{key}: {value}")
+        ]
+        return [
+            *headers,
+            *(["--upload-file", str(file.path)] if operation == "upload" else []),
+            action["href"],
+        ]
 
     def _full(self, name: str) -> str:
         return f"bench/{name}-through-{len(self._nodes)}"
@@ -126,7 +141,8 @@ class ClusterSite:
 
 @contextmanager
 def cluster(folder: Path, environment: Mapping[str, str]) -> Iterator[Callable[[int], ClusterSite]]:
-    """Runs three nodes with these additional variables. Yields a function that builds the site for clients that use N nodes."""
+    """Runs three nodes with these additional variables.
+    Yields a function that builds the site for clients that use N nodes."""
     made = _Cluster(folder, environment)
     try:
         made.start()
@@ -144,10 +160,14 @@ class _Cluster:
         self._authority = folder
         self._parent = Path(tempfile.mkdtemp(dir=folder))
         self._environment = {**os.environ, **environment}
-        self.https = urllib3.PoolManager(ca_certs=str(folder / authority.CA), timeout=60, retries=False)
+        self.https = urllib3.PoolManager(
+            ca_certs=str(folder / authority.CA), timeout=60, retries=False
+        )
         first = free_port_range(NODES)
         self.nodes = [
-            ClusterNode(f"node-{number}", port, self._parent / f"{HOST}-{port}", f"https://{HOST}:{port}")
+            ClusterNode(
+                f"node-{number}", port, self._parent / f"{HOST}-{port}", f"https://{HOST}:{port}"
+            )
             for number, port in enumerate(range(first, first + NODES), 1)
         ]
 
@@ -159,7 +179,12 @@ class _Cluster:
             authority.issue(node.folder, [HOST])
             node.config.write_text(f"ssh_port = {node.port + SSH_ABOVE}\n{node.config.read_text()}")
             processes.start(node, environ=self._environment)
-        wait(lambda: all(map(self._is_ready, self.nodes)), 120, "the nodes with TLS accept writes", 0.2)
+        wait(
+            lambda: all(map(self._is_ready, self.nodes)),
+            120,
+            "the nodes with TLS accept writes",
+            0.2,
+        )
 
     def command(self, *arguments: str) -> Any:
         """Runs a command as an operator, and returns its result."""
@@ -167,7 +192,14 @@ class _Cluster:
 
     def _run(self, *arguments: str) -> Any:
         command = [sys.executable, "-P", "-m", "node", *arguments, "--json"]
-        done = subprocess.run(command, cwd=self._parent, env=self._environment, capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            command,
+            cwd=self._parent,
+            env=self._environment,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         if done.returncode:
             raise SystemExit(f"gitquorum {' '.join(arguments)} failed: {done.stderr}{done.stdout}")
         return json.loads(done.stdout)

@@ -1,4 +1,5 @@
-"""The program of ``helm test``. It succeeds if a node that accepts pushes answers at each URL among its arguments."""
+"""The program of ``helm test``.
+It succeeds if a node that accepts pushes answers at each URL among its arguments."""
 
 import ssl
 import sys
@@ -16,7 +17,9 @@ def problem_at(url: str) -> str:
     tls = ssl.create_default_context()
     tls.load_verify_locations("/mnt/ca/ca.pem")
     try:
-        build_opener(ProxyHandler({}), HTTPSHandler(context=tls)).open(f"{url}/readyz?role=write", timeout=TIMEOUT_S).close()
+        build_opener(ProxyHandler({}), HTTPSHandler(context=tls)).open(
+            f"{url}/readyz?role=write", timeout=TIMEOUT_S
+        ).close()
     except (OSError, HTTPException) as error:
         return str(error)
     return ""

@@ -1,8 +1,9 @@
 """Restarts a release's pods after a change, one at a time and never while another one is down.
 
-Kubernetes' own rolling update cannot promise that here. Founding needs ``podManagementPolicy: Parallel``, and with it the
-controller deletes the highest pod without looking at the lower ones. So the StatefulSet is ``OnDelete``, and this program
-evicts its outdated pods. The API server checks each eviction against the disruption budget.
+Kubernetes' own rolling update cannot promise that here. Founding needs
+``podManagementPolicy: Parallel``, and with it the controller deletes the highest pod without
+looking at the lower ones. So the StatefulSet is ``OnDelete``, and this program evicts its outdated
+pods. The API server checks each eviction against the disruption budget.
 
 It uses only the standard library, so it runs in the image of any release.
 """
@@ -21,7 +22,8 @@ from typing import Any
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 DONE = Path("/tmp/done")
-"""Exists once the update is complete. The readiness probe looks for it, which makes ``helm upgrade --wait`` wait."""
+"""Exists once the update is complete.
+The readiness probe looks for it, which makes ``helm upgrade --wait`` wait."""
 POLL_S = 2.0
 TIMEOUT_S = 10.0
 
@@ -35,10 +37,13 @@ class Pod:
 
 
 def next_to_restart(pods: Sequence[Pod]) -> Pod | None:
-    """A pod that is down goes first, because the update may be its repair. An updated pod that is down stops the update."""
+    """A pod that is down goes first, because the update may be its repair.
+    An updated pod that is down stops the update."""
     if any(not pod.ready and not pod.outdated for pod in pods):
         return None
-    return max((pod for pod in reversed(pods) if pod.outdated), key=lambda pod: not pod.ready, default=None)
+    return max(
+        (pod for pod in reversed(pods) if pod.outdated), key=lambda pod: not pod.ready, default=None
+    )
 
 
 class Updater:
@@ -51,7 +56,9 @@ class Updater:
 
     def step(self) -> str:
         """Evicts at most one pod, and returns a line for the log."""
-        group = self._call("GET", f"/apis/apps/v1/namespaces/{self._namespace}/statefulsets/{self._release}")
+        group = self._call(
+            "GET", f"/apis/apps/v1/namespaces/{self._namespace}/statefulsets/{self._release}"
+        )
         metadata = group["metadata"]
         spec = group["spec"]
         status = group["status"]
@@ -71,22 +78,34 @@ class Updater:
             return f"waiting for {', '.join(pod.name for pod in pods if not pod.ready)} to be ready"
         if time.monotonic() - self._changed_at < spec.get("minReadySeconds", 0):
             return f"{pod.name} is next"
-        eviction = {"metadata": {"name": pod.name}, "deleteOptions": {"preconditions": {"uid": pod.uid}}}
+        eviction = {
+            "metadata": {"name": pod.name},
+            "deleteOptions": {"preconditions": {"uid": pod.uid}},
+        }
         path = f"/api/v1/namespaces/{self._namespace}/pods/{pod.name}/eviction"
         self._call("POST", path, {"apiVersion": "policy/v1", "kind": "Eviction", **eviction})
         return f"restarting {pod.name}"
 
     def _pods(self, count: int, revision: str) -> list[Pod]:
-        """In order. A pod that is absent or terminating counts as updated, because its successor will be."""
+        """In order.
+        A pod that is absent or terminating counts as updated, because its successor will be."""
         selector = f"app.kubernetes.io/name=gitquorum,app.kubernetes.io/instance={self._release}"
-        listed = self._call("GET", f"/api/v1/namespaces/{self._namespace}/pods?labelSelector={selector}")["items"]
-        pods = {name: Pod(name, "", False, False) for name in (f"{self._release}-{number}" for number in range(count))}
+        listed = self._call(
+            "GET", f"/api/v1/namespaces/{self._namespace}/pods?labelSelector={selector}"
+        )["items"]
+        pods = {
+            name: Pod(name, "", False, False)
+            for name in (f"{self._release}-{number}" for number in range(count))
+        }
         for each in listed:
             metadata = each["metadata"]
             conditions = each["status"].get("conditions", ())
             if metadata["name"] in pods and "deletionTimestamp" not in metadata:
                 outdated = metadata["labels"]["controller-revision-hash"] != revision
-                ready = any((condition["type"], condition["status"]) == ("Ready", "True") for condition in conditions)
+                ready = any(
+                    (condition["type"], condition["status"]) == ("Ready", "True")
+                    for condition in conditions
+                )
                 pods[metadata["name"]] = Pod(metadata["name"], metadata["uid"], outdated, ready)
         return list(pods.values())
 
@@ -95,8 +114,12 @@ class Updater:
         host = os.environ["KUBERNETES_SERVICE_HOST"]
         port = int(os.environ["KUBERNETES_SERVICE_PORT"])
         tls = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 sets it, and older clusters' certificates do not comply
-        headers = {"Authorization": f"Bearer {(ACCOUNT / 'token').read_text().strip()}", "Content-Type": "application/json"}
+        # Python 3.13 sets it, and older clusters' certificates do not comply.
+        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        headers = {
+            "Authorization": f"Bearer {(ACCOUNT / 'token').read_text().strip()}",
+            "Content-Type": "application/json",
+        }
         connection = HTTPSConnection(host, port, timeout=TIMEOUT_S, context=tls)
         try:
             connection.request(method, path, json.dumps(body) if body else None, headers)
@@ -110,7 +133,8 @@ class Updater:
 
 
 def main() -> None:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # process 1 ignores a signal that has no handler
+    # Process 1 ignores a signal that has no handler.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     updater = Updater(os.environ["RELEASE"], os.environ["CHECKSUM"])
     last = ""
     while True:

@@ -1,9 +1,10 @@
 """Lets a client make an edit depend on what it has read.
 
-A merge patch that sets a role or a flag, or that removes something, means the same whatever the record holds. Other patches do
-not. A patch of a credential or a rule is merged into the present entry, and a login's label can pass to another. The *basis*
-of a patch is a digest of those entries. The client computes it from what it has read, and the node from the record that it is
-about to change. Other settings do not count, so a busy record does not keep an edit from being made.
+A merge patch that sets a role or a flag, or that removes something, means the same whatever the
+record holds. Other patches do not. A patch of a credential or a rule is merged into the present
+entry, and a login's label can pass to another. The *basis* of a patch is a digest of those entries.
+The client computes it from what it has read, and the node from the record that it is about to
+change. Other settings do not count, so a busy record does not keep an edit from being made.
 """
 
 import json
@@ -26,12 +27,19 @@ _SECRETS = ("secret", "sha256")
 
 class BasisChanged(RecordRefused):
     def __init__(self) -> None:
-        super().__init__("another request has changed these settings since they were read, so nothing was written")
+        super().__init__(
+            "another request has changed these settings since they were read, "
+            "so nothing was written"
+        )
 
 
 def basis_of(patch: Json, read: Callable[[str], Json | None]) -> str:
     """``read`` returns a record as ``GET /access`` shows it."""
-    found = [list(_depended_on(name, wish, read(name) or {})) for name, wish in patch.items() if isinstance(wish, dict)]
+    found = [
+        list(_depended_on(name, wish, read(name) or {}))
+        for name, wish in patch.items()
+        if isinstance(wish, dict)
+    ]
     return sha256(json.dumps(found, sort_keys=True).encode()).hexdigest()[:32]
 
 
@@ -41,20 +49,30 @@ def present_basis(access: AccessState, patch: Json) -> str:
         tokens = patch[name].get("tokens")
         if record is None:
             return None
-        return as_json(parts.excerpt(record, {"tokens": tokens if isinstance(tokens, dict) else ()}), hashes=False)
+        return as_json(
+            parts.excerpt(record, {"tokens": tokens if isinstance(tokens, dict) else ()}),
+            hashes=False,
+        )
 
     return basis_of(patch, read)
 
 
 def require_basis(access: AccessState, patch: Json, basis: str) -> None:
-    """Raises ``BasisChanged``, unless ``basis`` is empty or still holds. The edit itself refuses an owner's former name, with
-    a better reason."""
-    if basis and basis != present_basis(access, patch) and all(access.present_owner(name) == name for name in patch):
+    """Raises ``BasisChanged``, unless ``basis`` is empty or still holds. The edit itself refuses an
+    owner's former name, with a better reason."""
+    if (
+        basis
+        and basis != present_basis(access, patch)
+        and all(access.present_owner(name) == name for name in patch)
+    ):
         raise BasisChanged
 
 
-def with_bases(steps: Iterable[dict[str, Any]], records: Mapping[str, Json]) -> Iterator[tuple[dict[str, Any], str]]:
-    """Yields consecutive patches with their bases. Only the logins of an account may depend on an earlier step."""
+def with_bases(
+    steps: Iterable[dict[str, Any]], records: Mapping[str, Json]
+) -> Iterator[tuple[dict[str, Any], str]]:
+    """Yields consecutive patches with their bases.
+    Only the logins of an account may depend on an earlier step."""
     known = dict(records)
     for step in steps:
         yield step, basis_of(step, known.get)
@@ -72,7 +90,11 @@ def _depended_on(name: str, wish: Json, record: Json) -> Iterator[object]:
         entries = wish.get(field)
         if isinstance(entries, dict):
             held = record.get(field, {})
-            yield from (_public(held.get(label)) for label, entry in sorted(entries.items()) if entry is not None)
+            yield from (
+                _public(held.get(label))
+                for label, entry in sorted(entries.items())
+                if entry is not None
+            )
 
 
 def _public(entry: Json | None) -> Json | None:

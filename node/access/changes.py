@@ -1,4 +1,5 @@
-"""Lists what an edit changes, by comparing the records that it reads and writes. Previews and results both come from here."""
+"""Lists what an edit changes, by comparing the records that it reads and writes.
+Previews and results both come from here."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -14,13 +15,15 @@ _OF_ENTRIES = frozenset({"members", "grants", "protect", "tokens", "keys", "jobs
 
 @dataclass(frozen=True, slots=True)
 class SettingChange:
-    """A change of one setting, or of one of its entries. The values are JSON without secrets, and ``None`` means absent."""
+    """A change of one setting, or of one of its entries.
+    The values are JSON without secrets, and ``None`` means absent."""
 
     record: str
     setting: str
     """The record's field. It is empty if a whole hook is added or removed."""
     name: str
-    """The member, grantee, pattern, credential or issuer. It is empty for a setting that has no entries."""
+    """The member, grantee, pattern, credential or issuer.
+    It is empty for a setting that has no entries."""
     before: Any
     after: Any
     trashed: str = ""
@@ -28,11 +31,18 @@ class SettingChange:
 
 
 def changes_of(access: AccessState, changed: Mapping[str, Record | None]) -> list[SettingChange]:
-    return [each for name, after in changed.items() for each in between(name, access.record(name), after)]
+    return [
+        each
+        for name, after in changed.items()
+        for each in between(name, access.record(name), after)
+    ]
 
 
-def between(name: str, before: Record | None, after: Record | None, trashed: str = "") -> Iterator[SettingChange]:
-    """Reads only the changed entries of a part. A part that is dropped as a whole is one change, from its number of entries."""
+def between(
+    name: str, before: Record | None, after: Record | None, trashed: str = ""
+) -> Iterator[SettingChange]:
+    """Reads only the changed entries of a part.
+    A part that is dropped as a whole is one change, from its number of entries."""
     for field, part in parts_of(before).items():
         if field not in parts_of(after):
             yield SettingChange(name, field, "", part.count, None, trashed)
@@ -41,17 +51,25 @@ def between(name: str, before: Record | None, after: Record | None, trashed: str
         yield SettingChange(name, "", "", old or None, new or None)
         return
     for setting in sorted(old.keys() | new.keys()):
-        was, now = (each.get(setting, {}) if setting in _OF_ENTRIES else {"": each.get(setting)} for each in (old, new))
+        was, now = (
+            each.get(setting, {}) if setting in _OF_ENTRIES else {"": each.get(setting)}
+            for each in (old, new)
+        )
         for entry in sorted(was.keys() | now.keys()):
             if was.get(entry) != now.get(entry):
-                yield SettingChange(name, setting, entry, _public(was.get(entry)), _public(now.get(entry)), trashed)
+                yield SettingChange(
+                    name, setting, entry, _public(was.get(entry)), _public(now.get(entry)), trashed
+                )
 
 
 def _settings(record: Record | None) -> dict[str, Any]:
     """Logins are listed by issuer, because their labels change when another login is removed."""
     shown = for_logs(record, hashes=True) if record else {}
     if linked := shown.get("links"):
-        shown["links"] = {issuer: sorted(links.at(linked, issuer).values()) for issuer in map(links.issuer_of, linked)}
+        shown["links"] = {
+            issuer: sorted(links.at(linked, issuer).values())
+            for issuer in map(links.issuer_of, linked)
+        }
     return shown
 
 

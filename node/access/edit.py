@@ -1,13 +1,13 @@
 """Applies changes to access records. Any number of records change in one atomic step.
 
-A change is a merge patch (RFC 7396), keyed by record name. Two people who change different fields of one record therefore do
-not overwrite each other's work:
+A change is a merge patch (RFC 7396), keyed by record name. Two people who change different fields
+of one record therefore do not overwrite each other's work:
 
     {"acme/web": {"public": true, "grants": {"dave": null}}, "bob": null}
 
-The caller first checks ``right_for`` on each name with ``rules.decide``, because errors from this module reveal record
-contents. The caller stores the result only if the records still match the ``AccessState`` that it has read; otherwise it
-retries with a newer one.
+The caller first checks ``right_for`` on each name with ``rules.decide``, because errors from this
+module reveal record contents. The caller stores the result only if the records still match the
+``AccessState`` that it has read; otherwise it retries with a newer one.
 """
 
 from collections import Counter
@@ -58,12 +58,14 @@ ENTRIES_MAX: Mapping[Field, tuple[int, str]] = {
     "grants": (50_000, "grant roles to groups instead"),
     "tokens": (10_000, "revoke unused ones, or give jobs shorter lifetimes"),
 }
-"""How many entries a field may have, and what to do beyond that. An export holds a whole record in memory."""
+"""How many entries a field may have, and what to do beyond that.
+An export holds a whole record in memory."""
 CHANGED_ENTRIES_MAX = 20_000
 """Each changed entry of a part is a ref update, and a write may have only 25,000 of those."""
 CHANGED_MAX = 500
 CHANGED_BYTES_MAX = 256 * 1024
-"""Limits the total size of the records changed by one request, because all nodes read those records at the same moment."""
+"""Limits the total size of the records changed by one request, because all nodes read those records
+at the same moment."""
 
 Given = TypeVar("Given", Job, Key)
 Changed = dict[str, Record | None]
@@ -86,7 +88,8 @@ class HookAbsent(RecordRefused):
 
 
 class LoginTaken(RecordRefused):
-    """The login is linked to another account. The message names that account, so only cluster admins may see it."""
+    """The login is linked to another account.
+    The message names that account, so only cluster admins may see it."""
 
 
 class KeyTaken(RecordRefused):
@@ -94,13 +97,15 @@ class KeyTaken(RecordRefused):
 
     def __init__(self, holder: str) -> None:
         super().__init__(
-            "this SSH key is already in use, and a key can have only one holder: create another, or ask a cluster admin"
+            "this SSH key is already in use, and a key can have only one holder: create another, "
+            "or ask a cluster admin"
         )
         self.holder = holder
 
 
 def edited(access: AccessState, patch: Mapping[str, object]) -> Changed:
-    """Returns the records that ``patch`` changes, omitting those that stay the same. ``storable`` prepares them for writing.
+    """Returns the records that ``patch`` changes, omitting those that stay the same. ``storable``
+    prepares them for writing.
 
     Raises:
         RecordRefused, NameRefused: nothing may be changed; the message says what to do.
@@ -131,38 +136,62 @@ def edited(access: AccessState, patch: Mapping[str, object]) -> Changed:
 
 
 def storable(
-    changed: Changed, level: int, new_id: Callable[[], str], before: Callable[[str], Record | None] = lambda _: None
+    changed: Changed,
+    level: int,
+    new_id: Callable[[], str],
+    before: Callable[[str], Record | None] = lambda _: None,
 ) -> dict[RefName, bytes | None]:
-    """Returns the tags to write, after moving long fields to parts if the cluster level allows. Raises ``RecordRefused``."""
+    """Returns the tags to write, after moving long fields to parts if the cluster level allows.
+    Raises ``RecordRefused``."""
     if Feature.PARTS.allowed_at(level):
-        changed = {name: record and parts.split(record, new_id, before(name)) for name, record in changed.items()}
+        changed = {
+            name: record and parts.split(record, new_id, before(name))
+            for name, record in changed.items()
+        }
     tags = parts.tags_of(changed)
     if len(tags) > CHANGED_ENTRIES_MAX:
-        raise RecordRefused(f"the change writes over {CHANGED_ENTRIES_MAX} members, grants and tokens: use several requests")
+        raise RecordRefused(
+            f"the change writes over {CHANGED_ENTRIES_MAX} members, grants and tokens: "
+            "use several requests"
+        )
     return tags
 
 
 def new_hook(
-    access: AccessState, name: HookName, url: str, repos: Sequence[str], by: str, now_ms: int, format_: Format | None = None
+    access: AccessState,
+    name: HookName,
+    url: str,
+    repos: Sequence[str],
+    by: str,
+    now_ms: int,
+    format_: Format | None = None,
 ) -> Hook:
-    """Builds a hook. The caller must first check that the creator has ``ADMIN`` on ``repos``. Raises ``RecordRefused``."""
+    """Builds a hook. The caller must first check that the creator has ``ADMIN`` on ``repos``.
+    Raises ``RecordRefused``."""
     try:
         hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms, format_)
     except ValueError as error:
         raise RecordRefused(str(error)) from error
     old = access.hook(name)
     if (old and not old.ended) or tag_of(name) in access.unreadable:
-        raise HookExists(f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, or remove the old hook")
+        raise HookExists(
+            f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, "
+            "or remove the old hook"
+        )
     return hook
 
 
-def stamped(access: AccessState, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
-    """Sets the author (``by``) of each added or changed CI job and SSH key. A cluster admin may specify a different author,
-    which imports need to do."""
+def stamped(
+    access: AccessState, changed: Changed, by: str, *, cluster_admin: bool = False
+) -> Changed:
+    """Sets the author (``by``) of each added or changed CI job and SSH key. A cluster admin may
+    specify a different author, which imports need to do."""
 
     def stamp(before: Mapping[str, Given], after: Mapping[str, Given]) -> dict[str, Given]:
         return {
-            label: each if each == before.get(label) or (cluster_admin and each.by) else msgspec.structs.replace(each, by=by)
+            label: each
+            if each == before.get(label) or (cluster_admin and each.by)
+            else msgspec.structs.replace(each, by=by)
             for label, each in after.items()
         }
 
@@ -170,29 +199,42 @@ def stamped(access: AccessState, changed: Changed, by: str, *, cluster_admin: bo
         if isinstance(after, RepositoryRecord):
             after = msgspec.structs.replace(after, jobs=stamp(access.named(name).jobs, after.jobs))
         if isinstance(after, User | RepositoryRecord):
-            changed[name] = msgspec.structs.replace(after, keys=stamp(keys_of(access.records.get(name)), after.keys))
+            changed[name] = msgspec.structs.replace(
+                after, keys=stamp(keys_of(access.records.get(name)), after.keys)
+            )
             if changed[name] == access.records.get(name):
                 del changed[name]
     return changed
 
 
 def adds_unique(access: AccessState, changed: Changed) -> bool:
-    """Whether the change gives a record something that no other may have: an SSH key, a login or the name of a team."""
-    return any(_unique(after) - _unique(access.records.get(name)) for name, after in changed.items())
+    """Whether the change gives a record something that no other may have: an SSH key, a login or
+    the name of a team."""
+    return any(
+        _unique(after) - _unique(access.records.get(name)) for name, after in changed.items()
+    )
 
 
 def authority(access: AccessState, changed: Changed, caller: str) -> dict[RefName, bytes]:
-    """Returns the caller's own record if the change is to another cluster admin, who may be locking the caller out at the same
-    moment. Writing that record back unchanged lets only one of the two succeed. Other admins cannot revoke each other through
-    different records."""
+    """Returns the caller's own record if the change is to another cluster admin, who may be locking
+    the caller out at the same moment. Writing that record back unchanged lets only one of the two
+    succeed. Other admins cannot revoke each other through different records."""
     others = (access.user(name) for name in changed if caller not in changed)
-    found = access.stored(tag_of(caller)) if access.user(caller) and any(each and each.admin for each in others) else None
+    found = (
+        access.stored(tag_of(caller))
+        if access.user(caller) and any(each and each.admin for each in others)
+        else None
+    )
     return {tag_of(caller): found.blob} if found else {}
 
 
 def _unique(record: Record | None) -> set[object]:
     logins = subjects_of(record) if isinstance(record, User) else ()
-    teams = [(record.team.organization, record.team.name)] if isinstance(record, Group) and record.team else ()
+    teams = (
+        [(record.team.organization, record.team.name)]
+        if isinstance(record, Group) and record.team
+        else ()
+    )
     return {*fingerprints_of(record), *logins, *teams}
 
 
@@ -207,7 +249,8 @@ def check_issuers(access: AccessState, changed: Changed, known: Sequence[str]) -
 
 
 def right_for(access: AccessState, by: Credential, patch: Mapping[str, object]) -> Right:
-    """Returns the right required on each patched record. ``READ`` lets an account's token revoke itself and its predecessor."""
+    """Returns the right required on each patched record.
+    ``READ`` lets an account's token revoke itself and its predecessor."""
     held = access.token(by.sha256)
     if held and access.user(held.holder):
         for names in ([held.name], [held.name, f"{held.name}~"]):
@@ -217,16 +260,21 @@ def right_for(access: AccessState, by: Credential, patch: Mapping[str, object]) 
 
 
 def needs_cluster_admin(access: AccessState, changed: Changed) -> bool:
-    """Whether the change needs a cluster admin. Only a cluster admin may add or remove accounts and groups, change account
-    flags or quotas, link logins, add externally generated tokens, or write a hook (which could name any creator)."""
-    return any(_needs_cluster_admin(*parts.excerpts(access.record(name), after)) for name, after in changed.items())
+    """Whether the change needs a cluster admin. Only a cluster admin may add or remove accounts and
+    groups, change account flags or quotas, link logins, add externally generated tokens, or write a
+    hook (which could name any creator)."""
+    return any(
+        _needs_cluster_admin(*parts.excerpts(access.record(name), after))
+        for name, after in changed.items()
+    )
 
 
 def _needs_cluster_admin(before: Record | None, after: Record | None) -> bool:
     if quota_of(before) != quota_of(after):
         return True
     match before, after:
-        case Group(team=old), Group(team=new):  # a group with a team's name would receive the grants meant for that team
+        case Group(team=old), Group(team=new):
+            # A group with a team's name would receive the grants meant for that team.
             return (old and (old.organization, old.name)) != (new and (new.organization, new.name))
         case Hook(), None:
             return False
@@ -263,21 +311,31 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
         if name in RESERVED:
             raise RecordRefused(f"{name} is reserved: choose another name")
         if not isinstance(wish, dict) or "kind" not in wish:
-            advice = f"check the spelling, or add it with gitquorum user add {name} or gitquorum group add {name}"
+            advice = (
+                f"check the spelling, or add it with gitquorum user add {name} or gitquorum "
+                f"group add {name}"
+            )
             raise RecordRefused(f"there is no account or group {name}: {advice}")
     wish = visibility.completed(wish) if "/" in name else wish
     fields = wish if isinstance(wish, dict) else {}
     if "parts" in fields:
-        raise RecordRefused(f"{name}: the field parts cannot be set: change members, grants or tokens instead")
+        raise RecordRefused(
+            f"{name}: the field parts cannot be set: change members, grants or tokens instead"
+        )
     named = {field: [*value] for field, value in fields.items() if isinstance(value, dict)}
-    labels = [label for field in ("tokens", "keys", "jobs", "links") for label in named.get(field, ())]  # they must all differ
+    # They must all differ.
+    labels = [
+        label for field in ("tokens", "keys", "jobs", "links") for label in named.get(field, ())
+    ]
     known = before and parts.excerpt(before, {**named, "tokens": labels})
     try:
         after = decode(name, msgspec.json.encode(merged(msgspec.to_builtins(known), wish)))
     except RecursionError as error:
         raise RecordRefused(f"the settings of {name} are nested too deeply") from error
     if before is not None and type(after) is not type(before):
-        raise RecordRefused(f"{name} exists already as a different kind (account or group): choose another name")
+        raise RecordRefused(
+            f"{name} exists already as a different kind (account or group): choose another name"
+        )
     patched = collections_of(after)
     kept = {
         field: entries.changed({key: patched[field].get(key) for key in named.get(field, ())})
@@ -288,25 +346,36 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
 
 
 def _check(access: AccessState, changed: Changed) -> None:
-    """Checks the constraints that involve several records. Removals are not checked, so that a right can always be revoked."""
+    """Checks the constraints that involve several records.
+    Removals are not checked, so that a right can always be revoked."""
     _check_hooks(access, changed)
     _check_keys(access, changed)
     excerpts = {name: parts.excerpts(access.record(name), after) for name, after in changed.items()}
-    secrets = Counter(token.sha256 for _, after in excerpts.values() for token in tokens_of(after).values())
+    secrets = Counter(
+        token.sha256 for _, after in excerpts.values() for token in tokens_of(after).values()
+    )
     for name, (before, after) in excerpts.items():
         _check_size(name, access.record(name), changed[name])
         for label, token in tokens_of(after).items():
             if token == tokens_of(before).get(label):
                 continue
-            if secrets[token.sha256] > 1 or _is_held_elsewhere(access, changed, token.sha256, (name, label)):
-                raise RecordRefused(f"the token {name}/{label} has the same secret as another token: create a new one")
+            if secrets[token.sha256] > 1 or _is_held_elsewhere(
+                access, changed, token.sha256, (name, label)
+            ):
+                raise RecordRefused(
+                    f"the token {name}/{label} has the same secret as another token: "
+                    "create a new one"
+                )
         if isinstance(after, User):
             _check_links(access, changed, name, subjects_of(after) - subjects_of(before))
         _check_mentions(access, changed, name, before, after)
 
 
-def _is_held_elsewhere(access: AccessState, changed: Changed, sha256: str, place: tuple[str, str]) -> bool:
-    """Whether another token has this secret after the change. Undeleting cannot check all tokens of a part, so those count."""
+def _is_held_elsewhere(
+    access: AccessState, changed: Changed, sha256: str, place: tuple[str, str]
+) -> bool:
+    """Whether another token has this secret after the change.
+    Undeleting cannot check all tokens of a part, so those count."""
     held = access.token(sha256)
     if held is None:
         return access.is_in_trash(sha256)
@@ -314,19 +383,27 @@ def _is_held_elsewhere(access: AccessState, changed: Changed, sha256: str, place
     return (held.holder, held.name) != place and kept is not None and kept.sha256 == sha256
 
 
-def _check_mentions(access: AccessState, changed: Changed, name: str, before: Record | None, after: Record | None) -> None:
+def _check_mentions(
+    access: AccessState, changed: Changed, name: str, before: Record | None, after: Record | None
+) -> None:
     """Checks that new members are accounts, and that other new names are accounts or groups."""
-    members = collections_of(after).get("members", {}).keys() - collections_of(before).get("members", {}).keys()
+    members = (
+        collections_of(after).get("members", {}).keys()
+        - collections_of(before).get("members", {}).keys()
+    )
     for other in sorted(members | (mentioned(after) - mentioned(before))):
         record = changed[other] if other in changed else access.record(other)
         if isinstance(record, Group) and other in members:
             raise RecordRefused(
-                f"groups cannot be nested: add the members of the group {other} to {name}, or grant {other} roles of its own"
+                f"groups cannot be nested: add the members of the group {other} to {name}, "
+                f"or grant {other} roles of its own"
             )
         if not isinstance(record, User | Group):
             words = "account" if other in members else "account or group"
             advice = "it was removed" if isinstance(record, Removed) else "check the spelling"
-            raise RecordRefused(f"{name} cannot refer to {other}, because there is no such {words}: {advice}")
+            raise RecordRefused(
+                f"{name} cannot refer to {other}, because there is no such {words}: {advice}"
+            )
 
 
 def new_patterns(access: AccessState, changed: Changed) -> list[str]:
@@ -338,7 +415,9 @@ def new_patterns(access: AccessState, changed: Changed) -> list[str]:
 def _check_hooks(access: AccessState, changed: Changed) -> None:
     for pattern, added in Counter(new_patterns(access, changed)).items():
         if len(of_pattern(access, pattern)) + added > IMPORTED_MAX:
-            raise RecordRefused(f"{pattern} cannot have more than {IMPORTED_MAX} hooks: remove a hook")
+            raise RecordRefused(
+                f"{pattern} cannot have more than {IMPORTED_MAX} hooks: remove a hook"
+            )
 
 
 def _check_keys(access: AccessState, changed: Changed) -> None:
@@ -358,7 +437,10 @@ def _check_keys(access: AccessState, changed: Changed) -> None:
                 public_key(key.key)
             except ValueError as error:
                 raise RecordRefused(str(error)) from error
-            others = [*holders[key.fingerprint], *(set(access.key_holders(key.fingerprint)) - changed.keys())]
+            others = [
+                *holders[key.fingerprint],
+                *(set(access.key_holders(key.fingerprint)) - changed.keys()),
+            ]
             others.remove(name)
             if name in others:
                 raise RecordRefused(f"this SSH key already belongs to {name}, under another name")
@@ -366,14 +448,18 @@ def _check_keys(access: AccessState, changed: Changed) -> None:
                 raise KeyTaken(others[0])
 
 
-def _check_links(access: AccessState, changed: Changed, name: str, subjects: set[tuple[str, str]]) -> None:
+def _check_links(
+    access: AccessState, changed: Changed, name: str, subjects: set[tuple[str, str]]
+) -> None:
     """Checks that each login is linked to only one account."""
     for issuer, subject in subjects:
         for other in (set(access.subject_holders(issuer, subject)) | changed.keys()) - {name}:
             record = changed[other] if other in changed else access.records.get(other)
             if isinstance(record, User) and (issuer, subject) in subjects_of(record):
                 command = links.command(f"user unlink {other} {issuer}", subject)
-                raise LoginTaken(f"{other} has this login already; to unlink it, run {command} first")
+                raise LoginTaken(
+                    f"{other} has this login already; to unlink it, run {command} first"
+                )
 
 
 def _check_size(name: str, before: Record | None, after: Record | None) -> None:
@@ -383,7 +469,11 @@ def _check_size(name: str, before: Record | None, after: Record | None) -> None:
         most, advice = ENTRIES_MAX[field]
         if len(entries) > max(most, len(collections_of(before).get(field, ()))):
             raise RecordRefused(f"{name} can have at most {most} {field}: {advice}")
-    if size_of(with_fields(after, {field: {} for field in collections_of(after)})) > RECORD_BYTES_MAX:
+    if (
+        size_of(with_fields(after, {field: {} for field in collections_of(after)}))
+        > RECORD_BYTES_MAX
+    ):
         raise RecordRefused(
-            f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: remove unused keys, CI jobs or protection rules"
+            f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: remove unused keys, "
+            "CI jobs or protection rules"
         )

@@ -1,4 +1,5 @@
-"""A record's members, grants or tokens, when they are stored outside the record (``parts.py``). Entries are read on demand."""
+"""A record's members, grants or tokens, when they are stored outside the record (``parts.py``).
+Entries are read on demand."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -33,7 +34,8 @@ class Part(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Random, so that a later holder of the record's name inherits no entry."""
     count: Annotated[int, msgspec.Meta(ge=0)] = 0
     revision: int = 0
-    """Increases whenever entries change, so that the record's compare-and-set also covers its entries."""
+    """Increases whenever entries change, so that the record's compare-and-set also covers its
+    entries."""
 
 
 class PartEntry(NamedTuple):
@@ -63,7 +65,8 @@ class Source(Protocol):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Entries(Mapping[str, Value]):
-    """The entries of one part, in the order of their keys. An unreadable entry counts as absent, so it grants nothing."""
+    """The entries of one part, in the order of their keys.
+    An unreadable entry counts as absent, so it grants nothing."""
 
     of: Field
     part: Part
@@ -74,13 +77,22 @@ class Entries(Mapping[str, Value]):
 
     def changed(self, changes: Mapping[str, Value | None]) -> "Entries[Value]":
         """Returns the entries with these changes, in which ``None`` removes an entry."""
-        blobs = {key: None if value is None else msgspec.json.encode(value) for key, value in changes.items()}
+        blobs = {
+            key: None if value is None else msgspec.json.encode(value)
+            for key, value in changes.items()
+        }
         old = {key: self._blob(key) for key in blobs}
         edits = {key: blob for key, blob in blobs.items() if blob != old[key]}
         if not edits:
             return self
-        count = self.part.count + sum((blob is not None) - (old[key] is not None) for key, blob in edits.items())
-        return replace(self, part=Part(self.part.id, count, self.part.revision + 1), edits={**self.edits, **edits})
+        count = self.part.count + sum(
+            (blob is not None) - (old[key] is not None) for key, blob in edits.items()
+        )
+        return replace(
+            self,
+            part=Part(self.part.id, count, self.part.revision + 1),
+            edits={**self.edits, **edits},
+        )
 
     def after(self, start: str) -> Iterator[tuple[str, Value]]:
         """Yields the entries whose keys sort after ``start``."""
@@ -90,12 +102,15 @@ class Entries(Mapping[str, Value]):
                 yield key, value
 
     def _stored_keys(self, start: str) -> Iterator[str]:
-        while self.source is not None and (keys := self.source.entry_keys(self.part.id, start, PAGE)):
+        while self.source is not None and (
+            keys := self.source.entry_keys(self.part.id, start, PAGE)
+        ):
             yield from keys
             start = keys[-1]
 
     def _blob(self, key: str) -> bytes | None:
-        if key in self.edits or self.source is None or "%" in key:  # "%" is the escape character in tags, never in keys
+        # "%" is the escape character in tags, never in keys.
+        if key in self.edits or self.source is None or "%" in key:
             return self.edits.get(key)
         return self.source.entry(entry_tag(self.of, self.part.id, key))
 
@@ -119,7 +134,11 @@ class Entries(Mapping[str, Value]):
     def __eq__(self, other: object) -> bool:
         if isinstance(other, Entries):
             return (self.part, self.edits) == (other.part, other.edits)
-        return isinstance(other, Mapping) and len(other) == len(self) and all(self.get(key) == other[key] for key in other)
+        return (
+            isinstance(other, Mapping)
+            and len(other) == len(self)
+            and all(self.get(key) == other[key] for key in other)
+        )
 
     def __hash__(self) -> int:
         return hash(self.part)
@@ -139,7 +158,8 @@ def decode_value(of: Field, blob: bytes) -> Any:
 
 
 def entry_tag(of: Field, part: str, key: str) -> RefName:
-    """Returns an entry's tag. Git forbids ``~`` in a ref, and dots in some places, so both are escaped."""
+    """Returns an entry's tag.
+    Git forbids ``~`` in a ref, and dots in some places, so both are escaped."""
     return RefName(f"{PART_PREFIX}{of}/{part}/{key.replace('.', '%2E').replace('~', '%7E')}")
 
 
@@ -154,7 +174,8 @@ def decode_part_tag(tag: RefName, blob: bytes) -> PartEntry | Dropped:
 
 
 def dropped_tag(part: str) -> RefName:
-    """Returns the tag that exists while the entries of a part that nothing names any longer are being removed."""
+    """Returns the tag that exists while the entries of a part that nothing names any longer are
+    being removed."""
     return RefName(DROPPED_PREFIX + part)
 
 

@@ -1,8 +1,9 @@
 """Lists the webhooks that a caller may see, a page at a time, without reading the others.
 
-The admin of a repository or an owner sees each of its hooks, but none of a hook's other patterns. A listing first has the hooks
-that the caller made or whose owner it administers, by name. Then come those of the repositories that are granted to the caller,
-by repository. A cursor is accordingly the name of a hook or of a repository.
+The admin of a repository or an owner sees each of its hooks, but none of a hook's other patterns. A
+listing first has the hooks that the caller made or whose owner it administers, by name. Then come
+those of the repositories that are granted to the caller, by repository. A cursor is accordingly the
+name of a hook or of a repository.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,7 +19,8 @@ from node.access.state import AccessState
 from node.access.terms import Term
 
 GRANTS_MAX = 2000
-"""The number of granted repositories that one page examines. A page may therefore be short, or empty."""
+"""The number of granted repositories that one page examines.
+A page may therefore be short, or empty."""
 
 
 def visible(access: AccessState, who: Who, name: str, hook: Hook) -> Hook | None:
@@ -38,21 +40,35 @@ def manages(access: AccessState, who: Who, name: str) -> bool:
 
 def of_repository(access: AccessState, who: Who, repository: str) -> list[Named]:
     """Returns the visible hooks that cover the repository with this name."""
-    found = dict(each for pattern in patterns_of(repository) for each in of_pattern(access, pattern))
+    found = dict(
+        each for pattern in patterns_of(repository) for each in of_pattern(access, pattern)
+    )
     shown = _visible(access, who, sorted(found.items()))
-    return [(name, hook) for name, hook in shown if not set(hook.repos).isdisjoint(patterns_of(repository))]
+    return [
+        (name, hook)
+        for name, hook in shown
+        if not set(hook.repos).isdisjoint(patterns_of(repository))
+    ]
 
 
 def page(access: AccessState, who: Who, after: str, limit: int) -> tuple[list[Named], str | None]:
-    """Returns the hooks after a cursor, and the next cursor. The hooks of one granted repository share a page."""
+    """Returns the hooks after a cursor, and the next cursor.
+    The hooks of one granted repository share a page."""
     if administers(access, who, CLUSTER):
         return _by_name(access, who, access.names(Term.KIND, "hook", after), limit)
     holders = (who.holder, *access.groups_of(who.holder))
-    owners = {name for each in holders if administers(access, who, f"{each}/*") for name in access.names_of(each)}
+    owners = {
+        name
+        for each in holders
+        if administers(access, who, f"{each}/*")
+        for name in access.names_of(each)
+    }
     found: list[Named] = []
     if not after or after.startswith(PREFIX):
         owned = (access.names(Term.HOOK_OWNER, owner, after) for owner in owners)
-        found, following = _by_name(access, who, merge(access.names(Term.HOOK_MAKER, who.holder, after), *owned), limit)
+        found, following = _by_name(
+            access, who, merge(access.names(Term.HOOK_MAKER, who.holder, after), *owned), limit
+        )
         if following:
             return found, following
         after = "!"  # sorts before every repository
@@ -61,7 +77,8 @@ def page(access: AccessState, who: Who, after: str, limit: int) -> tuple[list[Na
         hooks = [
             (name, shown)
             for name, hook in of_pattern(access, repository)
-            if hook.by != who.holder and owners.isdisjoint(scope.partition("/")[0] for scope in hook.scopes)
+            if hook.by != who.holder
+            and owners.isdisjoint(scope.partition("/")[0] for scope in hook.scopes)
             if (shown := visible(access, who, name, hook)) and min(shown.repos) == repository
         ]
         if number == GRANTS_MAX or (found and len(found) + len(hooks) > limit):
@@ -71,7 +88,9 @@ def page(access: AccessState, who: Who, after: str, limit: int) -> tuple[list[Na
     return found, None
 
 
-def _by_name(access: AccessState, who: Who, candidates: Iterable[str], limit: int) -> tuple[list[Named], str | None]:
+def _by_name(
+    access: AccessState, who: Who, candidates: Iterable[str], limit: int
+) -> tuple[list[Named], str | None]:
     names = list(islice(_distinct(candidates), limit + 1))
     hooks = [(name, hook) for name in names[:limit] if (hook := access.hook(name))]
     return _visible(access, who, hooks), names[limit - 1] if len(names) > limit else None

@@ -1,10 +1,12 @@
-"""A webhook's record, which stores the hook's URL and the repositories and owners that it belongs to.
+"""A webhook's record, which stores the hook's URL and the repositories and owners that it belongs
+to.
 
-The record has each repository's present name, which changes in the same write as the repository's (``catalog/hook_edits.py``).
-A hook therefore stays with its repository, and its record still fits a cluster in which that repository has another ID.
+The record has each repository's present name, which changes in the same write as the repository's
+(``catalog/hook_edits.py``). A hook therefore stays with its repository, and its record still fits a
+cluster in which that repository has another ID.
 
-A URL must match one strict pattern, so that all libraries agree with this module about the URL's host. The URL's path may
-be a secret, so error messages never include the path.
+A URL must match one strict pattern, so that all libraries agree with this module about the URL's
+host. The URL's path may be a secret, so error messages never include the path.
 """
 
 import re
@@ -16,7 +18,8 @@ from node.access.ref_patterns import check_limit
 from node.protocol.model.names import NameRefused, check_owner, check_repo_id
 
 HookName = NewType("HookName", str)
-"""The name of a hook's record, such as ``hook:ci``. The names of accounts and repositories never contain a colon."""
+"""The name of a hook's record, such as ``hook:ci``.
+The names of accounts and repositories never contain a colon."""
 
 Format = Literal["github", "slack"]
 
@@ -30,7 +33,8 @@ PATTERNS_MAX = 20
 HOOKS_MAX = 20
 """The maximum number of hooks that can be added for one repository, for one owner, or for ``*``."""
 IMPORTED_MAX = 500
-"""The same limit for the records that a cluster admin imports. Earlier releases allowed this many hooks in all."""
+"""The same limit for the records that a cluster admin imports.
+Earlier releases allowed this many hooks in all."""
 SECRET_BYTES_MAX = 1024
 
 _URL = re.compile(
@@ -44,12 +48,13 @@ Milliseconds = Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
 
 
 class Deleted(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A deleted repository of a hook. The hook reports the deletion, and resumes if the repository leaves the trash."""
+    """A deleted repository of a hook.
+    The hook reports the deletion, and resumes if the repository leaves the trash."""
 
     name: str
     version: Annotated[int, msgspec.Meta(ge=0)]
-    """Tells this deletion from others of the same name. It is the version of the list's ``Transition`` or, if the cluster has
-    no list, the repository's version."""
+    """Tells this deletion from others of the same name. It is the version of the list's
+    ``Transition`` or, if the cluster has no list, the repository's version."""
     erased_ms: Milliseconds = 0
     """When the repository was erased, or 0 while it is in the trash."""
 
@@ -61,29 +66,42 @@ class Deleted(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
         return f"{self.name}@{self.version}"
 
 
-class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, tag_field="kind", tag="hook"):
+class Hook(
+    msgspec.Struct,
+    frozen=True,
+    forbid_unknown_fields=True,
+    omit_defaults=True,
+    tag_field="kind",
+    tag="hook",
+):
     """One webhook."""
 
     url: str
     repos: tuple[str, ...]
-    """The repositories that the hook covers, each written like ``acme/web``, ``acme/*`` or ``*``."""
+    """The repositories that the hook covers, each written like ``acme/web``, ``acme/*`` or
+    ``*``."""
     by: str
     """The account that created or adopted the hook, or ``OPERATOR``."""
     since: Milliseconds
-    """The creation time, in milliseconds since 1970. It distinguishes this hook from an earlier one with the same name."""
+    """The creation time, in milliseconds since 1970. It distinguishes this hook from an earlier one
+    with the same name."""
     format: Format | None = None
     """The payload format. ``None`` selects gitquorum's own."""
     secret: Annotated[str, msgspec.Meta(max_length=4 * SECRET_BYTES_MAX)] = ""
-    """The secret that the hook's creator chose, encrypted by ``crypto/hook_keys.py``. If it is empty, a secret is derived."""
+    """The secret that the hook's creator chose, encrypted by ``crypto/hook_keys.py``.
+    If it is empty, a secret is derived."""
     content_type: Literal["json", "form", ""] = "json"
-    """The body's encoding. As on GitHub, empty means ``form``. An empty value is kept, as Terraform expects to read it back."""
+    """The body's encoding. As on GitHub, empty means ``form``.
+    An empty value is kept, as Terraform expects to read it back."""
     active: bool = True
     """Whether events are sent. The events of an inactive hook are discarded."""
     owned: bool | None = None
-    """Whether the hook belongs to the repositories and owners in ``repos``. Otherwise it belongs to its creator, and reads with
-    that account's rights. ``None`` marks a hook of an earlier release that has not been migrated yet."""
+    """Whether the hook belongs to the repositories and owners in ``repos``. Otherwise it belongs to
+    its creator, and reads with that account's rights. ``None`` marks a hook of an earlier release
+    that has not been migrated yet."""
     refs: tuple[str, ...] = ()
-    """The patterns of the refs that are reported (``ref_patterns.py``). If it is empty, all refs are."""
+    """The patterns of the refs that are reported (``ref_patterns.py``).
+    If it is empty, all refs are."""
     deleted: Annotated[tuple[Deleted, ...], msgspec.Meta(max_length=2 * PATTERNS_MAX)] = ()
     """The repositories that have left ``repos`` by their deletion."""
 
@@ -93,7 +111,9 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
         split_url(self.url)
         check_owner(self.by)
         if not (self.repos or self.deleted) or len(self.repos) + len(self.trashed) > PATTERNS_MAX:
-            raise ValueError(f"a hook must list 1 to {PATTERNS_MAX} repositories or patterns, such as acme/*")
+            raise ValueError(
+                f"a hook must list 1 to {PATTERNS_MAX} repositories or patterns, such as acme/*"
+            )
         for pattern in self.repos:
             check_pattern(pattern)
         check_limit(self.refs, "write")
@@ -105,18 +125,23 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
     @property
     def ended(self) -> bool:
-        """Whether all its repositories were erased. The record then stays only until the last event has had time to arrive."""
+        """Whether all its repositories were erased.
+        The record then stays only until the last event has had time to arrive."""
         return not (self.repos or self.trashed)
 
     @property
     def scopes(self) -> tuple[str, ...]:
-        """The repositories and owners, or ``*``, that one must administer to manage the whole hook. There is at least one."""
+        """The repositories and owners, or ``*``, that one must administer to manage the whole hook.
+        There is at least one."""
         deleted = [each.name for each in self.deleted] if self.ended else self.trashed
-        return *(pattern.removesuffix("/*") for pattern in self.repos), *(name.partition("/")[0] for name in deleted)
+        return *(pattern.removesuffix("/*") for pattern in self.repos), *(
+            name.partition("/")[0] for name in deleted
+        )
 
     @property
     def target(self) -> str:
-        """The scheme, host and port. ``hook_targets`` lists the allowed targets, and only this part of the URL may be shown."""
+        """The scheme, host and port.
+        ``hook_targets`` lists the allowed targets, and only this part of the URL may be shown."""
         return split_url(self.url)[0]
 
 
@@ -132,21 +157,24 @@ def split_url(url: str) -> tuple[str, str]:
     found = _URL.fullmatch(url) if len(url) <= URL_LENGTH_MAX else None
     if found is None or int(found["port"] or 0) > 65_535:
         raise ValueError(
-            f"invalid URL: write the URL as https://host:port/path, in at most {URL_LENGTH_MAX} ASCII characters, "
-            "with no user, password, spaces or #"
+            "invalid URL: write the URL as https://host:port/path, "
+            f"in at most {URL_LENGTH_MAX} ASCII characters, with no user, password, spaces or #"
         )
     port = "" if found["port"] in (None, _PORTS[found["scheme"]]) else f":{found['port']}"
     return f"{found['scheme']}://{found['host'].lower()}{port}", found["path"] or "/"
 
 
 def check_pattern(pattern: str) -> str:
-    """Validates a pattern. Returns the repository, owner or ``*`` that it belongs to. Raises ``NameRefused``."""
+    """Validates a pattern. Returns the repository, owner or ``*`` that it belongs to.
+    Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern
         return check_owner(pattern[:-2]) if pattern.endswith("/*") else check_repo_id(pattern)
     except NameRefused as error:
-        raise NameRefused(f"invalid pattern {pattern[:130]!r}: must be like acme/web, acme/* or *, in lower case") from error
+        raise NameRefused(
+            f"invalid pattern {pattern[:130]!r}: must be like acme/web, acme/* or *, in lower case"
+        ) from error
 
 
 def patterns_of(repository: str) -> tuple[str, ...]:

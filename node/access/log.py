@@ -1,7 +1,8 @@
-"""Describes a change to ``gitquorum/access`` by listing the old and the new version of each changed record.
+"""Describes a change to ``gitquorum/access`` by listing the old and the new version of each changed
+record.
 
-The caller reads the changes from that repository's history, and the old records from its packs. Of the entries in a part
-(``parts.py``), both versions have only those that the change touched.
+The caller reads the changes from that repository's history, and the old records from its packs. Of
+the entries in a part (``parts.py``), both versions have only those that the change touched.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -50,8 +51,8 @@ class RecordChange(NamedTuple):
     problem: str = ""
     """Why ``before`` or ``after`` cannot be read on this node. It is empty if both can be read."""
     repository_id: str | None = None
-    """The repository that had the name at the time. It is ``None`` if the change did not touch that repository's entry in the
-    list, and empty if this node cannot read the entry."""
+    """The repository that had the name at the time. It is ``None`` if the change did not touch that
+    repository's entry in the list, and empty if this node cannot read the entry."""
 
     @property
     def repository(self) -> str:
@@ -60,15 +61,23 @@ class RecordChange(NamedTuple):
 
 
 class Selection(NamedTuple):
-    """Selects the changes to a repository's record and to the webhooks that cover it, under any of its names."""
+    """Selects the changes to a repository's record and to the webhooks that cover it, under any of
+    its names."""
 
     ids: frozenset[str] = frozenset()
     """The repositories that have the name or have had it."""
     patterns: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, lists: Lists, owners: Sequence[str], name: str, aliases: Callable[[set[str]], Iterable[str]]) -> Self:
-        """``owners`` are all names of the owner in ``name``, and ``aliases`` returns the other names of some IDs."""
+    def of(
+        cls,
+        lists: Lists,
+        owners: Sequence[str],
+        name: str,
+        aliases: Callable[[set[str]], Iterable[str]],
+    ) -> Self:
+        """``owners`` are all names of the owner in ``name``, and ``aliases`` returns the other
+        names of some IDs."""
         names = {f"{owner}/{name.partition('/')[2]}" for owner in owners}
         ids = set[str]()
         for repository in map(str, map(lists.id_of, names)):
@@ -77,31 +86,46 @@ class Selection(NamedTuple):
                 listing = lists.get(repository)
                 repository = listing.follows if listing else ""
         ids |= names
-        return cls(frozenset(ids), frozenset(pattern for each in {*ids, *aliases(ids)} for pattern in patterns_of(each)))
+        return cls(
+            frozenset(ids),
+            frozenset(pattern for each in {*ids, *aliases(ids)} for pattern in patterns_of(each)),
+        )
 
     def has(self, change: RecordChange) -> bool:
-        return (change.repository or change.name) in self.ids or not self.patterns.isdisjoint(hooked_by(change))
+        return (change.repository or change.name) in self.ids or not self.patterns.isdisjoint(
+            hooked_by(change)
+        )
 
 
 def updates_of(change: Change) -> Iterator[RefUpdate]:
-    return (update for request in change.requests for update in request.updates if not update.ref.startswith(LIST_PREFIXES))
+    return (
+        update
+        for request in change.requests
+        for update in request.updates
+        if not update.ref.startswith(LIST_PREFIXES)
+    )
 
 
 def blobs_of(change: Change) -> set[Oid]:
     """Returns the ids of the blobs that ``changes_of`` needs."""
     entries = (update for request in change.requests for update in _entry_updates(request))
-    return {oid for update in (*updates_of(change), *entries) for oid in (update.old, update.new)} - {ZERO_OID}
+    return {
+        oid for update in (*updates_of(change), *entries) for oid in (update.old, update.new)
+    } - {ZERO_OID}
 
 
 def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordChange]:
     for request in change.requests:
         old, new = touched_by(request)
         ids, unknown = _repository_ids(request, blobs)
-        for update in (each for each in request.updates if each.old != each.new):  # see ``edit.authority``
+        # See ``edit.authority``.
+        for update in (each for each in request.updates if each.old != each.new):
             try:
                 name = name_of(update.ref)
             except NameRefused:
-                continue  # this tag is not a record: it is ``KEYS_TAG``, or belongs to a part or to the catalog
+                # This tag is not a record: it is ``KEYS_TAG``, or belongs to a part or to the
+                # catalog.
+                continue
             before, one = _read(name, update.old, old, blobs)
             after, other = _read(name, update.new, new, blobs)
             origin = change.position.version, request.at_ms, request.actor, request.node
@@ -109,15 +133,18 @@ def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordCha
 
 
 def _entry_updates(request: Request) -> list[RefUpdate]:
-    """A write of a repository's record also updates its entry in the list (N4), which tells whose record it was."""
+    """A write of a repository's record also updates its entry in the list (N4), which tells whose
+    record it was."""
     if not any(update.ref.startswith(REPOSITORY_PREFIX) for update in request.updates):
         return []
     return [update for update in request.updates if update.ref.startswith(ENTRY_PREFIX)]
 
 
-def _repository_ids(request: Request, blobs: Mapping[Oid, bytes]) -> tuple[dict[str, str], str | None]:
-    """Maps the names that repositories had before or after a request to their IDs. Also returns the ``repository_id`` for
-    any other name."""
+def _repository_ids(
+    request: Request, blobs: Mapping[Oid, bytes]
+) -> tuple[dict[str, str], str | None]:
+    """Maps the names that repositories had before or after a request to their IDs. Also returns the
+    ``repository_id`` for any other name."""
     ids = dict[str, str]()
     unknown = None
     for update in _entry_updates(request):
@@ -135,7 +162,9 @@ def _repository_ids(request: Request, blobs: Mapping[Oid, bytes]) -> tuple[dict[
 def touched_by(request: Request) -> tuple[Touched, Touched]:
     """Returns the entries that a request changes, as they were before it and after it."""
     updates = request.updates
-    return by_part((each.ref, each.old) for each in updates), by_part((each.ref, each.new) for each in updates)
+    return by_part((each.ref, each.old) for each in updates), by_part(
+        (each.ref, each.new) for each in updates
+    )
 
 
 def by_part(tags: Iterable[tuple[RefName, Oid]]) -> Touched:
@@ -147,10 +176,14 @@ def by_part(tags: Iterable[tuple[RefName, Oid]]) -> Touched:
 
 
 def with_entries(record: Record, touched: Touched, blobs: Mapping[Oid, bytes]) -> Record:
-    """Adds the touched entries of its parts to a decoded record. Raises ``RecordRefused`` if one is missing or unreadable."""
+    """Adds the touched entries of its parts to a decoded record.
+    Raises ``RecordRefused`` if one is missing or unreadable."""
     try:
         fields = {
-            field: {key: decode_value(field, blobs.get(oid, b"")) for key, oid in touched.get(part.id, {}).items()}
+            field: {
+                key: decode_value(field, blobs.get(oid, b""))
+                for key, oid in touched.get(part.id, {}).items()
+            }
             for field, part in parts_of(record).items()
         }
         return with_fields(record, fields)
@@ -159,23 +192,31 @@ def with_entries(record: Record, touched: Touched, blobs: Mapping[Oid, bytes]) -
 
 
 def holder_of(actor: str) -> str:
-    """Returns a credential's holder. For example, ``ada`` holds ``ada/laptop``, and ``acme/web`` holds ``acme/web/ci``."""
+    """Returns a credential's holder.
+    For example, ``ada`` holds ``ada/laptop``, and ``acme/web`` holds ``acme/web/ci``."""
     return actor.rpartition("/")[0]
 
 
 def concerns(change: RecordChange, *names: str) -> bool:
-    """Whether the change was made by an account, or modifies its record or grants. History has the name that the account had
-    at the time, so pass all of its names."""
+    """Whether the change was made by an account, or modifies its record or grants. History has the
+    name that the account had at the time, so pass all of its names."""
     if change.name in names or holder_of(change.actor) in names:
         return True
     if parts_of(change.before).keys() - {"tokens", *parts_of(change.after)}:
-        return True  # all members or grants were removed or moved at once, and the account may have been among them
+        # All members or grants were removed or moved at once, and the account may have been among
+        # them.
+        return True
     return any(_given(change.before, name) != _given(change.after, name) for name in names)
 
 
 def hooked_by(change: RecordChange) -> set[str]:
     """Returns the patterns of a hook before and after the change."""
-    return {pattern for record in (change.before, change.after) if isinstance(record, Hook) for pattern in record.repos}
+    return {
+        pattern
+        for record in (change.before, change.after)
+        if isinstance(record, Hook)
+        for pattern in record.repos
+    }
 
 
 def makers_of(change: RecordChange) -> set[str]:
@@ -195,11 +236,16 @@ def _given(record: Record | None, account: str) -> object:
 def _listed(record: Record | None, account: str) -> list[tuple[str, str]]:
     """Returns each pattern and field of the record's protection rules that lists the account."""
     return [
-        (pattern, how) for pattern, rule in protect_of(record).items() for how in NAME_LISTS if account in getattr(rule, how)
+        (pattern, how)
+        for pattern, rule in protect_of(record).items()
+        for how in NAME_LISTS
+        if account in getattr(rule, how)
     ]
 
 
-def _read(name: Name, oid: Oid, touched: Touched, blobs: Mapping[Oid, bytes]) -> tuple[Record | None, str]:
+def _read(
+    name: Name, oid: Oid, touched: Touched, blobs: Mapping[Oid, bytes]
+) -> tuple[Record | None, str]:
     if oid == ZERO_OID:
         return None, ""
     if oid not in blobs:

@@ -1,6 +1,8 @@
-"""Company logins and CI jobs: JWTs that an issuer has signed for this cluster (RFC 7519), checked as RFC 8725 advises.
+"""Company logins and CI jobs: JWTs that an issuer has signed for this cluster (RFC 7519), checked
+as RFC 8725 advises.
 
-The caller supplies the issuer's keys and the time. A JWT's header only selects among those keys and their algorithms.
+The caller supplies the issuer's keys and the time. A JWT's header only selects among those keys and
+their algorithms.
 """
 
 import json
@@ -16,20 +18,24 @@ from node.protocol.model.times import Now
 
 _RSA = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512")
 ALGORITHMS = frozenset([*_RSA, "ES256", "ES256K", "ES384", "ES512", "EdDSA"])
-"""Only asymmetric algorithms are allowed, so that nobody can sign a JWT with an issuer's published keys."""
+"""Only asymmetric algorithms are allowed, so that nobody can sign a JWT with an issuer's published
+keys."""
 SECRET_ALGORITHMS = ("HS256", "HS384", "HS512")
-"""These use the client secret. They are allowed only for a JWT that the node itself has fetched from the issuer."""
+"""These use the client secret.
+They are allowed only for a JWT that the node itself has fetched from the issuer."""
 NOT_ALLOWED = "its alg value is not allowed"
 CANDIDATES_MAX = 10
 """The maximum number of keys that are tried on one JWT."""
 LIFETIME_S_MAX = 24 * 3600 + 600
-"""The maximum lifetime of a JWT. JWTs cannot be revoked, so a user who leaves the company stays signed in for up to this long.
-The ten extra minutes are needed because Entra backdates the 24-hour tokens of managed identities by five minutes."""
+"""The maximum lifetime of a JWT. JWTs cannot be revoked, so a user who leaves the company stays
+signed in for up to this long. The ten extra minutes are needed because Entra backdates the 24-hour
+tokens of managed identities by five minutes."""
 CLOCKS_S = 60
 """The tolerated clock skew."""
 
 Keys = Sequence[jwt.PyJWK]
-"""An issuer's keys. A key appears once for each algorithm that it allows. Key ids are optional, and need not be unique."""
+"""An issuer's keys. A key appears once for each algorithm that it allows.
+Key ids are optional, and need not be unique."""
 
 
 class BadSignature(Exception):
@@ -62,14 +68,24 @@ def claimed(secret: str) -> Claimed | None:
 
 
 def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:
-    """Returns the usable signing keys. Each is parsed separately, because an issuer may publish unsupported key types."""
+    """Returns the usable signing keys.
+    Each is parsed separately, because an issuer may publish unsupported key types."""
     keys = []
     for each in key_set:
         try:
-            implied = _RSA if each.get("kty") == "RSA" else ["EdDSA" if each.get("kty") == "OKP" else None]
-            found = [jwt.PyJWK(dict(each), name) for name in ([each["alg"]] if each.get("alg") else implied)]
+            implied = (
+                _RSA
+                if each.get("kty") == "RSA"
+                else ["EdDSA" if each.get("kty") == "OKP" else None]
+            )
+            found = [
+                jwt.PyJWK(dict(each), name)
+                for name in ([each["alg"]] if each.get("alg") else implied)
+            ]
             operations = each.get("key_ops") or ["verify"]  # some libraries publish an empty list
-            signs = each.get("use", "sig") == "sig" and ("verify" in operations or "sign" in operations)
+            signs = each.get("use", "sig") == "sig" and (
+                "verify" in operations or "sign" in operations
+            )
         except (jwt.PyJWTError, ValueError, TypeError, NotImplementedError, UnsupportedAlgorithm):
             continue
         keys += [key for key in found if signs and key.algorithm_name in ALGORITHMS]
@@ -77,21 +93,32 @@ def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:
 
 
 def named(keys: Keys, key_id: str) -> Keys:
-    """Returns the keys that a JWT with this key id may be signed with. A JWT or a key without an id matches any."""
-    return [key for key in keys if not key_id or str(key.key_id) == key_id] or [key for key in keys if not key.key_id]
+    """Returns the keys that a JWT with this key id may be signed with.
+    A JWT or a key without an id matches any."""
+    return [key for key in keys if not key_id or str(key.key_id) == key_id] or [
+        key for key in keys if not key.key_id
+    ]
 
 
 def secret_key(client_secret: str, algorithm: str) -> jwt.PyJWK:
     """Returns a client secret as a key (OpenID Connect Core 1.0, section 10.1)."""
-    return jwt.PyJWK({"kty": "oct", "k": jwt.utils.base64url_encode(client_secret.encode()).decode()}, algorithm)
+    return jwt.PyJWK(
+        {"kty": "oct", "k": jwt.utils.base64url_encode(client_secret.encode()).decode()}, algorithm
+    )
 
 
 def check_signature(secret: str, algorithm: str, keys: Keys) -> None:
-    """Raises ``BadSignature`` unless one of the keys has signed the JWT, with an algorithm that the key allows."""
+    """Raises ``BadSignature`` unless one of the keys has signed the JWT, with an algorithm that the
+    key allows."""
     problem = NOT_ALLOWED
     for key in [key for key in keys if key.algorithm_name == algorithm][:CANDIDATES_MAX]:
         try:
-            jwt.api_jws.decode(secret, key, [algorithm], {"verify_signature": True, "enforce_minimum_key_length": True})
+            jwt.api_jws.decode(
+                secret,
+                key,
+                [algorithm],
+                {"verify_signature": True, "enforce_minimum_key_length": True},
+            )
         except (jwt.PyJWTError, ValueError, RecursionError) as error:
             problem = str(error)
         else:
@@ -100,11 +127,16 @@ def check_signature(secret: str, algorithm: str, keys: Keys) -> None:
 
 
 def refused(name: str, problem: object) -> Credential:
-    return Credential(flaw=f"this login of {name} is not valid for this cluster ({problem}): sign in again")
+    return Credential(
+        flaw=f"this login of {name} is not valid for this cluster ({problem}): sign in again"
+    )
 
 
-def credential(secret: str, name: str, url: str, audience: str, now: Now, *, any_lifetime: bool = False) -> Credential:
-    """Validates the claims of a JWT of the issuer ``name`` at ``url``. The caller must have checked the signature.
+def credential(
+    secret: str, name: str, url: str, audience: str, now: Now, *, any_lifetime: bool = False
+) -> Credential:
+    """Validates the claims of a JWT of the issuer ``name`` at ``url``. The caller must have checked
+    the signature.
 
     ``any_lifetime`` is for the ID token of a sign-in, which is used only once."""
     try:
@@ -113,7 +145,8 @@ def credential(secret: str, name: str, url: str, audience: str, now: Now, *, any
             issuer=url,
             audience=audience,
             options={
-                "verify_signature": False,  # this also disables PyJWT's checks of timestamps, which use the system clock
+                # This also disables PyJWT's checks of timestamps, which use the system clock.
+                "verify_signature": False,
                 "require": ["iss", "aud", "sub", "iat", "exp"],
                 "verify_iss": True,
                 "verify_aud": True,
@@ -127,9 +160,13 @@ def credential(secret: str, name: str, url: str, audience: str, now: Now, *, any
     problem = _out_of_time(claims, now, any_lifetime)
     if problem:
         return Credential(flaw=f"this login of {name} {problem}")
-    if not (now.passed(1000 * (_begins(claims) - CLOCKS_S)) and now.ahead(1000 * (claims["exp"] + CLOCKS_S))):
+    if not (
+        now.passed(1000 * (_begins(claims) - CLOCKS_S))
+        and now.ahead(1000 * (claims["exp"] + CLOCKS_S))
+    ):
         return Credential(unsure=UNDECIDED_EXPIRY)
-    # Rules contain only strings, so numbers and booleans are compared in their JSON spelling: 42, true.
+    # Rules contain only strings, so numbers and booleans are compared in their JSON spelling: 42,
+    # true.
     words = frozenset(
         (claim, value if isinstance(value, str) else json.dumps(value))
         for claim, value in claims.items()
@@ -142,7 +179,9 @@ def credential(secret: str, name: str, url: str, audience: str, now: Now, *, any
 def has_ended(claims: Mapping[str, Any], now: Now) -> bool:
     """Whether a JWT that need not have an expiry may have expired."""
     ends = claims.get("exp")
-    return ends is not None and not (type(ends) in (int, float) and ends > now.latest_ms / 1000 - CLOCKS_S)
+    return ends is not None and not (
+        type(ends) in (int, float) and ends > now.latest_ms / 1000 - CLOCKS_S
+    )
 
 
 def _begins(claims: Mapping[str, Any]) -> float:
@@ -151,7 +190,8 @@ def _begins(claims: Mapping[str, Any]) -> float:
 
 
 def _out_of_time(claims: Mapping[str, Any], now: Now, any_lifetime: bool) -> str:
-    """Returns why the JWT's times are certainly invalid, or an empty string. The comparisons also refuse NaN."""
+    """Returns why the JWT's times are certainly invalid, or an empty string.
+    The comparisons also refuse NaN."""
     made = claims["iat"]
     ends = claims["exp"]
     begins = claims.get("nbf") or 0

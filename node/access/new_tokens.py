@@ -1,4 +1,5 @@
-"""Turns requests for tokens into one edit of their holder's record. A request that is refused does not affect the others."""
+"""Turns requests for tokens into one edit of their holder's record.
+A request that is refused does not affect the others."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -12,7 +13,8 @@ from node.access.state import AccessState
 from node.access.tokens import Token
 
 PURGED_MAX = 48
-"""How many expired tokens one edit removes. It is at least the number of tokens that one edit adds."""
+"""How many expired tokens one edit removes.
+It is at least the number of tokens that one edit adds."""
 
 Patch = Mapping[str, object]
 """A merge patch of a record's tokens."""
@@ -30,21 +32,30 @@ class TokenRequest:
     days: int | None
     """The lifetime in days, or ``None`` if the token does not expire."""
     rotate: bool
-    """Whether to replace the existing token of this name. The old token keeps working for another day."""
+    """Whether to replace the existing token of this name.
+    The old token keeps working for another day."""
     minutes: int | None = None
     """The lifetime in minutes, which overrides ``days``."""
     refs: tuple[str, ...] | None = None
-    """The only refs that the token may write. If ``None``, a rotated token keeps its refs, and a new token is unrestricted."""
+    """The only refs that the token may write.
+    If ``None``, a rotated token keeps its refs, and a new token is unrestricted."""
     default_lifetime: bool = False
-    """Whether ``days`` was left at its default. Such a request may not replace a token whose lifetime is in minutes."""
+    """Whether ``days`` was left at its default.
+    Such a request may not replace a token whose lifetime is in minutes."""
     basis: str = ""
     """If set, the token of this name must be as the client has read it (``basis.py``)."""
 
 
-def new_token(wish: TokenRequest, sha256: str, old: Token | None, maker: str, now: datetime) -> Token:
-    """Builds a token. ``old`` is the existing token of that name. Raises ``TokenExists`` and ``RecordRefused``."""
+def new_token(
+    wish: TokenRequest, sha256: str, old: Token | None, maker: str, now: datetime
+) -> Token:
+    """Builds a token. ``old`` is the existing token of that name.
+    Raises ``TokenExists`` and ``RecordRefused``."""
     if old is not None and not wish.rotate and not old.ended(now):
-        raise TokenExists(f"{wish.holder} has a token {wish.name} already: choose another name, or replace the token")
+        raise TokenExists(
+            f"{wish.holder} has a token {wish.name} already: choose another name, "
+            "or replace the token"
+        )
     replaced = old if wish.rotate else None
     ends = None if wish.days is None else now.date() + timedelta(days=wish.days)
     expires_at = None
@@ -52,7 +63,10 @@ def new_token(wish: TokenRequest, sha256: str, old: Token | None, maker: str, no
         expires_at = now.replace(microsecond=0) + timedelta(minutes=wish.minutes)
         ends = expires_at.date()
     elif replaced and replaced.expires_at and wish.default_lifetime:
-        raise RecordRefused(f"the token {wish.name} has a lifetime in minutes: specify minutes or days for the new token")
+        raise RecordRefused(
+            f"the token {wish.name} has a lifetime in minutes: "
+            "specify minutes or days for the new token"
+        )
     may = wish.may or (replaced.may if replaced else "write")
     refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
     try:
@@ -64,8 +78,9 @@ def new_token(wish: TokenRequest, sha256: str, old: Token | None, maker: str, no
 def with_tokens(
     access: AccessState, holder: str, patches: Sequence[Patch], now: datetime, level: int
 ) -> tuple[Changed, dict[int, RecordRefused]]:
-    """Applies as many of the patches as possible. Returns the edit, and the reason for each refused patch by its position.
-    The edit also removes expired tokens, which would soon reach the limit if each CI job gets its own token."""
+    """Applies as many of the patches as possible. Returns the edit, and the reason for each refused
+    patch by its position. The edit also removes expired tokens, which would soon reach the limit if
+    each CI job gets its own token."""
     purge: Patch = dict.fromkeys(islice(access.expired_tokens(holder, now), PURGED_MAX))
 
     def applied(tokens: Patch) -> Changed:
@@ -74,7 +89,9 @@ def with_tokens(
         return changed
 
     try:
-        return applied({name: token for patch in patches for name, token in patch.items()}) if patches else {}, {}
+        return applied(
+            {name: token for patch in patches for name, token in patch.items()}
+        ) if patches else {}, {}
     except RecordRefused:
         pass  # the loop below finds out which patches are at fault
     changed: Changed = {}

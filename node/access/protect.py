@@ -1,10 +1,12 @@
 """Protected refs: who may push to a branch, rewind it, delete it or move a tag.
 
-All rules that match a ref must allow its update, so adding a rule never grants anything. Rules cannot be bypassed: an admin
-must change the rule first, and history records that change. A token's or key's ref limit is enforced like an additional rule.
+All rules that match a ref must allow its update, so adding a rule never grants anything. Rules
+cannot be bypassed: an admin must change the rule first, and history records that change. A token's
+or key's ref limit is enforced like an additional rule.
 
-A repository also inherits the rules of its owner, which only the owner's admins can change. The owner's rule for ``HEAD`` would
-be lifted by choosing another default branch, so that choice is reserved for them too.
+A repository also inherits the rules of its owner, which only the owner's admins can change. The
+owner's rule for ``HEAD`` would be lifted by choosing another default branch, so that choice is
+reserved for them too.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -24,16 +26,22 @@ from node.protocol.model.names import INCOMPLETE_PREFIXES, STANDARD_NAMESPACES, 
 from node.protocol.model.refs import Ref, RefTable
 
 ALWAYS = {"HEAD": Protection(), "refs/tags/*": Protection()}
-"""The default rules of every repository. A repository's own rule for the same pattern replaces the default."""
+"""The default rules of every repository.
+A repository's own rule for the same pattern replaces the default."""
 
 _UNREADABLE = {"HEAD": Protection((), ()), "refs/*": Protection((), ())}
 """The rules of an owner whose record is unreadable. They are unknown, so they allow nothing."""
 
 _STRICT = "the new commit must contain the current one, so merge or rebase first"
 _UNDELETABLE = "a strict rule forbids deleting it, because it could then be created at any commit"
-_KEEPS_HEAD = "protected: another branch would become the default, so change the default branch first"
+_KEEPS_HEAD = (
+    "protected: another branch would become the default, so change the default branch first"
+)
 _RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
-_NOT_RESTORING = "reserved for gitquorum restore, in a repository that it has created and that has no other refs yet"
+_NOT_RESTORING = (
+    "reserved for gitquorum restore, "
+    "in a repository that it has created and that has no other refs yet"
+)
 
 
 class Inherited(NamedTuple):
@@ -53,7 +61,8 @@ class Rule(NamedTuple):
     pattern: str
     protection: Protection
     owner: str = ""
-    """The owner from which the rule is inherited. It is empty for the repository's own rules and the default ones."""
+    """The owner from which the rule is inherited.
+    It is empty for the repository's own rules and the default ones."""
 
     @property
     def protected(self) -> str:
@@ -71,9 +80,11 @@ class RefusedUpdates(NamedTuple):
 
     anyway: dict[RefName, str]
     if_rewound: dict[RefName, str]
-    """Updates that are refused only if the new value does not descend from the old one, which git must determine."""
+    """Updates that are refused only if the new value does not descend from the old one, which git
+    must determine."""
     statuses: dict[RefName, tuple[RequiredStatus, ...]]
-    """Updates that are refused unless these contexts are ``success`` on the new commit, which a majority must confirm."""
+    """Updates that are refused unless these contexts are ``success`` on the new commit, which a
+    majority must confirm."""
 
 
 def inherited(access: AccessState, repository: RepoId) -> Inherited:
@@ -84,11 +95,17 @@ def inherited(access: AccessState, repository: RepoId) -> Inherited:
 def of_owner(access: AccessState, owner: OwnerId) -> Inherited:
     owner = OwnerId(access.present_owner(owner))
     record = access.record(owner)
-    return Inherited(owner, _UNREADABLE if record is None and tag_of(owner) in access.unreadable else protect_of(record))
+    return Inherited(
+        owner,
+        _UNREADABLE
+        if record is None and tag_of(owner) in access.unreadable
+        else protect_of(record),
+    )
 
 
 def rules_of(access: AccessState, repository: RepoId) -> list[Rule]:
-    """Returns every rule that applies to the repository with this ID. The inherited rules come last."""
+    """Returns every rule that applies to the repository with this ID. The inherited rules come
+    last."""
     own = {**ALWAYS, **access.repository(repository).protect}
     owner, rules = inherited(access, repository)
     return [*(Rule(*each) for each in own.items()), *(Rule(*each, owner) for each in rules.items())]
@@ -104,8 +121,9 @@ def refused(
     *,
     from_backup: bool = False,
 ) -> RefusedUpdates:
-    """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are the existing refs.
-    ``from_backup`` says whether a restore has created the repository. It matters only if ``mentions_restore``."""
+    """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are
+    the existing refs. ``from_backup`` says whether a restore has created the repository. It matters
+    only if ``mentions_restore``."""
     rules = rules_of(access, repository)
     found = RefusedUpdates({}, {}, {})
     updates = list(updates)
@@ -113,16 +131,30 @@ def refused(
     own.check(updates, found, who.refs)
     owners = [rule for rule in rules if rule.owner]
     if owners:
-        restores = from_backup and is_being_restored(refs) and right_of(access, who, CLUSTER) >= Right.ADMIN
-        _Rules(access, who, repository, head, refs, owners).check(_not_restored(updates, refs, found, restores=restores), found)
+        restores = (
+            from_backup
+            and is_being_restored(refs)
+            and right_of(access, who, CLUSTER) >= Right.ADMIN
+        )
+        _Rules(access, who, repository, head, refs, owners).check(
+            _not_restored(updates, refs, found, restores=restores), found
+        )
     return found
 
 
-def required_of_head(access: AccessState, who: Who, repository: RepoId) -> tuple[RequiredStatus, ...]:
-    """Returns the contexts that the tip of a branch needs before this client may make it the default branch."""
+def required_of_head(
+    access: AccessState, who: Who, repository: RepoId
+) -> tuple[RequiredStatus, ...]:
+    """Returns the contexts that the tip of a branch needs before this client may make it the
+    default branch."""
     has = right_of(access, who, repository)
     rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
-    return tuple(each for rule in rules if not lists_client(access, who, has, rule.bypass) for each in _required_by(rule))
+    return tuple(
+        each
+        for rule in rules
+        if not lists_client(access, who, has, rule.bypass)
+        for each in _required_by(rule)
+    )
 
 
 def _required_by(rule: Protection) -> list[RequiredStatus]:
@@ -158,21 +190,34 @@ class _Rules:
         )
         checking = [rule for rule in rules if rule.protection.statuses or rule.protection.strict]
         checking = [rule for rule in checking if not is_among(rule.protection.bypass)]
-        self._strict = self._lookup((rule, f"{rule.protected}: {_STRICT}") for rule in checking if rule.protection.strict)
-        self._kept = self._lookup((rule, f"{rule.protected}: {_UNDELETABLE}") for rule in checking if rule.protection.strict)
-        self._required = [(self._lookup([(rule, "yes")]), _required_by(rule.protection)) for rule in checking]
-        self._keeps_head = any(rule.pattern == "HEAD" and rule.protection.statuses for rule in checking) or (
-            not self._may_lift and any(rule.owner and rule.pattern == "HEAD" for rule in rules)
+        self._strict = self._lookup(
+            (rule, f"{rule.protected}: {_STRICT}") for rule in checking if rule.protection.strict
         )
+        self._kept = self._lookup(
+            (rule, f"{rule.protected}: {_UNDELETABLE}")
+            for rule in checking
+            if rule.protection.strict
+        )
+        self._required = [
+            (self._lookup([(rule, "yes")]), _required_by(rule.protection)) for rule in checking
+        ]
+        self._keeps_head = any(
+            rule.pattern == "HEAD" and rule.protection.statuses for rule in checking
+        ) or (not self._may_lift and any(rule.owner and rule.pattern == "HEAD" for rule in rules))
 
-    def check(self, updates: Iterable[RefUpdate], found: RefusedUpdates, limit: Sequence[str] = ()) -> None:
+    def check(
+        self, updates: Iterable[RefUpdate], found: RefusedUpdates, limit: Sequence[str] = ()
+    ) -> None:
         """Adds the updates that these rules, or the credential's ``limit``, refuse."""
         who = self._who
         within = lookup(dict.fromkeys(limit, "yes")) if limit else None
 
         def push(ref: RefName) -> str:
             if within and not within(ref):
-                return f"not writable with the {who.noun} {who.name}, which is limited to {' '.join(limit)[:200]}"
+                return (
+                    f"not writable with the {who.noun} {who.name}, "
+                    f"which is limited to {' '.join(limit)[:200]}"
+                )
             return self._push(ref)
 
         for update in updates:
@@ -183,7 +228,9 @@ class _Rules:
                 if barred and not why:
                     why = f"its name would hide {each}, which is {barred}"
             if not why and update.old != ZERO_OID:
-                rewound = self._force(ref) or (self._undeletable(ref) if update.deletes else self._strict(ref))
+                rewound = self._force(ref) or (
+                    self._undeletable(ref) if update.deletes else self._strict(ref)
+                )
                 if update.deletes or ref.startswith("refs/tags/"):
                     why = rewound or (_KEEPS_HEAD if self._keeps_head and ref == self._head else "")
                 elif rewound:
@@ -196,8 +243,8 @@ class _Rules:
                         found.statuses[ref] = (*found.statuses.get(ref, ()), *contexts)
 
     def _refuses_hiding(self, ref: RefName, hidden: RefName) -> str:
-        """Hiding a tag replaces it, and a name such as ``origin/main`` can rewind a branch in every clone. Both need the right
-        to force."""
+        """Hiding a tag replaces it, and a name such as ``origin/main`` can rewind a branch in every
+        clone. Both need the right to force."""
         if hidden == tracked_as(ref, self._head):
             return self._force(hidden) or self._strict(hidden)
         return self._force(hidden) if hidden.startswith("refs/tags/") else ""
@@ -206,34 +253,50 @@ class _Rules:
         return "" if ref.startswith(TEMPORARY_PREFIXES) else self._kept(ref)
 
     def _hidden(self, update: RefUpdate) -> list[RefName]:
-        """Returns the refs whose short name the update would shadow, which counts as moving them. An admin who could change
-        the rules is exempt, so restores and imports work.
+        """Returns the refs whose short name the update would shadow, which counts as moving them.
+        An admin who could change the rules is exempt, so restores and imports work.
 
-        Release scripts often name a tag after a branch. Anyone may do that if the tag points to the branch's tip. A name such
-        as ``origin/main`` has no such use, and would keep clones from seeing the branch's later commits.
+        Release scripts often name a tag after a branch. Anyone may do that if the tag points to the
+        branch's tip. A name such as ``origin/main`` has no such use, and would keep clones from
+        seeing the branch's later commits.
         """
         if update.deletes or self._may_lift:
             return []
         existing = (name for name in namesakes(update.ref, self._head) if name in self._refs)
-        hidden = [name for name in existing if self._refs[name].oid != (update.peeled or update.new)]
+        hidden = [
+            name for name in existing if self._refs[name].oid != (update.peeled or update.new)
+        ]
         tracked = tracked_as(update.ref, self._head)
         return [*hidden, tracked] if tracked else hidden
 
     def _lookup(self, values: Iterable[tuple[Rule, str]]) -> Callable[[RefName], str]:
-        """Returns a function that maps a ref to the value of a rule that covers it, or to an empty string."""
+        """Returns a function that maps a ref to the value of a rule that covers it, or to an empty
+        string."""
         by_pattern = {self._pattern(rule): value for rule, value in values}
         if not by_pattern:
             return lambda ref: ""
         direct = lookup(by_pattern)
-        shadowed = lookup({shadow: value for pattern, value in by_pattern.items() if (shadow := _shadow_of(pattern))})
-        return lambda ref: direct(ref) or ("" if ref.startswith(STANDARD_NAMESPACES) else shadowed(ref))
+        shadowed = lookup(
+            {
+                shadow: value
+                for pattern, value in by_pattern.items()
+                if (shadow := _shadow_of(pattern))
+            }
+        )
+        return lambda ref: (
+            direct(ref) or ("" if ref.startswith(STANDARD_NAMESPACES) else shadowed(ref))
+        )
 
     def _pattern(self, rule: Rule) -> str:
-        """Resolves ``HEAD``. While the default branch does not exist, any new branch may become it. An inherited rule, or one
-        that requires statuses, then covers them all."""
+        """Resolves ``HEAD``. While the default branch does not exist, any new branch may become it.
+        An inherited rule, or one that requires statuses, then covers them all."""
         if rule.pattern != "HEAD":
             return rule.pattern
-        return "refs/heads/*" if self._head not in self._refs and (rule.owner or rule.protection.statuses) else self._head
+        return (
+            "refs/heads/*"
+            if self._head not in self._refs and (rule.owner or rule.protection.statuses)
+            else self._head
+        )
 
 
 def mentions_restore(updates: Iterable[RefUpdate], refs: Mapping[RefName, Ref]) -> bool:
@@ -246,16 +309,22 @@ def _has_marker(refs: Mapping[RefName, Ref]) -> bool:
 
 
 def is_being_restored(refs: Mapping[RefName, Ref]) -> bool:
-    """Whether a repository that a restore has created is still unfinished. A restore writes its marker before any other ref
-    that clients see, and removes it last, so a marker that is pushed later is not its own."""
+    """Whether a repository that a restore has created is still unfinished. A restore writes its
+    marker before any other ref that clients see, and removes it last, so a marker that is pushed
+    later is not its own."""
     return _has_marker(refs) or all(map(is_metadata, refs))
 
 
 def _not_restored(
-    updates: Sequence[RefUpdate], refs: Mapping[RefName, Ref], found: RefusedUpdates, *, restores: bool
+    updates: Sequence[RefUpdate],
+    refs: Mapping[RefName, Ref],
+    found: RefusedUpdates,
+    *,
+    restores: bool,
 ) -> Iterator[RefUpdate]:
-    """Omits what ``gitquorum restore`` writes: its markers, and new refs while those exist. Saved refs may be older than the
-    owner's rules, and lifting the rules would expose the owner's other repositories. Other pushes may only delete a marker."""
+    """Omits what ``gitquorum restore`` writes: its markers, and new refs while those exist. Saved
+    refs may be older than the owner's rules, and lifting the rules would expose the owner's other
+    repositories. Other pushes may only delete a marker."""
     for each in updates:
         if not each.ref.startswith(_RESTORING):
             if not (restores and _has_marker(refs) and each.old == ZERO_OID):
@@ -270,9 +339,11 @@ def full_pattern(pattern: str) -> str:
 
 
 def _shadow_of(pattern: str) -> str:
-    """Returns a pattern for refs that could shadow protected refs. For example, ``refs/release/1`` shadows ``release/1``.
+    """Returns a pattern for refs that could shadow protected refs. For example, ``refs/release/1``
+    shadows ``release/1``.
 
-    A rule for all branches or all tags has no such pattern, because it would cover every other namespace, such as ``refs/ci/``.
+    A rule for all branches or all tags has no such pattern, because it would cover every other
+    namespace, such as ``refs/ci/``.
     """
     namespace, _, short = pattern.removeprefix("refs/").partition("/")
     return f"refs/{short}" if namespace in ("heads", "tags") and "/" in short else ""
@@ -280,12 +351,20 @@ def _shadow_of(pattern: str) -> str:
 
 def _needs(how: str, names: Sequence[str], who: Who) -> str:
     said = f"{how} needs {' or '.join(names) or 'another rule'}"
-    return f"{said}; no SSH key acts as admin, but a rule may name accounts" if who.noun == "key" and "admin" in names else said
+    return (
+        f"{said}; no SSH key acts as admin, but a rule may name accounts"
+        if who.noun == "key" and "admin" in names
+        else said
+    )
 
 
 def lists_client(access: AccessState, who: Who, has: Right, names: Iterable[str]) -> bool:
-    """Whether one of the names matches the client. Each can be the name of a role, an account or a group."""
-    return any(has >= RIGHTS[name] if name in RIGHTS else _is(access, who, access.present_owner(name)) for name in names)
+    """Whether one of the names matches the client.
+    Each can be the name of a role, an account or a group."""
+    return any(
+        has >= RIGHTS[name] if name in RIGHTS else _is(access, who, access.present_owner(name))
+        for name in names
+    )
 
 
 def _is(access: AccessState, who: Who, owner: str) -> bool:

@@ -1,7 +1,8 @@
 """The records of ``gitquorum/access``: accounts, groups, webhooks, and repository settings.
 
-A record is a tag that points to a JSON blob. It is named after what it describes: ``ada``, ``acme``, ``acme/web`` or
-``hook:ci``. A node rejects a record with unknown fields, because ignoring a field could mean ignoring a restriction.
+A record is a tag that points to a JSON blob. It is named after what it describes: ``ada``,
+``acme``, ``acme/web`` or ``hook:ci``. A node rejects a record with unknown fields, because ignoring
+a field could mean ignoring a restriction.
 """
 
 from collections import Counter
@@ -35,7 +36,8 @@ from node.protocol.model.names import (
 ROLES = ("read", "write", "admin")
 
 Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
-"""The maximum number of bytes that a repository, or all repositories of an owner, may store (``service/write/quotas.py``)."""
+"""The maximum number of bytes that a repository, or all repositories of an owner, may store
+(``service/write/quotas.py``)."""
 
 Topic = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,49}\Z")]
 
@@ -50,15 +52,17 @@ RESERVED = frozenset(
     access drill health hooks livez openapi.json problems readyz rejoin repair replicate repos scrub snapshots tokens
     transactions whoami robots.txt favicon.ico""".split()
 )
-"""Names that no account or group may use, because they have a special meaning in records, history or URLs."""
+"""Names that no account or group may use, because they have a special meaning in records, history
+or URLs."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""Adding an SSH key, a login or a team always updates this tag, so concurrent additions cannot give one of them two holders
-(S3). It is not a record."""
+"""Adding an SSH key, a login or a team always updates this tag, so concurrent additions cannot give
+one of them two holders (S3). It is not a record."""
 
 
 RULES_MAX = 100
-"""The maximum number of protected patterns per repository or owner. Every node loads all of them when it reads the record."""
+"""The maximum number of protected patterns per repository or owner.
+Every node loads all of them when it reads the record."""
 
 CONTEXTS_MAX, CONTEXT_LENGTH_MAX = 100, 255
 """The limits on the statuses that one rule requires."""
@@ -68,22 +72,26 @@ NAME_LISTS = ("push", "force", "bypass", "reporters")
 
 EVERY_WRITER = ("write",)
 CREDENTIAL_PREFIX = "token:"
-"""Among a rule's ``reporters``, this and a label stand for one of the repository's tokens or CI jobs."""
+"""Among a rule's ``reporters``, this and a label stand for one of the repository's tokens or CI
+jobs."""
 
 LOST_FILES_MAX = 500
 
 RECORD_BYTES_MAX = 48 * 1024
-"""With this limit, a record always fits into a prepare message. Entries in parts do not count (``parts.py``)."""
+"""With this limit, a record always fits into a prepare message.
+Entries in parts do not count (``parts.py``)."""
 INLINE_TOKENS_MAX = 100
 ABOUT_MAX, SHORT_ABOUT_MAX = 350, 160
 """The maximum length of a description, and the maximum without ``Feature.LONG_DESCRIPTIONS``."""
 
 SUBJECT_MAX = 1024
-"""The maximum length of a subject, in characters. GitHub's subjects contain the repository, branch and environment names."""
+"""The maximum length of a subject, in characters.
+GitHub's subjects contain the repository, branch and environment names."""
 
 
 class RecordRefused(ValueError):
-    """A record that is not valid, or a change that is not possible. The message says what to do instead."""
+    """A record that is not valid, or a change that is not possible.
+    The message says what to do instead."""
 
 
 class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -108,43 +116,66 @@ class Job(_Strict, frozen=True):
 
 
 class Protection(_Strict, frozen=True):
-    """The protection rule for one ref pattern. It lists the roles, accounts and groups that may change matching refs."""
+    """The protection rule for one ref pattern.
+    It lists the roles, accounts and groups that may change matching refs."""
 
     push: tuple[str, ...] = ("write",)
     force: tuple[str, ...] = ("admin",)
-    """Who may rewind or delete the refs, or move a tag. These users must also be allowed by ``push``."""
+    """Who may rewind or delete the refs, or move a tag.
+    These users must also be allowed by ``push``."""
     statuses: tuple[str, ...] | None = None
-    """The contexts that must be ``success`` on a commit before a ref may point to it. An empty list requires nothing."""
+    """The contexts that must be ``success`` on a commit before a ref may point to it.
+    An empty list requires nothing."""
     strict: bool = False
-    """Whether the new commit must contain the old one, even if ``force`` would allow a rewind. It also forbids deletions."""
+    """Whether the new commit must contain the old one, even if ``force`` would allow a rewind.
+    It also forbids deletions."""
     bypass: tuple[str, ...] = ()
     """Who is exempt from ``statuses`` and ``strict``."""
     terraform: Literal["contexts", "checks"] | None = None
-    """The argument in which Terraform has listed ``statuses``. It has no effect on pushes (``status_checks.py``)."""
+    """The argument in which Terraform has listed ``statuses``.
+    It has no effect on pushes (``status_checks.py``)."""
     reporters: tuple[str, ...] = EVERY_WRITER
     """Whose reports count for ``statuses`` (``reporters.py``). If it is empty, nobody's do."""
 
     def __post_init__(self) -> None:
-        if self.reporters == EVERY_WRITER:  # only this very object is omitted as the default, and 0.5.0 refuses the field
+        # Only this very object is omitted as the default, and 0.5.0 refuses the field.
+        if self.reporters == EVERY_WRITER:
             msgspec.structs.force_setattr(self, "reporters", EVERY_WRITER)
         for label in self.credentials:
             check_token_name(label)
         _check_owners(self.names.difference(ROLES))
         if len(self.statuses or ()) > CONTEXTS_MAX:
-            raise ValueError(f"a rule can require at most {CONTEXTS_MAX} statuses: let one CI job report for several")
-        if not all(0 < len(context) <= CONTEXT_LENGTH_MAX and context.isprintable() for context in self.statuses or ()):
-            raise ValueError(f"the context of a status must have 1 to {CONTEXT_LENGTH_MAX} printable characters")
+            raise ValueError(
+                f"a rule can require at most {CONTEXTS_MAX} statuses: "
+                "let one CI job report for several"
+            )
+        if not all(
+            0 < len(context) <= CONTEXT_LENGTH_MAX and context.isprintable()
+            for context in self.statuses or ()
+        ):
+            raise ValueError(
+                f"the context of a status must have 1 to {CONTEXT_LENGTH_MAX} printable characters"
+            )
 
     @property
     def names(self) -> set[str]:
-        """The roles that the rule lets push, force or bypass, and all accounts and groups that it lists."""
-        reporters = (each for each in self.reporters if each not in ROLES and not each.startswith(CREDENTIAL_PREFIX))
+        """The roles that the rule lets push, force or bypass, and all accounts and groups that it
+        lists."""
+        reporters = (
+            each
+            for each in self.reporters
+            if each not in ROLES and not each.startswith(CREDENTIAL_PREFIX)
+        )
         return {*self.push, *self.force, *self.bypass, *reporters}
 
     @property
     def credentials(self) -> list[str]:
         """The labels of the repository's credentials whose reports count."""
-        return [each.removeprefix(CREDENTIAL_PREFIX) for each in self.reporters if each.startswith(CREDENTIAL_PREFIX)]
+        return [
+            each.removeprefix(CREDENTIAL_PREFIX)
+            for each in self.reporters
+            if each.startswith(CREDENTIAL_PREFIX)
+        ]
 
 
 class User(_Strict, frozen=True, tag_field="kind", tag="user"):
@@ -172,7 +203,8 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
 
 
 class Team(_Strict, frozen=True):
-    """Describes a group that was created as a team through GitHub's API. These fields grant no rights."""
+    """Describes a group that was created as a team through GitHub's API. These fields grant no
+    rights."""
 
     organization: str
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
@@ -200,17 +232,22 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
 
 
 class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
-    """The permanent tombstone of an account or group. It prevents a new holder of the name from inheriting old grants."""
+    """The permanent tombstone of an account or group.
+    It prevents a new holder of the name from inheriting old grants."""
 
     renamed_to: str = ""
-    """If the owner was renamed, its present name. The former name then stands for that owner in every decision (N8)."""
+    """If the owner was renamed, its present name.
+    The former name then stands for that owner in every decision (N8)."""
 
     def __post_init__(self) -> None:
         _check_owners([self.renamed_to] if self.renamed_to else [])
 
     def refusal(self, name: str) -> str:
         if self.renamed_to:
-            return f"the account or group {name} was renamed to {self.renamed_to}: use that name, or choose another one"
+            return (
+                f"the account or group {name} was renamed to {self.renamed_to}: use that name, "
+                "or choose another one"
+            )
         return f"{name} was removed, and its name is never used again: choose another one"
 
 
@@ -221,7 +258,8 @@ class RepositoryRecord(_Strict, frozen=True):
     topics: Annotated[tuple[Topic, ...], msgspec.Meta(max_length=20)] = ()
     public: bool = False
     internal: bool = False
-    """Whether every account may read the repository. The credentials of other repositories may not."""
+    """Whether every account may read the repository.
+    The credentials of other repositories may not."""
     archived: bool = False
     """Whether the repository refuses pushes."""
     grants: Mapping[str, Role] = {}
@@ -245,14 +283,20 @@ class RepositoryRecord(_Strict, frozen=True):
 
     def __post_init__(self) -> None:
         if len(self.about) > ABOUT_MAX:
-            raise ValueError(f"the description can have at most {ABOUT_MAX} characters: move the rest to the README")
+            raise ValueError(
+                f"the description can have at most {ABOUT_MAX} characters: "
+                "move the rest to the README"
+            )
         if self.public and self.internal:
             raise ValueError("a repository cannot be both public and internal: set only one")
         _check_owners(inline(self.grants))
         _check_rules(self.protect, "a repository")
         _check_labels(inline(self.tokens), self.keys, self.jobs)
         if any(token.may == "all" for token in inline(self.tokens).values()):
-            raise ValueError("a repository's token must have scope read or write: use an account's token to change settings")
+            raise ValueError(
+                "a repository's token must have scope read or write: "
+                "use an account's token to change settings"
+            )
 
     @property
     def visibility(self) -> Visibility:
@@ -271,10 +315,13 @@ REPOSITORY_PREFIX = "refs/tags/repo/"
 
 
 def tag_of(name: str) -> RefName:
-    """Returns a record's tag. A ref component may not begin with a dot, so ``acme/.github`` becomes ``acme/%2Egithub``."""
+    """Returns a record's tag.
+    A ref component may not begin with a dot, so ``acme/.github`` becomes ``acme/%2Egithub``."""
     if name.startswith(PREFIX):
         return RefName(f"refs/tags/hook/{name.removeprefix(PREFIX)}")
-    return RefName((REPOSITORY_PREFIX if "/" in name else OWNER_PREFIX) + name.replace("/.", "/%2E"))
+    return RefName(
+        (REPOSITORY_PREFIX if "/" in name else OWNER_PREFIX) + name.replace("/.", "/%2E")
+    )
 
 
 def name_of(tag: str) -> Name:
@@ -298,7 +345,8 @@ def check_name(text: str) -> Name:
 
 
 def check_level(record: Record | None, level: int) -> None:
-    """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the record."""
+    """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the
+    record."""
     for feature, what, used in _features_of(record):
         if used and (refusal := feature.refusal(what, level)):
             raise RecordRefused(refusal)
@@ -318,27 +366,68 @@ def _ref_patterns_of(record: Record | None) -> Iterator[str]:
 
 
 def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]:
-    """Yields each feature that a record may use, its name in a refusal, and whether this record uses it."""
+    """Yields each feature that a record may use, its name in a refusal, and whether this record
+    uses it."""
     tokens = inline(tokens_of(record)).values()
     keys = keys_of(record).values()
-    yield Feature.PARTS, f"having more than {INLINE_TOKENS_MAX} tokens", len(tokens) > INLINE_TOKENS_MAX
-    yield Feature.PARTS, f"having more than {RECORD_BYTES_MAX} bytes of settings", record and size_of(record) > RECORD_BYTES_MAX
+    yield (
+        Feature.PARTS,
+        f"having more than {INLINE_TOKENS_MAX} tokens",
+        len(tokens) > INLINE_TOKENS_MAX,
+    )
+    yield (
+        Feature.PARTS,
+        f"having more than {RECORD_BYTES_MAX} bytes of settings",
+        record and size_of(record) > RECORD_BYTES_MAX,
+    )
     yield Feature.QUOTAS, "a quota", quota_of(record) is not None
     yield Feature.JOB_TOKENS, "a lifetime in minutes", any(token.expires_at for token in tokens)
-    yield Feature.JOB_TOKENS, "a limit to refs", any(token.refs for token in tokens) or any(key.refs for key in keys)
-    yield Feature.GITHUB_SETTINGS, "a key title that is not a valid, unused key name", any(key.title for key in keys)
-    yield Feature.OWNER_RULES, "a rule for all repositories of an owner", isinstance(record, User | Group) and record.protect
+    yield (
+        Feature.JOB_TOKENS,
+        "a limit to refs",
+        any(token.refs for token in tokens) or any(key.refs for key in keys),
+    )
+    yield (
+        Feature.GITHUB_SETTINGS,
+        "a key title that is not a valid, unused key name",
+        any(key.title for key in keys),
+    )
+    yield (
+        Feature.OWNER_RULES,
+        "a rule for all repositories of an owner",
+        isinstance(record, User | Group) and record.protect,
+    )
     for rule in protect_of(record).values():
         checks = rule.statuses is not None or rule.strict or rule.bypass or rule.terraform
         yield Feature.REQUIRED_STATUSES, "requiring statuses", checks
-        yield Feature.STATUS_REPORTERS, "naming whose statuses count", rule.reporters != EVERY_WRITER
-    yield Feature.FURTHER_LINKS, "a second link at one issuer", isinstance(record, User) and any(map(is_further, record.links))
+        yield (
+            Feature.STATUS_REPORTERS,
+            "naming whose statuses count",
+            rule.reporters != EVERY_WRITER,
+        )
+    yield (
+        Feature.FURTHER_LINKS,
+        "a second link at one issuer",
+        isinstance(record, User) and any(map(is_further, record.links)),
+    )
     yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
-    yield Feature.OWNER_RENAMES, "renaming an account or a group", isinstance(record, Removed) and record.renamed_to
-    yield Feature.WRITERS_CREATE, "letting writers create repositories", isinstance(record, Group) and record.writers_create
+    yield (
+        Feature.OWNER_RENAMES,
+        "renaming an account or a group",
+        isinstance(record, Removed) and record.renamed_to,
+    )
+    yield (
+        Feature.WRITERS_CREATE,
+        "letting writers create repositories",
+        isinstance(record, Group) and record.writers_create,
+    )
     if isinstance(record, RepositoryRecord):
         yield Feature.INTERNAL_REPOSITORIES, "an internal repository", record.internal
-        yield Feature.LONG_DESCRIPTIONS, f"a description over {SHORT_ABOUT_MAX} characters", len(record.about) > SHORT_ABOUT_MAX
+        yield (
+            Feature.LONG_DESCRIPTIONS,
+            f"a description over {SHORT_ABOUT_MAX} characters",
+            len(record.about) > SHORT_ABOUT_MAX,
+        )
         yield Feature.GITHUB_SETTINGS, "a topic", record.topics
         yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
         yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
@@ -349,7 +438,11 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.GITHUB_SETTINGS, "a form-encoded webhook", record.content_type != "json"
         yield Feature.GITHUB_SETTINGS, "an inactive webhook", not record.active
         yield Feature.OWNED_HOOKS, "limiting a webhook to refs", record.refs
-        yield Feature.OWNED_HOOKS, "a webhook that belongs to its repositories", record.owned is not None or record.deleted
+        yield (
+            Feature.OWNED_HOOKS,
+            "a webhook that belongs to its repositories",
+            record.owned is not None or record.deleted,
+        )
     for pattern in _ref_patterns_of(record):
         yield Feature.WILDCARDS, f"the pattern {pattern!r}", not is_plain(pattern)
 
@@ -360,7 +453,8 @@ _HOOK = msgspec.json.Decoder(Hook)
 
 
 def decode(name: str, blob: bytes) -> Record:
-    """Raises ``RecordRefused`` unless the blob is a valid record of the kind that its name implies."""
+    """Raises ``RecordRefused`` unless the blob is a valid record of the kind that its name
+    implies."""
     try:
         if name.startswith(PREFIX):
             return _HOOK.decode(blob)
@@ -374,8 +468,13 @@ def encode(record: Record) -> bytes:
 
 
 def stored(record: Some) -> Some:
-    """Returns a record as its tag stores it: in place of the entries of a part, it names the part (``parts.py``)."""
-    views = {field: each.part for field, each in collections_of(record).items() if isinstance(each, Entries)}
+    """Returns a record as its tag stores it: in place of the entries of a part, it names the part
+    (``parts.py``)."""
+    views = {
+        field: each.part
+        for field, each in collections_of(record).items()
+        if isinstance(each, Entries)
+    }
     if not views:
         return record
     named = {field: part for field, part in views.items() if part.count}
@@ -383,8 +482,13 @@ def stored(record: Some) -> Some:
 
 
 def size_of(record: Record) -> int:
-    """Returns a record's size in bytes. An account's size includes the flag that disables it, so disabling never fails."""
-    return len(encode(msgspec.structs.replace(record, disabled=True) if isinstance(record, User) else record))
+    """Returns a record's size in bytes.
+    An account's size includes the flag that disables it, so disabling never fails."""
+    return len(
+        encode(
+            msgspec.structs.replace(record, disabled=True) if isinstance(record, User) else record
+        )
+    )
 
 
 def with_fields(record: Some, fields: Mapping[Any, object]) -> Some:
@@ -392,8 +496,9 @@ def with_fields(record: Some, fields: Mapping[Any, object]) -> Some:
 
 
 def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
-    """Returns the record as JSON for logs. Secrets and a hook's URL path are omitted. Token hashes are included on request.
-    A record from history has only the changed entries of its parts, so ``total`` says how many entries each part has."""
+    """Returns the record as JSON for logs. Secrets and a hook's URL path are omitted. Token hashes
+    are included on request. A record from history has only the changed entries of its parts, so
+    ``total`` says how many entries each part has."""
     if isinstance(record, Hook):
         return {**as_json(record, hashes=False), "url": record.target}
     totals = {field: part.count for field, part in parts_of(record).items()}
@@ -401,15 +506,20 @@ def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
 
 
 def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
-    """Returns the record as JSON. ``hashes`` adds token hashes and encrypted secrets, for a cluster admin's backup.
-    This reads every entry of the record's parts."""
-    views = {field: dict(each.after("")) for field, each in collections_of(record).items() if isinstance(each, Entries)}
+    """Returns the record as JSON. ``hashes`` adds token hashes and encrypted secrets, for a cluster
+    admin's backup. This reads every entry of the record's parts."""
+    views = {
+        field: dict(each.after(""))
+        for field, each in collections_of(record).items()
+        if isinstance(each, Entries)
+    }
     shown: dict[str, Any] = msgspec.to_builtins(with_fields(record, views))
     shown.pop("parts", None)
     if not hashes:
         for token in shown.get("tokens", {}).values():
             del token["sha256"]
-        if isinstance(record, Hook) and record.secret:  # the checksum lets the log show that the secret changed
+        # The checksum lets the log show that the secret changed.
+        if isinstance(record, Hook) and record.secret:
             shown["secret"] = f"(hidden, {crc32(record.secret.encode()):08x})"
     return shown
 
@@ -427,10 +537,15 @@ def collections_of(record: Record | None) -> dict[Field, Mapping[str, Any]]:
 
 
 def parts_of(record: Record | None) -> dict[Field, Part]:
-    """Returns the parts that a record names, whether the record was just decoded or comes from an ``AccessState``."""
+    """Returns the parts that a record names, whether the record was just decoded or comes from an
+    ``AccessState``."""
     if not isinstance(record, User | Group | RepositoryRecord):
         return {}
-    views = {field: each.part for field, each in collections_of(record).items() if isinstance(each, Entries)}
+    views = {
+        field: each.part
+        for field, each in collections_of(record).items()
+        if isinstance(each, Entries)
+    }
     return dict[Field, Part](record.parts.items()) | views
 
 
@@ -487,12 +602,18 @@ def _check_owners(names: Iterable[str]) -> None:
 def _check_owners_rules(rules: Mapping[str, Protection], holder: str) -> None:
     _check_rules(rules, holder)
     if any(rule.credentials for rule in rules.values()):
-        raise ValueError("an owner's rule cannot name a token, which any repository's admin could create: name an account")
+        raise ValueError(
+            "an owner's rule cannot name a token, which any repository's admin could create: "
+            "name an account"
+        )
 
 
 def _check_rules(rules: Mapping[str, Protection], holder: str) -> None:
     if len(rules) > RULES_MAX:
-        raise ValueError(f"{holder} can protect at most {RULES_MAX} patterns: use prefixes, such as refs/heads/release/*")
+        raise ValueError(
+            f"{holder} can protect at most {RULES_MAX} patterns: use prefixes, "
+            "such as refs/heads/release/*"
+        )
     for pattern in rules:
         _check_pattern(pattern)
 
@@ -502,7 +623,9 @@ def _check_pattern(pattern: str) -> None:
         check_pattern(pattern)
     except NameRefused as error:
         if pattern != "HEAD":
-            raise ValueError(f"invalid pattern {pattern!r}: {error} (examples: refs/heads/release/*, HEAD)") from error
+            raise ValueError(
+                f"invalid pattern {pattern!r}: {error} (examples: refs/heads/release/*, HEAD)"
+            ) from error
 
 
 def _check_labels(*labels: Iterable[str]) -> None:

@@ -1,9 +1,11 @@
 """Decides whose statuses count for a protection rule.
 
-A status stores the rights that its credential had, so a later change of roles or groups does not affect it. The names of
-accounts and groups are never reused, and a former name leads to the present one.
+A status stores the rights that its credential had, so a later change of roles or groups does not
+affect it. The names of accounts and groups are never reused, and a former name leads to the present
+one.
 
-Sometimes it is unknown whether a rule listed the reporter. Such a status can block a commit, but cannot let it pass.
+Sometimes it is unknown whether a rule listed the reporter. Such a status can block a commit, but
+cannot let it pass.
 """
 
 from collections.abc import Container, Sequence
@@ -18,7 +20,8 @@ from node.access.state import AccessState
 from node.protocol.model.ids import RepoId
 
 GROUPS_MAX = 20
-"""If an account is in more groups, its status stores only those that the repository's rules name as reporters."""
+"""If an account is in more groups, its status stores only those that the repository's rules name as
+reporters."""
 
 
 class ReportedRights(Struct, frozen=True, array_like=True, gc=False):
@@ -38,14 +41,19 @@ class Listed(Enum):
 
 
 def is_listed(
-    access: AccessState, repository: RepoId, reporters: Sequence[str], creator: str, rights: ReportedRights | None
+    access: AccessState,
+    repository: RepoId,
+    reporters: Sequence[str],
+    creator: str,
+    rights: ReportedRights | None,
 ) -> Listed:
-    """Judges a status by its creator, who is named as at the time of the report. Below level 6, ``rights`` are not stored."""
+    """Judges a status by its creator, who is named as at the time of the report.
+    Below level 6, ``rights`` are not stored."""
     if _admits_every_writer(reporters):
         return Listed.YES
     if creator.count("/") == 2:
-        # Only a repository's own credentials can report in it, so their labels tell them apart under any of its names.
-        # A rotated token is the same reporter as its successor.
+        # Only a repository's own credentials can report in it, so their labels tell them apart
+        # under any of its names. A rotated token is the same reporter as its successor.
         label = creator.rpartition("/")[2].removesuffix("~")
         return Listed.YES if CREDENTIAL_PREFIX + label in reporters else Listed.NO
     if creator.startswith("operator/"):
@@ -74,7 +82,9 @@ def rights_now(access: AccessState, who: Who, repository: RepoId) -> ReportedRig
     if len(groups) <= GROUPS_MAX:
         return ReportedRights(is_admin, tuple(groups))
     named = _owners_among(access, _reporters_of(access, repository))
-    return ReportedRights(is_admin, tuple(filter(named.__contains__, groups)), has_other_groups=True)
+    return ReportedRights(
+        is_admin, tuple(filter(named.__contains__, groups)), has_other_groups=True
+    )
 
 
 def depends_on_rights(access: AccessState, repository: RepoId) -> bool:
@@ -83,18 +93,27 @@ def depends_on_rights(access: AccessState, repository: RepoId) -> bool:
     return "admin" in reporters or not all(map(access.user, _owners_among(access, reporters)))
 
 
-def why_unknown(reporters: Sequence[str], before: Container[str], tokens: Container[str], jobs: Container[str]) -> str:
+def why_unknown(
+    reporters: Sequence[str], before: Container[str], tokens: Container[str], jobs: Container[str]
+) -> str:
     """Returns why a new ``token:NAME`` among the reporters names nobody, or an empty string.
 
-    Only typed input is checked. A stored rule may outlive its token, and a restore or an import must be able to write it."""
+    Only typed input is checked. A stored rule may outlive its token, and a restore or an import
+    must be able to write it."""
     for name in reporters:
         if name in before or not name.startswith(CREDENTIAL_PREFIX):
             continue
         label = name.removeprefix(CREDENTIAL_PREFIX)
         if label.endswith("~"):
-            return f"a rotated token reports under the name of its successor: use {name.removesuffix('~')}"
+            return (
+                "a rotated token reports under the name of its successor: "
+                f"use {name.removesuffix('~')}"
+            )
         if label not in tokens and label not in jobs:
-            return f"{name} names no token or CI job of the repository: check the spelling, or create it first"
+            return (
+                f"{name} names no token or CI job of the repository: check the spelling, "
+                "or create it first"
+            )
     return ""
 
 
@@ -108,5 +127,7 @@ def _reporters_of(access: AccessState, repository: RepoId) -> list[str]:
 
 def _owners_among(access: AccessState, reporters: Sequence[str]) -> set[str]:
     """Returns the present names of the accounts and groups in a list of reporters."""
-    owners = (name for name in reporters if name not in ROLES and not name.startswith(CREDENTIAL_PREFIX))
+    owners = (
+        name for name in reporters if name not in ROLES and not name.startswith(CREDENTIAL_PREFIX)
+    )
     return set(map(access.present_owner, owners))

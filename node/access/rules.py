@@ -1,8 +1,8 @@
 """Decides who may do what. Every entry point calls ``decide`` before it reads or looks up anything.
 
-A client has the highest right that ``rights`` finds, but never more than its credential allows. Nothing else grants access, so
-access is denied if a record is missing or this node cannot read it. ``protect.py`` and ``edit.py`` only add
-restrictions, on ref updates and on record changes.
+A client has the highest right that ``rights`` finds, but never more than its credential allows.
+Nothing else grants access, so access is denied if a record is missing or this node cannot read it.
+``protect.py`` and ``edit.py`` only add restrictions, on ref updates and on record changes.
 """
 
 from collections.abc import Iterator
@@ -23,31 +23,38 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
 
 CLUSTER = OwnerId("*")
-"""A placeholder for the whole cluster, used where a repository, an account or a group is expected."""
+"""A placeholder for the whole cluster, used where a repository, an account or a group is
+expected."""
 
 SELF = OwnerId("-")
-"""The target that stands for the caller itself. Every valid credential has all rights on this target."""
+"""The target that stands for the caller itself.
+Every valid credential has all rights on this target."""
 
 
 @dataclass(frozen=True, slots=True)
 class Creation:
-    """The target that stands for creating repositories under an owner. The owner's admins have ``ADMIN`` on it, and so do the
-    writers of a group that lets them create."""
+    """The target that stands for creating repositories under an owner. The owner's admins have
+    ``ADMIN`` on it, and so do the writers of a group that lets them create."""
 
     key: OwnerId
 
 
 Target = Name | RepositoryName | Creation
-"""The object on which a right is required. A repository is given by its id, or as a name returned by ``Access.resolve``."""
+"""The object on which a right is required.
+A repository is given by its id, or as a name returned by ``Access.resolve``."""
 
-UNDECIDED_EXPIRY = f"{UNDECIDED}, so it accepts and issues no credentials that expire: try again, or use another node"
+UNDECIDED_EXPIRY = (
+    f"{UNDECIDED}, so it accepts and issues no credentials that expire: try again, "
+    "or use another node"
+)
 
 WARNING_DAYS = 14
 """Pushes print a warning when the token expires within this many days."""
 
 
 class Right(IntEnum):
-    """A level of access that a client holds or a request requires. Each right includes all lower ones."""
+    """A level of access that a client holds or a request requires.
+    Each right includes all lower ones."""
 
     NONE = 0
     """Open to all: liveness and the caller's own identity."""
@@ -58,8 +65,8 @@ class Right(IntEnum):
     WRITE = 3
     """Push."""
     ADMIN = 4
-    """Manage settings, grants and tokens, and delete the repository. An admin of an account or group may also create
-    repositories under it, and a cluster admin may do everything."""
+    """Manage settings, grants and tokens, and delete the repository. An admin of an account or
+    group may also create repositories under it, and a cluster admin may do everything."""
     OPERATOR = 5
     """The right to run operations that require a node's private key."""
 
@@ -72,8 +79,9 @@ RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all":
 
 
 def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
-    """Yields a (right, reason) pair for each right that ``holder`` has on the target ``on``. The holder is an account, a
-    repository (for its tokens) or the cluster (for operators). The target is a repository, account, group, hook or cluster."""
+    """Yields a (right, reason) pair for each right that ``holder`` has on the target ``on``. The
+    holder is an account, a repository (for its tokens) or the cluster (for operators). The target
+    is a repository, account, group, hook or cluster."""
     owner = access.present_owner(on.partition("/")[0])
     user = access.user(holder)
     settings = access.named(on)
@@ -90,7 +98,9 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
     if hook:
         if not hook.owned and access.present_owner(hook.by) == holder:
             yield Right.ADMIN, "maker"
-        if hook.owned and all(_highest(access, holder, RepoId(scope)) >= Right.ADMIN for scope in hook.scopes):
+        if hook.owned and all(
+            _highest(access, holder, RepoId(scope)) >= Right.ADMIN for scope in hook.scopes
+        ):
             yield Right.ADMIN, "admin of the hook's repositories"
     role = access.role_among(access.members(owner), holder)
     if role:
@@ -108,11 +118,14 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
 def _closed(access: AccessState, holder: str, right: Right, on: Name) -> str:
     """Returns why the request is refused regardless of the client's rights, or an empty string."""
     if right > Right.READ and (
-        on == ACCESS_REPOSITORY.key or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))
+        on == ACCESS_REPOSITORY.key
+        or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))
     ):
         return f"the name {on} is reserved: choose another one"
     if right is Right.WRITE and access.named(on).archived:
-        return f"the repository {on} is archived, and accepts no pushes until an admin unarchives it"
+        return (
+            f"the repository {on} is archived, and accepts no pushes until an admin unarchives it"
+        )
     return ""
 
 
@@ -128,7 +141,8 @@ class Login:
     claims: frozenset[tuple[str, str]]
     """All string claims, as (name, value) pairs."""
     user_id: str = ""
-    """What identifies the person in all tokens of an issuer whose subjects differ (``links.py``)."""
+    """What identifies the person in all tokens of an issuer whose subjects differ
+    (``links.py``)."""
 
 
 class Link(NamedTuple):
@@ -154,15 +168,18 @@ class Credential:
     unsure: str = ""
     """Why this node cannot verify the credential at the moment."""
     maker: str = ""
-    """The name of a webhook's creator, when the webhook reads with that creator's rights. A client cannot set this field."""
+    """The name of a webhook's creator, when the webhook reads with that creator's rights.
+    A client cannot set this field."""
     actor: str = ""
     """The pusher's ``Who.name``, as recorded by an outpost (H6). A client cannot set this field."""
     expired: Token | Key | None = None
     """The token or key used for the push, if it has since expired and been removed or replaced."""
     key: str = ""
-    """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP, this field is set only from a ticket."""
+    """The fingerprint of an SSH key whose signature was verified (S1).
+    Over HTTP, this field is set only from a ticket."""
     only: tuple[RepoId, Right] | None = None
-    """For a ticket, the only repository that it is valid for, and the highest right that it allows (``tickets.py``)."""
+    """For a ticket, the only repository that it is valid for, and the highest right that it allows
+    (``tickets.py``)."""
 
     @classmethod
     def of(cls, secret: str) -> "Credential":
@@ -174,7 +191,8 @@ class Who:
     """The identity of a credential's holder, according to the access records."""
 
     name: str
-    """The name in history and logs, such as ``ada/laptop``, ``acme/web/ci`` or ``operator/node-1``."""
+    """The name in history and logs, such as ``ada/laptop``, ``acme/web/ci`` or
+    ``operator/node-1``."""
     may: Right
     """The highest right that the credential allows."""
     holder: str = ""
@@ -185,25 +203,29 @@ class Who:
     noun: str = "token"
     """The name for this kind of credential in messages."""
     refs: tuple[str, ...] = ()
-    """The only refs that the credential may write (``protect.py``). If empty, the credential may write any ref."""
+    """The only refs that the credential may write (``protect.py``).
+    If empty, the credential may write any ref."""
     expires_at: datetime | None = None
 
 
 def client_of(name: str) -> str:
-    """Returns the key for fair scheduling, given a ``Who.name``. All tokens of an account count as one client, but each token
-    of a repository counts as a separate client. The key is empty for an anonymous caller."""
+    """Returns the key for fair scheduling, given a ``Who.name``. All tokens of an account count as
+    one client, but each token of a repository counts as a separate client. The key is empty for an
+    anonymous caller."""
     holder = name.rpartition("/")[0]
     return name if "/" in holder or holder == "operator" else holder
 
 
 def holder_of_locks(who: Who) -> str:
-    """Returns the owner of the caller's locks. All tokens and keys of an account share its locks."""
+    """Returns the owner of the caller's locks.
+    All tokens and keys of an account share its locks."""
     return client_of(who.name) or who.name
 
 
 def owns_lock(access: AccessState, who: Who, holder: str) -> bool:
-    """Whether a lock with this holder is the caller's, even if the account or the repository has been renamed since. Only the
-    repository's own credentials can lock its files, so their labels tell them apart."""
+    """Whether a lock with this holder is the caller's, even if the account or the repository has
+    been renamed since. Only the repository's own credentials can lock its files, so their labels
+    tell them apart."""
     own = holder_of_locks(who)
     if own.count("/") == holder.count("/") == 2:
         return own.rpartition("/")[2] == holder.rpartition("/")[2]
@@ -213,8 +235,11 @@ def owns_lock(access: AccessState, who: Who, holder: str) -> bool:
 ANONYMOUS = Who("anonymous", Right.FETCH)
 
 
-def identify(access: AccessState, credential: Credential, now: datetime, on: Name = CLUSTER, shown: str = "") -> Who:
-    """Identifies a credential's holder. A CI job may have access to several repositories, so ``on`` selects one of them."""
+def identify(
+    access: AccessState, credential: Credential, now: datetime, on: Name = CLUSTER, shown: str = ""
+) -> Who:
+    """Identifies a credential's holder.
+    A CI job may have access to several repositories, so ``on`` selects one of them."""
     if credential.operator:
         return Who(f"operator/{credential.operator}", Right.OPERATOR, CLUSTER)
     if credential.flaw or credential.unsure:
@@ -226,16 +251,26 @@ def identify(access: AccessState, credential: Credential, now: datetime, on: Nam
     if credential.actor:
         return _actor(access, credential.actor, credential.expired)
     if not credential.sha256:
-        return _hook_of(access, access.present_owner(credential.maker)) if credential.maker else ANONYMOUS
+        return (
+            _hook_of(access, access.present_owner(credential.maker))
+            if credential.maker
+            else ANONYMOUS
+        )
     held = access.token(credential.sha256)
     if held is None:
-        return Who("unknown", Right.NONE, problem="this token is unknown or was revoked: use another one")
+        return Who(
+            "unknown", Right.NONE, problem="this token is unknown or was revoked: use another one"
+        )
     holder, name, token = held
     problem = _disabled(access, holder)
     if token.ended(now):
-        problem = f"the token {holder}/{name} ended on {token.expires_at or token.ends}: use another one"
+        problem = (
+            f"the token {holder}/{name} ended on {token.expires_at or token.ends}: use another one"
+        )
     may = Right.NONE if problem else RIGHTS[token.may]
-    return Who(f"{holder}/{name}", may, holder, token.ends, problem, "token", token.refs, token.expires_at)
+    return Who(
+        f"{holder}/{name}", may, holder, token.ends, problem, "token", token.refs, token.expires_at
+    )
 
 
 def _holder_of_key(access: AccessState, fingerprint: str, now: datetime) -> Who:
@@ -246,22 +281,39 @@ def _holder_of_key(access: AccessState, fingerprint: str, now: datetime) -> Who:
         if key.fingerprint == fingerprint
     ]
     if len(found) != 1:  # never guess between several holders (S3)
-        problem = "has several holders: ask a cluster admin" if found else "is unknown or was removed: use another one"
+        problem = (
+            "has several holders: ask a cluster admin"
+            if found
+            else "is unknown or was removed: use another one"
+        )
         return Who("unknown", Right.NONE, problem=f"the key {fingerprint} {problem}", noun="key")
     ((holder, name, key),) = found
     problem = _disabled(access, holder)
     if key.ended(now):
         problem = f"the key {holder}/{name} ended on {key.ends}: remove it, and use another one"
-    return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key", key.refs)
+    return Who(
+        f"{holder}/{name}",
+        Right.NONE if problem else RIGHTS[key.may],
+        holder,
+        key.ends,
+        problem,
+        "key",
+        key.refs,
+    )
 
 
 def _actor(access: AccessState, actor: str, expired: Token | Key | None) -> Who:
-    """Identifies who pushed to an outpost. The pusher's credential must still exist, or must have expired after the push."""
+    """Identifies who pushed to an outpost.
+    The pusher's credential must still exist, or must have expired after the push."""
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
     # The account or the repository may have been renamed since.
-    holder = access.lists.subject(access.lists.id_of(holder)) if "/" in holder else access.present_owner(holder)
+    holder = (
+        access.lists.subject(access.lists.id_of(holder))
+        if "/" in holder
+        else access.present_owner(holder)
+    )
     record = access.records.get(holder)
     user = access.user(holder)
     problem = _disabled(access, holder)
@@ -282,7 +334,9 @@ def _actor(access: AccessState, actor: str, expired: Token | Key | None) -> Who:
 
 def _disabled(access: AccessState, holder: str) -> str:
     user = access.user(holder)
-    return f"the account {holder} is disabled: ask a cluster admin" if user and user.disabled else ""
+    return (
+        f"the account {holder} is disabled: ask a cluster admin" if user and user.disabled else ""
+    )
 
 
 def _hook_of(access: AccessState, maker: str) -> Who:
@@ -296,19 +350,27 @@ def link_of(access: AccessState, login: Login) -> Link | None:
     for subject in links.candidates(login.subject, login.user_id):
         for name in access.subject_holders(login.issuer, subject):
             user = access.user(name)
-            if user and (label := links.admitting(user.links, login.issuer, subject, login.user_id)):
+            if user and (
+                label := links.admitting(user.links, login.issuer, subject, login.user_id)
+            ):
                 return Link(name, label, subject)
     return None
 
 
 def _signed_in(access: AccessState, login: Login, on: Name, shown: str) -> Who:
-    """Identifies a login as its linked account or, if no account is linked, as a matching CI job."""
+    """Identifies a login as its linked account or, if no account is linked, as a matching CI
+    job."""
     issuer = login.issuer
     subject = login.subject
     link = link_of(access, login)
     if link:
         problem = _disabled(access, link.account)
-        return Who(f"{link.account}/{link.label}", Right.NONE if problem else RIGHTS["all"], link.account, problem=problem)
+        return Who(
+            f"{link.account}/{link.label}",
+            Right.NONE if problem else RIGHTS["all"],
+            link.account,
+            problem=problem,
+        )
     jobs = [
         Who(f"{name}/{label}", RIGHTS[job.may], name)
         for name in access.subject_holders(issuer, subject)
@@ -320,7 +382,9 @@ def _signed_in(access: AccessState, login: Login, on: Name, shown: str) -> Who:
     advice = links.advice(issuer, login.user_id or subject)
     if "/" in on:
         advice += f" (for a CI job: {links.command(f'repo job {shown} NAME {issuer}', subject)})"
-    return Who("unknown", Right.NONE, problem=f"no account here has this login of {issuer}: {advice}")
+    return Who(
+        "unknown", Right.NONE, problem=f"no account here has this login of {issuer}: {advice}"
+    )
 
 
 # ---------------------------------------------------------------- decisions
@@ -334,7 +398,8 @@ class Ruling(Enum):
     """The client is answered exactly as if the repository did not exist."""
     FORBIDDEN = "forbidden"
     UNKNOWN = "unknown"
-    """A record is unreadable or an issuer's keys are missing, so this node cannot decide. Another node might be able to."""
+    """A record is unreadable or an issuer's keys are missing, so this node cannot decide.
+    Another node might be able to."""
 
 
 class Decision(NamedTuple):
@@ -344,10 +409,13 @@ class Decision(NamedTuple):
     """A sentence that tells the client why it was refused, and what to do."""
 
 
-def decide(access: AccessState, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
+def decide(
+    access: AccessState, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER
+) -> Decision:
     """Decides whether a client has ``right`` on a repository, an account, a group or the cluster.
 
-    Creating a repository requires ``ADMIN`` on ``Creation``, because grants on the name may be left from a deleted repository.
+    Creating a repository requires ``ADMIN`` on ``Creation``, because grants on the name may be left
+    from a deleted repository.
     """
     key = on if isinstance(on, str) else on.key
     creates = isinstance(on, Creation)
@@ -355,22 +423,37 @@ def decide(access: AccessState, credential: Credential, now: datetime, right: Ri
     on = access.lists.subject(key) if access.lists.enabled else key
     who = identify(access, credential, now, on, shown)
     if credential.only and who.may > (
-        most := credential.only[1] if credential.only[0] == access.lists.home_id(key) else Right.NONE
+        most := credential.only[1]
+        if credential.only[0] == access.lists.home_id(key)
+        else Right.NONE
     ):
         who = replace(who, may=most, noun="ticket of")
     has = _highest(access, who.holder, on)
     closed = _closed(access, who.holder, right, on)
-    if creates and has is Right.WRITE and isinstance(group := access.records.get(on), Group) and group.writers_create:
+    if (
+        creates
+        and has is Right.WRITE
+        and isinstance(group := access.records.get(on), Group)
+        and group.writers_create
+    ):
         has = Right.ADMIN
     if min(has, who.may) >= right and not closed:
         return Decision(Ruling.ALLOWED, who)
-    needs = "this needs an account" if on == SELF else f"this needs {right} on {'the cluster' if on == CLUSTER else shown}"
+    needs = (
+        "this needs an account"
+        if on == SELF
+        else f"this needs {right} on {'the cluster' if on == CLUSTER else shown}"
+    )
     if who is ANONYMOUS:
         return Decision(Ruling.UNIDENTIFIED, who, f"{needs}: sign in with a token")
     if credential.unsure:
         return Decision(Ruling.UNKNOWN, who, credential.unsure)
     if access.unreadable:
-        return Decision(Ruling.UNKNOWN, who, "this node cannot read every access record: try again, or ask another node")
+        return Decision(
+            Ruling.UNKNOWN,
+            who,
+            "this node cannot read every access record: try again, or ask another node",
+        )
     if who.problem:
         return Decision(Ruling.UNIDENTIFIED, who, who.problem)
     if has < Right.FETCH and ("/" in on or on.startswith(PREFIX)):
@@ -378,26 +461,44 @@ def decide(access: AccessState, credential: Credential, now: datetime, right: Ri
     if closed:
         return Decision(Ruling.FORBIDDEN, who, closed)
     if has >= right:
-        return Decision(Ruling.FORBIDDEN, who, f"{needs}, and the {who.noun} {who.name} allows only {who.may}: use another one")
-    return Decision(Ruling.FORBIDDEN, who, f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}")
+        return Decision(
+            Ruling.FORBIDDEN,
+            who,
+            f"{needs}, and the {who.noun} {who.name} allows only {who.may}: use another one",
+        )
+    return Decision(
+        Ruling.FORBIDDEN,
+        who,
+        f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}",
+    )
 
 
 def warning(who: Who, now: datetime) -> str:
-    """Returns a warning if the credential expires soon, or an empty string. Tokens that last only minutes get no warning."""
+    """Returns a warning if the credential expires soon, or an empty string.
+    Tokens that last only minutes get no warning."""
     if who.ends is None or who.expires_at or (who.ends - now.date()).days >= WARNING_DAYS:
         return ""
     command = "key add" if who.noun == "key" else "token rotate"
-    return f"warning: the {who.noun} {who.name} ends on {who.ends}: get a new one with gitquorum {command}, or from an admin"
+    return (
+        f"warning: the {who.noun} {who.name} ends on {who.ends}: "
+        f"get a new one with gitquorum {command}, or from an admin"
+    )
 
 
 def hidden(who: Who, repository: Name) -> Decision:
     """Builds a refusal that does not reveal whether the repository exists."""
-    return Decision(Ruling.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it")
+    return Decision(
+        Ruling.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it"
+    )
 
 
 def right_of(access: AccessState, who: Who, on: Name) -> Right:
-    """Returns a client's right on ``on``, for filtering lists. Pass a repository's ID, and a ``who`` from this state."""
-    return min(who.may, _highest(access, who.holder, access.lists.subject(on) if access.lists.enabled else on))
+    """Returns a client's right on ``on``, for filtering lists.
+    Pass a repository's ID, and a ``who`` from this state."""
+    return min(
+        who.may,
+        _highest(access, who.holder, access.lists.subject(on) if access.lists.enabled else on),
+    )
 
 
 def right_to_record(access: AccessState, who: Who, name: Name) -> Right:

@@ -1,8 +1,9 @@
 """Finds repositories by name, description and topic.
 
-``Search.matches`` decides, from the name and the record. ``Search.narrowed`` only saves work: it uses the index of words
-(``terms.py``) to reduce the names that a client might read to those that might match. It reads no term of a repository outside
-the client's reach, so neither the results, nor the place where a page ends, nor the work depends on a hidden repository.
+``Search.matches`` decides, from the name and the record. ``Search.narrowed`` only saves work: it
+uses the index of words (``terms.py``) to reduce the names that a client might read to those that
+might match. It reads no term of a repository outside the client's reach, so neither the results,
+nor the place where a page ends, nor the work depends on a hidden repository.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,9 +28,11 @@ FIELDS = frozenset(("name", "description", "topics"))
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """Matches a repository that has all ``topics``, and each of the ``texts`` in one of the ``fields``.
+    """Matches a repository that has all ``topics``, and each of the ``texts`` in one of the
+    ``fields``.
 
-    A text may be any part of the name. In the description and the topics, it must be a word or the start of one."""
+    A text may be any part of the name. In the description and the topics, it must be a word or the
+    start of one."""
 
     texts: tuple[str, ...] = ()
     topics: tuple[str, ...] = ()
@@ -51,26 +54,38 @@ class Search:
         about = record.about * ("description" in self.fields)
         topics = record.topics * ("topics" in self.fields)
         words = words_of(" ".join((about, *topics)))
-        return all((wanted := words_of(text)) and all(_has(words, each) for each in wanted) for text in texts)
+        return all(
+            (wanted := words_of(text)) and all(_has(words, each) for each in wanted)
+            for text in texts
+        )
 
     @property
     def keys(self) -> Sequence[str]:
-        """Some index keys that every match has. There are none if a repository can match by its name alone."""
+        """Some index keys that every match has.
+        There are none if a repository can match by its name alone."""
         texts = (*self.topics, *(() if "name" in self.fields else self.texts))
-        words = sorted(words_of(" ".join(texts)), key=len, reverse=True)  # longer words tend to be rarer
+        # Longer words tend to be rarer.
+        words = sorted(words_of(" ".join(texts)), key=len, reverse=True)
         return list(dict.fromkeys(map(key_of, words)))[:KEYS_MAX]
 
     def narrowed(self, access: AccessState, reach: Reach) -> Reach:
-        """Returns a part of ``reach`` that contains all its matches. Granted repositories are not narrowed: comparing the
-        grants with the terms of all private repositories would read those of hidden ones."""
+        """Returns a part of ``reach`` that contains all its matches. Granted repositories are not
+        narrowed: comparing the grants with the terms of all private repositories would read those
+        of hidden ones."""
         keys = self.keys
         if not keys:
             return reach
-        having = {each: partial(_having, access, [term_text(each, key) for key in keys]) for each in VISIBILITIES}
+        having = {
+            each: partial(_having, access, [term_text(each, key) for key in keys])
+            for each in VISIBILITIES
+        }
         if reach.owners is None:
             return Reach(frozenset(), tuple(having.values()))
         owners = sorted(reach.owners)
-        sources = (names if each in reach.visible else partial(_owned, owners, names) for each, names in having.items())
+        sources = (
+            names if each in reach.visible else partial(_owned, owners, names)
+            for each, names in having.items()
+        )
         return Reach(frozenset(), (*sources, *reach.names))
 
 
@@ -79,12 +94,15 @@ def _has(words: Sequence[str], wanted: str) -> bool:
 
 
 def _having(access: AccessState, texts: Sequence[str], after: str, start: str) -> Iterator[str]:
-    """Yields a superset of the names that have all these terms. Each step skips to the last of the terms' next names, so the
-    rarest term bounds the number of steps. Every step yields a name, so that the caller can limit the work."""
+    """Yields a superset of the names that have all these terms. Each step skips to the last of the
+    terms' next names, so the rarest term bounds the number of steps. Every step yields a name, so
+    that the caller can limit the work."""
     if len(texts) == 1:
         yield from access.names(Term.WORD, texts[0], after, start)
         return
-    while all(following := [next(access.names(Term.WORD, text, after, start), "") for text in texts]):
+    while all(
+        following := [next(access.names(Term.WORD, text, after, start), "") for text in texts]
+    ):
         yield (after := max(following))
 
 

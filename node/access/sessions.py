@@ -1,8 +1,10 @@
-"""Browser sessions. A session cookie identifies a credential and has an expiry time. The issuing node signs the cookie.
+"""Browser sessions. A session cookie identifies a credential and has an expiry time. The issuing
+node signs the cookie.
 
-Every node can verify a session, and no node stores it. The cookie contains only the token's SHA-256, because browsers send
-cookies to all ports of a host. The token is looked up on every request, so revoking it ends the session on all nodes.
-For a company login, the cookie contains the issuer and the subject. The linked account is also looked up on every request.
+Every node can verify a session, and no node stores it. The cookie contains only the token's
+SHA-256, because browsers send cookies to all ports of a host. The token is looked up on every
+request, so revoking it ends the session on all nodes. For a company login, the cookie contains the
+issuer and the subject. The linked account is also looked up on every request.
 """
 
 from urllib.parse import quote, unquote
@@ -16,12 +18,15 @@ from node.protocol.model.times import Now
 ACCOUNT_S = 30 * 86_400
 OPERATOR_S = 3600
 LOGIN_S = 12 * 3600
-"""The lifetime of a login session. It is short, as removals and group changes at the issuer are seen only at sign-in."""
+"""The lifetime of a login session.
+It is short, as removals and group changes at the issuer are seen only at sign-in."""
 
 ATTEMPT, ATTEMPT_S = Form("sign-in", 7), 600
-"""The cookie for a sign-in in progress at an issuer (``api/web/sign_in.py``), and the cookie's lifetime."""
+"""The cookie for a sign-in in progress at an issuer (``api/web/sign_in.py``), and the cookie's
+lifetime."""
 CONFIRMATION, CONFIRMATION_S = Form("confirmation", 2), 300
-"""The cookie that proves that the user has just signed in again, and its lifetime. Forms that widen access require it."""
+"""The cookie that proves that the user has just signed in again, and its lifetime.
+Forms that widen access require it."""
 
 _FORM = Form("session", 2)
 _LOGIN = Form("login", 3)
@@ -32,17 +37,24 @@ def lifetime_s(credential: Credential) -> int:
 
 
 def begin(credential: Credential, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
-    """Returns a session cookie for a token, a login or an operator. The cookie is signed with the node's key."""
+    """Returns a session cookie for a token, a login or an operator.
+    The cookie is signed with the node's key."""
     ends_s = now_s + lifetime_s(credential)
     if (login := credential.login) is None:
-        return _FORM.seal((credential.sha256, credential.operator or ""), cluster, node, ends_s, sign)
-    if credential.sha256:  # the user signed in by pasting a JWT, so the session must end when the JWT expires
+        return _FORM.seal(
+            (credential.sha256, credential.operator or ""), cluster, node, ends_s, sign
+        )
+    # The user signed in by pasting a JWT, so the session must end when the JWT expires.
+    if credential.sha256:
         ends_s = min(ends_s, int(float(dict(login.claims)["exp"])) + CLOCKS_S)
-    return _LOGIN.seal((credential.sha256, login.issuer, quote(login.subject)), cluster, node, ends_s, sign)
+    return _LOGIN.seal(
+        (credential.sha256, login.issuer, quote(login.subject)), cluster, node, ends_s, sign
+    )
 
 
 def credential(cookie: str, cluster: str, now: Now, verify: Verify) -> Credential:
-    """Returns the credential that the cookie refers to. A forged or expired cookie yields an anonymous credential."""
+    """Returns the credential that the cookie refers to.
+    A forged or expired cookie yields an anonymous credential."""
     payload = _FORM.open(cookie, cluster, now.earliest_ms, verify)
     if payload:
         sha256, operator = payload.words
@@ -52,7 +64,11 @@ def credential(cookie: str, cluster: str, now: Now, verify: Verify) -> Credentia
         by = Credential(sha256, login=Login(issuer, unquote(subject), frozenset()))
     else:
         return Credential()
-    if payload.ends_ms > now.latest_ms + 1000 * (lifetime_s(by) + CLOCKS_S):  # a fast clock has issued the cookie
+    # A fast clock has issued the cookie.
+    if payload.ends_ms > now.latest_ms + 1000 * (lifetime_s(by) + CLOCKS_S):
         return Credential()
-    by_own_clock = by.operator and 0 < payload.ends_ms - now.best_ms <= 1000 * (OPERATOR_S + CLOCKS_S)  # see ``operators.py``
+    # See ``operators.py``.
+    by_own_clock = by.operator and 0 < payload.ends_ms - now.best_ms <= 1000 * (
+        OPERATOR_S + CLOCKS_S
+    )
     return by if now.ahead(payload.ends_ms) or by_own_clock else Credential(unsure=UNDECIDED_EXPIRY)

@@ -1,10 +1,11 @@
 """Finds the refs for which a clone could mistake another ref.
 
-Git resolves a short name by trying ``refs/NAME``, ``refs/tags/NAME``, ``refs/heads/NAME``, ``refs/remotes/NAME`` and
-``refs/remotes/NAME/HEAD``, in that order. A tag ``origin/main`` therefore wins over the remote-tracking branch.
+Git resolves a short name by trying ``refs/NAME``, ``refs/tags/NAME``, ``refs/heads/NAME``,
+``refs/remotes/NAME`` and ``refs/remotes/NAME/HEAD``, in that order. A tag ``origin/main`` therefore
+wins over the remote-tracking branch.
 
-The server cannot know what a clone calls its remote. It assumes the two usual names, because a tag such as ``deployed/main``
-must keep working.
+The server cannot know what a clone calls its remote. It assumes the two usual names, because a tag
+such as ``deployed/main`` must keep working.
 """
 
 from collections.abc import Iterator
@@ -16,7 +17,8 @@ _TAGS = "refs/tags/"
 
 
 def tracked_as(ref: str, head: RefName) -> RefName | None:
-    """Returns the branch that the ref's short name stands for in a clone of ``origin``. ``head`` is the default branch."""
+    """Returns the branch that the ref's short name stands for in a clone of ``origin``.
+    ``head`` is the default branch."""
     short = _short_name(ref)
     if short == "HEAD" or ref == "refs/tags/origin":  # a fetch writes a branch HEAD to origin/HEAD
         return head
@@ -25,7 +27,8 @@ def tracked_as(ref: str, head: RefName) -> RefName | None:
 
 
 def namesakes(ref: str, head: RefName) -> Iterator[RefName]:
-    """Yields the other refs that the ref's short name could mean, if they exist. Such names also have ordinary uses."""
+    """Yields the other refs that the ref's short name could mean, if they exist.
+    Such names also have ordinary uses."""
     if ref.startswith("refs/notes/"):
         return
     short = _short_name(ref)

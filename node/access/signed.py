@@ -1,4 +1,5 @@
-"""Signed payloads with an expiry time, for cookies and tickets. Any node can verify a payload, so no node stores it."""
+"""Signed payloads with an expiry time, for cookies and tickets.
+Any node can verify a payload, so no node stores it."""
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
@@ -24,24 +25,36 @@ class Payload(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """One kind of signed payload. The signature covers ``name``, so one kind is never accepted as another."""
+    """One kind of signed payload.
+    The signature covers ``name``, so one kind is never accepted as another."""
 
     name: str
     words: int
 
-    def seal(self, words: Sequence[str], cluster: str, node: NodeId, ends_s: int, sign: Sign) -> str:
-        """Signs ``words`` with the node's key, and encodes the result. The words must not contain spaces."""
+    def seal(
+        self, words: Sequence[str], cluster: str, node: NodeId, ends_s: int, sign: Sign
+    ) -> str:
+        """Signs ``words`` with the node's key, and encodes the result.
+        The words must not contain spaces."""
         said = " ".join((node, str(ends_s), *words)).encode()
-        return urlsafe_b64encode(b"%b %b" % (said, sign(self._statement(cluster, said)))).decode().rstrip("=")
+        return (
+            urlsafe_b64encode(b"%b %b" % (said, sign(self._statement(cluster, said))))
+            .decode()
+            .rstrip("=")
+        )
 
     def open(self, text: str, cluster: str, now_ms: int, verify: Verify) -> Payload | None:
         """Returns the payload, or ``None`` if the text is forged or had expired by ``now_ms``."""
         try:
-            *said, signature = urlsafe_b64decode(text[:LENGTH_MAX] + "==").split(b" ", 2 + self.words)
+            *said, signature = urlsafe_b64decode(text[:LENGTH_MAX] + "==").split(
+                b" ", 2 + self.words
+            )
             node, ends_s, *words = (word.decode("ascii") for word in said)
             if len(words) != self.words or now_ms >= (ends_ms := 1000 * (int(ends_s) + 1)):
                 return None
-            genuine = verify(check_node_id(node), self._statement(cluster, b" ".join(said)), signature)
+            genuine = verify(
+                check_node_id(node), self._statement(cluster, b" ".join(said)), signature
+            )
             return Payload(words, ends_ms) if genuine else None
         except ValueError:
             return None

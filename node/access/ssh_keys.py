@@ -38,7 +38,8 @@ class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     refs: tuple[str, ...] = ()
     """The patterns of the refs that the key may write. Empty means any ref."""
     title: Annotated[str, msgspec.Meta(max_length=255)] = ""
-    """The key's title, as set through the GitHub-compatible API. Empty if the title equals the key's name."""
+    """The key's title, as set through the GitHub-compatible API. Empty if the title equals the
+    key's name."""
 
     def __post_init__(self) -> None:
         check_limit(self.refs, self.may)
@@ -57,7 +58,8 @@ def fingerprint_of(blob: bytes) -> str:
 
 
 def fingerprint_of_line(line: str) -> str:
-    """Returns the fingerprint of the key in a ``.pub`` line, or an empty string if the line contains no key."""
+    """Returns the fingerprint of the key in a ``.pub`` line, or an empty string if the line
+    contains no key."""
     try:
         return fingerprint_of(b64decode(line.split()[1], validate=True))
     except (ValueError, IndexError):
@@ -65,16 +67,30 @@ def fingerprint_of_line(line: str) -> str:
 
 
 def public_key(text: str) -> str:
-    """Returns a ``.pub`` file's content without the comment. Raises ``ValueError`` without quoting ``text``."""
+    """Returns a ``.pub`` file's content without the comment.
+    Raises ``ValueError`` without quoting ``text``."""
     if "PRIVATE KEY" in text or text.startswith("PuTTY-User-Key-File"):
-        raise ValueError("this is a private key, which you must not share: use the public key file, which ends in .pub")
+        raise ValueError(
+            "this is a private key, which you must not share: use the public key file, "
+            "which ends in .pub"
+        )
     if "BEGIN SSH2 PUBLIC KEY" in text:
         raise ValueError("this key is in PuTTY's format: convert it with ssh-keygen -i -f FILE")
     words = text.split()
-    if len(text) > LENGTH_MAX or len(words) < 2 or not text.strip().replace("\t", " ").isprintable():
-        raise ValueError("invalid SSH key: expected one line like ssh-ed25519 AAAA...; use the file whose name ends in .pub")
+    if (
+        len(text) > LENGTH_MAX
+        or len(words) < 2
+        or not text.strip().replace("\t", " ").isprintable()
+    ):
+        raise ValueError(
+            "invalid SSH key: expected one line like ssh-ed25519 AAAA...; "
+            "use the file whose name ends in .pub"
+        )
     if words[0] not in KINDS:
-        raise ValueError(f"only Ed25519, ECDSA, RSA and security keys are accepted, without options or a certificate: {_MAKE}")
+        raise ValueError(
+            "only Ed25519, ECDSA, RSA and security keys are accepted, "
+            f"without options or a certificate: {_MAKE}"
+        )
     line = " ".join(words[:2])
     _check(line)
     return line
@@ -84,15 +100,26 @@ def _check(line: str) -> None:
     # Imported here because every command imports this module, and few of them need the library.
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
-    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_public_key
+    from cryptography.hazmat.primitives.serialization import (
+        Encoding,
+        PublicFormat,
+        load_ssh_public_key,
+    )
 
     try:
         key = load_ssh_public_key(line.encode())
-        # The fingerprint of a non-canonically encoded key would not match the fingerprint shown by the SSH client.
-        whole = line.startswith("sk-") or key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode() == line
+        # The fingerprint of a non-canonically encoded key would not match the fingerprint shown by
+        # the SSH client.
+        whole = (
+            line.startswith("sk-")
+            or key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode() == line
+        )
     except (ValueError, UnsupportedAlgorithm, NotImplementedError):
         whole = False
     if not whole or not fingerprint_of_line(line):
         raise ValueError("this SSH key is damaged or truncated: copy the whole line again")
     if isinstance(key, RSAPublicKey) and not RSA_BITS_MIN <= key.key_size <= RSA_BITS_MAX:
-        raise ValueError(f"invalid RSA key size {key.key_size}: must be {RSA_BITS_MIN} to {RSA_BITS_MAX} bits: {_MAKE}")
+        raise ValueError(
+            f"invalid RSA key size {key.key_size}: must be {RSA_BITS_MIN} to {RSA_BITS_MAX} bits: "
+            f"{_MAKE}"
+        )

@@ -1,10 +1,12 @@
 """The access records at one version, on which a node bases every access decision.
 
-An ``AccessState`` consists of the blobs by tag, and an index of their terms (``terms.py``). Both are read on demand, so the
-same code serves records in memory and on disk (N7). On disk, any lookup may raise ``ListUnreadable``.
+An ``AccessState`` consists of the blobs by tag, and an index of their terms (``terms.py``). Both
+are read on demand, so the same code serves records in memory and on disk (N7). On disk, any lookup
+may raise ``ListUnreadable``.
 
-A term is only a hint: it counts if the tag that it leads to has that term in this state. A damaged index therefore grants
-nothing. It lifts no restriction either, as long as restrictions are read from their records and never searched for.
+A term is only a hint: it counts if the tag that it leads to has that term in this state. A damaged
+index therefore grants nothing. It lifts no restriction either, as long as restrictions are read
+from their records and never searched for.
 
 A state never changes, so a reader can keep using an old state while the node switches to a new one.
 """
@@ -20,8 +22,27 @@ from typing import Any, NamedTuple, Protocol, Self, TypeVar
 from node.access import parts
 from node.access.entries import Entries, PartEntry, dropped_tag, inline
 from node.access.hooks import PREFIX, Hook
-from node.access.records import KEYS_TAG, ROLES, Group, Record, Removed, RepositoryRecord, Some, User, tag_of, tokens_of
-from node.access.terms import IN_PARTS, Stored, Term, in_part_text, prefix_of, subject_text, target_of
+from node.access.records import (
+    KEYS_TAG,
+    ROLES,
+    Group,
+    Record,
+    Removed,
+    RepositoryRecord,
+    Some,
+    User,
+    tag_of,
+    tokens_of,
+)
+from node.access.terms import (
+    IN_PARTS,
+    Stored,
+    Term,
+    in_part_text,
+    prefix_of,
+    subject_text,
+    target_of,
+)
 from node.access.tokens import Token
 from node.catalog.index import Changes, FrozenIndex
 from node.catalog.repositories import LIST_PREFIXES, Lists, is_access_tag, stays_on_disk
@@ -34,7 +55,8 @@ Key = TypeVar("Key")
 Item = TypeVar("Item")
 
 CACHED_BYTES_MAX = 4 << 20
-"""Limits each cache of decoded tags, by the size of their blobs. A full cache takes about five times as much memory."""
+"""Limits each cache of decoded tags, by the size of their blobs.
+A full cache takes about five times as much memory."""
 ENTRY_BYTES = 200
 """The size that each cached entry counts in addition to its blob."""
 ABSENT_MAX = 10_000
@@ -44,7 +66,8 @@ FIRST_PAGE, PAGE = 8, 512
 _NAME = attrgetter("name")
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
-"""The settings used if a record is unreadable. The rules are unknown, so the repository is private and refuses pushes."""
+"""The settings used if a record is unreadable.
+The rules are unknown, so the repository is private and refuses pushes."""
 _CREDENTIALS = (Term.TOKEN, Term.TOKEN_ENTRY, Term.KEY, Term.SUBJECT)
 
 _decoded = LruCache[tuple[RefName, bytes], Stored](CACHED_BYTES_MAX)
@@ -67,7 +90,8 @@ class Found(NamedTuple):
     """The name in the term, which is normally that of a record."""
     tag: RefName
     value: Record | None
-    """The tag's record. It is ``None`` only in a search for unreadable tags, or for the tags of parts."""
+    """The tag's record.
+    It is ``None`` only in a search for unreadable tags, or for the tags of parts."""
 
 
 class Blobs(Protocol):
@@ -79,8 +103,8 @@ class Blobs(Protocol):
 
 
 class _Parts:
-    """The entries of parts in one state. Cached records refer to this, so it must not refer to the state in turn: such a
-    cycle would keep outdated states in memory."""
+    """The entries of parts in one state. Cached records refer to this, so it must not refer to the
+    state in turn: such a cycle would keep outdated states in memory."""
 
     def __init__(self, blobs: Blobs, index: FrozenIndex) -> None:
         self._blobs = blobs
@@ -97,7 +121,8 @@ class _Parts:
 
 
 class _Caches:
-    """The lookups in one state. Misses have a cache of their own, so that asking for unknown names evicts no record."""
+    """The lookups in one state.
+    Misses have a cache of their own, so that asking for unknown names evicts no record."""
 
     __slots__ = ("absent", "bound", "found", "parts", "stored")
 
@@ -116,7 +141,8 @@ class AccessState:
     blobs: Blobs = field(default_factory=Table[RefName, bytes], repr=False)
     index: FrozenIndex = field(default_factory=FrozenIndex, repr=False)
     lists: Lists = field(default_factory=Lists, repr=False)
-    """The catalog at the same version as the records, so that names and rights are consistent (N4)."""
+    """The catalog at the same version as the records, so that names and rights are consistent
+    (N4)."""
     _caches: _Caches = field(default_factory=_Caches, repr=False)
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "AccessState":
@@ -133,8 +159,11 @@ class AccessState:
         terms = term_changes({tag: self.blobs.get(tag) for tag in rights}, rights)
         return AccessState(self.blobs.changed(rights), self.index.changed(terms), lists)
 
-    def followed_by(self, blobs: Blobs, index: FrozenIndex, changed: Iterable[RefName]) -> "AccessState":
-        """Returns the records of a later version, in which only the ``changed`` tags differ. The other tags stay cached."""
+    def followed_by(
+        self, blobs: Blobs, index: FrozenIndex, changed: Iterable[RefName]
+    ) -> "AccessState":
+        """Returns the records of a later version, in which only the ``changed`` tags differ.
+        The other tags stay cached."""
         later = AccessState(blobs, index)
         later._caches.stored = self._caches.stored.without(changed)
         return later
@@ -151,7 +180,11 @@ class AccessState:
             caches.absent.put(tag, True, 1 + len(tag) // ENTRY_BYTES)
             return None
         size = ENTRY_BYTES + len(blob)
-        return caches.stored.put(tag, _decoded.get((tag, blob)) or _decoded.put((tag, blob), Stored(tag, blob), size), size)
+        return caches.stored.put(
+            tag,
+            _decoded.get((tag, blob)) or _decoded.put((tag, blob), Stored(tag, blob), size),
+            size,
+        )
 
     def value(self, tag: RefName) -> Record | None:
         """Returns a tag's record, or ``None`` if the tag is absent, unreadable or not a record."""
@@ -163,16 +196,20 @@ class AccessState:
         if not getattr(record, "parts", None) or record is None:
             return record
         cache = self._caches.bound
-        return cache.get(stored.tag) or cache.put(stored.tag, self.bound(record), ENTRY_BYTES + len(stored.blob))
+        return cache.get(stored.tag) or cache.put(
+            stored.tag, self.bound(record), ENTRY_BYTES + len(stored.blob)
+        )
 
     def bound(self, record: Some) -> Some:
-        """Makes the parts of a decoded record readable. Records that the state returns are bound already."""
+        """Makes the parts of a decoded record readable.
+        Records that the state returns are bound already."""
         self._caches.parts = source = self._caches.parts or _Parts(self.blobs, self.index)
         return parts.bound(record, source)
 
     def find(self, kind: Term, text: str = "", after: str = "", start: str = "") -> Iterator[Found]:
-        """Yields the matches in the order of their names, reading the index page by page. Only names that sort after ``after``
-        and begin with ``start`` match. A name occurs once for each tag that has the term."""
+        """Yields the matches in the order of their names, reading the index page by page. Only
+        names that sort after ``after`` and begin with ``start`` match. A name occurs once for each
+        tag that has the term."""
         found = self._matches(kind, text, after, start)
         if kind not in IN_PARTS or not (more := self._through_parts(kind, text, after, start)):
             return found
@@ -186,20 +223,29 @@ class AccessState:
                 yield Found(name, tag, self._record_in(stored))
 
     def _through_parts(self, kind: Term, text: str, after: str, start: str) -> list[Found]:
-        """Returns the records that match because of an entry in one of their parts. This costs a lookup for each such part."""
+        """Returns the records that match because of an entry in one of their parts.
+        This costs a lookup for each such part."""
         holders = []
         reached = ""
         while entry := next(self._matches(Term.IN_PART, in_part_text(kind, text), reached), None):
             reached = entry.name
             holders.append(self.holder_of(reached))
-        return sorted((each for each in holders if each and each.name > after and each.name.startswith(start)), key=_NAME)
+        return sorted(
+            (
+                each
+                for each in holders
+                if each and each.name > after and each.name.startswith(start)
+            ),
+            key=_NAME,
+        )
 
     def holder_of(self, part: str) -> Found | None:
         """Returns the record that names the part with this ID."""
         return next(iter(self.find_all(Term.PART, part)), None)
 
     def find_all(self, kind: Term, text: str = "") -> Sequence[Found]:
-        """Like ``find``, but cached. It is meant for the terms that have few matches, and that many requests look up."""
+        """Like ``find``, but cached.
+        It is meant for the terms that have few matches, and that many requests look up."""
         caches = self._caches
         key = (kind, text)
         found = caches.found.get(key)
@@ -207,13 +253,18 @@ class AccessState:
             return found or ()
         found = tuple(self.find(kind, text))
         if found:
-            caches.found.put(key, found, sum(ENTRY_BYTES + len(each.blob) for f in found if (each := self.stored(f.tag))))
+            caches.found.put(
+                key,
+                found,
+                sum(ENTRY_BYTES + len(each.blob) for f in found if (each := self.stored(f.tag))),
+            )
         elif kind not in _CREDENTIALS:  # anybody can invent any number of credentials
             caches.absent.put(key, True, 1 + len(text) // ENTRY_BYTES)
         return found
 
     def names(self, kind: Term, text: str = "", after: str = "", start: str = "") -> Iterator[str]:
-        """Like ``find``, but yields each name once, and reads no record. These unchecked names must grant nothing."""
+        """Like ``find``, but yields each name once, and reads no record.
+        These unchecked names must grant nothing."""
         names = (term.split(" ", 2)[1] for term in self._terms(kind, text, after, start))
         more = self._through_parts(kind, text, after, start) if kind in IN_PARTS else ()
         return (name for name, _ in groupby(merge(names, map(_NAME, more)) if more else names))
@@ -225,7 +276,8 @@ class AccessState:
         end = f"{prefix}{start}\x7f"
         reached = f"{prefix}{after.partition(' ')[0]}!" if after else prefix
         if start:
-            reached = max(reached, f"{first[:-1]}{chr(max(ord(first[-1]), 1) - 1)}\x7f")  # sorts directly before ``first``
+            # Sorts directly before ``first``.
+            reached = max(reached, f"{first[:-1]}{chr(max(ord(first[-1]), 1) - 1)}\x7f")
         while True:
             yield from (page := self.index.terms(reached, end, limit))
             if len(page) < limit:
@@ -253,7 +305,8 @@ class AccessState:
         return (found.name for found in self.find(Term.ADMIN))
 
     def members(self, name: str) -> Mapping[str, str]:
-        """Returns a group's members with their roles. The result is empty if ``name`` is not a group."""
+        """Returns a group's members with their roles.
+        The result is empty if ``name`` is not a group."""
         record = self.record(name)
         return record.members if isinstance(record, Group) else {}
 
@@ -269,7 +322,9 @@ class AccessState:
         if stored.value is None:
             return _UNREADABLE
         record = self._record_in(stored)
-        return record if isinstance(record, RepositoryRecord) and stored.name == name else _NOTHING_SET
+        return (
+            record if isinstance(record, RepositoryRecord) and stored.name == name else _NOTHING_SET
+        )
 
     def token(self, sha256: str) -> HeldToken | None:
         """Returns the token whose secret has this hash."""
@@ -286,18 +341,25 @@ class AccessState:
     def is_in_trash(self, sha256: str) -> bool:
         """Whether a token with this hash is in a part that has no record, but was not dropped."""
         ids = (found.name for found in self.find_all(Term.TOKEN_ENTRY, sha256))
-        return any(self.holder_of(part) is None and self.stored(dropped_tag(part)) is None for part in ids)
+        return any(
+            self.holder_of(part) is None and self.stored(dropped_tag(part)) is None for part in ids
+        )
 
     def expired_tokens(self, holder: str, now: datetime) -> Iterator[str]:
         """Yields the names of a holder's tokens whose lifetime in minutes is over."""
         tokens = tokens_of(self.record(holder))
         if not isinstance(tokens, Entries):
             return (name for name, token in tokens.items() if token.expires_at and token.ended(now))
-        due = takewhile(lambda found: int(found.name) <= now.timestamp(), self.find(Term.EXPIRY, tokens.part.id))
-        return (entry.key for entry in map(self._entry, due) if entry and tokens[entry.key].ended(now))
+        due = takewhile(
+            lambda found: int(found.name) <= now.timestamp(), self.find(Term.EXPIRY, tokens.part.id)
+        )
+        return (
+            entry.key for entry in map(self._entry, due) if entry and tokens[entry.key].ended(now)
+        )
 
     def admins_in(self, roles: Mapping[str, str]) -> Iterator[str]:
-        """Yields, in order, the names that have the role ``admin`` among the members or the grants of a record."""
+        """Yields, in order, the names that have the role ``admin`` among the members or the grants
+        of a record."""
         if isinstance(roles, Entries):
             return (found.name for found in self.find(Term.ADMIN_ENTRY, roles.part.id))
         return (name for name, role in sorted(roles.items()) if role == "admin")
@@ -307,41 +369,57 @@ class AccessState:
         return stored.value if stored and isinstance(stored.value, PartEntry) else None
 
     def key_holders(self, fingerprint: str) -> Sequence[str]:
-        """Returns the records that contain an SSH key. A valid key is in exactly one record (S3)."""
+        """Returns the records that contain an SSH key.
+        A valid key is in exactly one record (S3)."""
         return [found.name for found in self.find_all(Term.KEY, fingerprint)]
 
     def subject_holders(self, issuer: str, subject: str) -> Sequence[str]:
-        """Returns the sorted names of the accounts with this login, and of the repositories with such a CI job."""
+        """Returns the sorted names of the accounts with this login, and of the repositories with
+        such a CI job."""
         return [found.name for found in self.find_all(Term.SUBJECT, subject_text(issuer, subject))]
 
     def groups_of(self, account: str) -> Sequence[str]:
         """Returns the sorted names of the groups that an account is a member of."""
-        return sorted({found.name for name in self.names_of(account) for found in self.find_all(Term.MEMBER, name)})
+        return sorted(
+            {
+                found.name
+                for name in self.names_of(account)
+                for found in self.find_all(Term.MEMBER, name)
+            }
+        )
 
     def present_owner(self, name: str) -> str:
-        """Maps the former name of an account or a group to its present one. Any other name is returned unchanged."""
+        """Maps the former name of an account or a group to its present one.
+        Any other name is returned unchanged."""
         record = self.record(name)
         return record.renamed_to if isinstance(record, Removed) and record.renamed_to else name
 
     def names_of(self, owner: str) -> Sequence[str]:
         """Returns an owner's present name, followed by its former names."""
-        return (owner, *(found.name for found in self.find_all(Term.RENAMED, owner))) if owner else (owner,)
+        return (
+            (owner, *(found.name for found in self.find_all(Term.RENAMED, owner)))
+            if owner
+            else (owner,)
+        )
 
     def all_names(self, name: str) -> Sequence[str]:
         """Like ``names_of``, but also takes a former name."""
         return self.names_of(self.present_owner(name))
 
     def spellings(self, repository: str) -> list[str]:
-        """Returns a repository's lower-case name under each name of its owner, beginning with the present one."""
+        """Returns a repository's lower-case name under each name of its owner, beginning with the
+        present one."""
         owner, _, name = repository.partition("/")
         return [f"{each}/{name}" for each in self.all_names(owner)]
 
     def detour(self, repository: str) -> str:
-        """An owner's former name also leads to the repositories that never had it. For such a name, returns the one that the
-        list knows. Otherwise returns an empty string."""
+        """An owner's former name also leads to the repositories that never had it. For such a name,
+        returns the one that the list knows. Otherwise returns an empty string."""
         owner = repository.partition("/")[0]
         lists = self.lists
-        for name in (repository, *self.spellings(repository)) if self.present_owner(owner) != owner else ():
+        for name in (
+            (repository, *self.spellings(repository)) if self.present_owner(owner) != owner else ()
+        ):
             listing = lists.get(lists.id_of(name))
             if listing and listing.state == "live":
                 return "" if name == repository else name
@@ -349,11 +427,16 @@ class AccessState:
 
     def role_among(self, roles: Mapping[str, str], owner: str) -> str | None:
         """Returns the highest role that members or grants have under any name of this owner."""
-        return max(filter(None, map(roles.get, self.names_of(owner))), key=ROLES.index, default=None) if roles else None
+        return (
+            max(filter(None, map(roles.get, self.names_of(owner))), key=ROLES.index, default=None)
+            if roles
+            else None
+        )
 
     @property
     def records(self) -> Mapping[str, Record]:
-        """The records by name: ``ada``, ``acme``, ``acme/web``. Iterating reads them all, so a request uses ``find``."""
+        """The records by name: ``ada``, ``acme``, ``acme/web``.
+        Iterating reads them all, so a request uses ``find``."""
         return _View(self.record, lambda: (found.name for found in self.find(Term.RECORD)))
 
     @property
@@ -363,7 +446,8 @@ class AccessState:
 
     @property
     def unreadable(self) -> Mapping[RefName, str]:
-        """Maps each unreadable tag (damaged, or from a newer version) to the reason. Such tags grant no rights."""
+        """Maps each unreadable tag (damaged, or from a newer version) to the reason.
+        Such tags grant no rights."""
         return _View(self._problem, self._unreadable_tags)
 
     def _unreadable_tags(self) -> Iterator[RefName]:
@@ -387,7 +471,9 @@ class _View(Mapping[Key, Item]):
 
     __slots__ = ("_keys", "_lookup")
 
-    def __init__(self, lookup: Callable[[Key], Item | None], keys: Callable[[], Iterator[Key]]) -> None:
+    def __init__(
+        self, lookup: Callable[[Key], Item | None], keys: Callable[[], Iterator[Key]]
+    ) -> None:
         self._lookup = lookup
         self._keys = keys
 
@@ -414,8 +500,11 @@ class _View(Mapping[Key, Item]):
         return sum(1 for _ in self._keys())
 
 
-def term_changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName, bytes | None]) -> Changes:
-    """Returns the terms to add and remove when the blobs of these tags change from ``before`` to ``after``."""
+def term_changes(
+    before: Mapping[RefName, bytes | None], after: Mapping[RefName, bytes | None]
+) -> Changes:
+    """Returns the terms to add and remove when the blobs of these tags change from ``before`` to
+    ``after``."""
     old, new = (
         {
             term
@@ -429,10 +518,12 @@ def term_changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName,
 
 
 class StoredBlobs:
-    """Implements ``Blobs`` for one version of the records on disk. Any thread may read it. A lookup may raise
-    ``ListUnreadable``."""
+    """Implements ``Blobs`` for one version of the records on disk. Any thread may read it. A lookup
+    may raise ``ListUnreadable``."""
 
-    def __init__(self, refs: RefTable, blob_of: Callable[[Oid], bytes], edits: Mapping[RefName, bytes | None]) -> None:
+    def __init__(
+        self, refs: RefTable, blob_of: Callable[[Oid], bytes], edits: Mapping[RefName, bytes | None]
+    ) -> None:
         self._refs = refs
         self._blob_of = blob_of
         self._edits = edits

@@ -1,11 +1,13 @@
 """Decodes the tags that store access rights, and derives the index terms by which they are found.
 
-A tag's terms depend on that tag and its blob alone. They share one sorted index with the terms of the list of repositories
-(``catalog/index.py``), whose kinds are lower-case letters. A term reads ``KIND:text name``, followed by the tag if that is not
-the record ``name`` itself. ``AccessState.find`` searches by kind and text, and returns the matches in the order of their names.
+A tag's terms depend on that tag and its blob alone. They share one sorted index with the terms of
+the list of repositories (``catalog/index.py``), whose kinds are lower-case letters. A term reads
+``KIND:text name``, followed by the tag if that is not the record ``name`` itself.
+``AccessState.find`` searches by kind and text, and returns the matches in the order of their names.
 
-The words of a description and of topics are indexed by their first letters, so that a search for "deploy" also finds
-"deployment". Such a term includes the visibility, so a search for public repositories reads no term of a private one.
+The words of a description and of topics are indexed by their first letters, so that a search for
+"deploy" also finds "deployment". Such a term includes the visibility, so a search for public
+repositories reads no term of a private one.
 
 Any change to the terms of a released version needs a new ``FORMAT`` in ``storage/list_index.py``.
 """
@@ -50,21 +52,25 @@ Value = Record | PartEntry | Dropped
 _TAGS = "refs/tags/"
 _PLAIN = re.compile(r"[$-~]{0,200}")
 KEY_LETTERS = 5
-"""The number of letters in a key. A shorter word, or one with a digit, is found only by the whole word."""
+"""The number of letters in a key.
+A shorter word, or one with a digit, is found only by the whole word."""
 
 _UNSPACED = "\u3040-\u30ff\u3400-\u9fff"
-"""Chinese and Japanese put no spaces between words, so each of their characters counts as a word."""
+"""Chinese and Japanese put no spaces between words, so each of their characters counts as a
+word."""
 _WORD = re.compile(rf"[{_UNSPACED}]|[^\W_{_UNSPACED}]+")
 
 
 @unique
 class Term(StrEnum):
-    """The kinds of terms. Each begins with a capital letter. The text is empty unless it is described here."""
+    """The kinds of terms. Each begins with a capital letter.
+    The text is empty unless it is described here."""
 
     RECORD = "R"
     """Every readable record."""
     KIND = "K"
-    """Records other than repository settings. The text is ``user``, ``group``, ``removed`` or ``hook``."""
+    """Records other than repository settings.
+    The text is ``user``, ``group``, ``removed`` or ``hook``."""
     ADMIN = "A"
     """The cluster admins."""
     PUBLIC = "P"
@@ -72,9 +78,11 @@ class Term(StrEnum):
     INTERNAL = "I"
     """Internal repositories."""
     WORD = "W"
-    """The repositories with a word in their description or topics. The text is from ``words.term_text``."""
+    """The repositories with a word in their description or topics.
+    The text is from ``words.term_text``."""
     TOKEN = "T"
-    """The holder of a token. The text is the SHA-256 of the secret, so a public key or a name never serves as a password."""
+    """The holder of a token.
+    The text is the SHA-256 of the secret, so a public key or a name never serves as a password."""
     KEY = "S"
     """The holder of an SSH key. The text is the fingerprint."""
     SUBJECT = "L"
@@ -86,22 +94,28 @@ class Term(StrEnum):
     GROUP_NUMBER = "GN"
     """Groups and former names. The text is the ID that GitHub's API derives from the name."""
     GRANTEE = "G"
-    """The records that name an account or a group in a grant or a protection rule. The text is that account or group."""
+    """The records that name an account or a group in a grant or a protection rule.
+    The text is that account or group."""
     RENAMED = "F"
-    """The former names of accounts and groups. Each has one term without a text, and one whose text is the present name."""
+    """The former names of accounts and groups.
+    Each has one term without a text, and one whose text is the present name."""
     RULE_NAME = "GR"
-    """The records whose protection rules name an account or a group. The text is that account or group."""
+    """The records whose protection rules name an account or a group.
+    The text is that account or group."""
     MAKER = "C"
-    """The records with a token, key or CI job that another account has created. The text is that account."""
+    """The records with a token, key or CI job that another account has created.
+    The text is that account."""
     MAKER_ENTRY = "CE"
     """Like ``MAKER``, for the tokens in parts. Each is named ``PART/TOKEN``."""
     HOOK_PATTERN = "HP"
-    """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``. It may also be the key of a
-    deleted repository."""
+    """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``. It may
+    also be the key of a deleted repository."""
     HOOK_OWNER = "HO"
-    """Webhooks. The text is the owner in one of the hook's patterns, or of one of its repositories in the trash."""
+    """Webhooks. The text is the owner in one of the hook's patterns, or of one of its repositories
+    in the trash."""
     HOOK_STATE = "HS"
-    """Webhooks that are ``unmigrated`` or ``unowned``, or that still list an ``erased`` repository. The text is that word."""
+    """Webhooks that are ``unmigrated`` or ``unowned``, or that still list an ``erased`` repository.
+    The text is that word."""
     HOOK_MAKER = "HM"
     """Webhooks. The text is the creator."""
     PART = "Q"
@@ -111,12 +125,14 @@ class Term(StrEnum):
     ADMIN_ENTRY = "EA"
     """Like ``ENTRY``, but only the members and grants with the role ``admin``."""
     EXPIRY = "EX"
-    """Like ``ENTRY``, but only the tokens with a lifetime in minutes, named by the second in which they expire."""
+    """Like ``ENTRY``, but only the tokens with a lifetime in minutes, named by the second in which
+    they expire."""
     TOKEN_ENTRY = "ET"
     """An entry that is a token, named by its part's ID. The text is that of ``TOKEN``."""
     IN_PART = "EP"
-    """The entries that would give their record a term of a kind in ``IN_PARTS``, named by their part's ID. The text is that
-    term's kind and text. ``AccessState.find`` includes these records."""
+    """The entries that would give their record a term of a kind in ``IN_PARTS``, named by their
+    part's ID. The text is that term's kind and text. ``AccessState.find`` includes these
+    records."""
     DROPPED = "D"
     """The parts whose entries are to be removed, named by their IDs."""
     UNREADABLE = "U"
@@ -127,7 +143,8 @@ IN_PARTS = frozenset({Term.MEMBER, Term.GRANTEE})
 
 
 def value_of(tag: RefName, blob: bytes) -> tuple[str, Value]:
-    """Returns the name of the record that a tag belongs to, and its content. Raises ``NameRefused`` or ``RecordRefused``."""
+    """Returns the name of the record that a tag belongs to, and its content.
+    Raises ``NameRefused`` or ``RecordRefused``."""
     if tag.startswith(PART_PREFIX):
         try:
             return tag, decode_part_tag(tag, blob)
@@ -138,7 +155,8 @@ def value_of(tag: RefName, blob: bytes) -> tuple[str, Value]:
 
 
 def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
-    """Yields the (kind, text, name) of each term. The text is arbitrary. The name must not contain a space."""
+    """Yields the (kind, text, name) of each term. The text is arbitrary.
+    The name must not contain a space."""
     if isinstance(value, PartEntry | Dropped):
         yield from _terms_in_part(value)
         return
@@ -151,8 +169,16 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
     yield from ((Term.SUBJECT, subject_text(*pair), name) for pair in subjects_of(value))
     if isinstance(value, User | Group):
         yield from ((Term.GRANTEE, grantee, name) for grantee in named_by_rules(value))
-    yield from ((Term.RULE_NAME, each, name) for rule in protect_of(value).values() for each in rule.names.difference(ROLES))
-    held = (*tokens_of(value).values(), *keys_of(value).values(), *getattr(value, "jobs", {}).values())
+    yield from (
+        (Term.RULE_NAME, each, name)
+        for rule in protect_of(value).values()
+        for each in rule.names.difference(ROLES)
+    )
+    held = (
+        *tokens_of(value).values(),
+        *keys_of(value).values(),
+        *getattr(value, "jobs", {}).values(),
+    )
     yield from ((Term.MAKER, maker, name) for maker in set(map(maker_of, held)) - {"", name})
     match value:
         case Removed(renamed_to=present) if present:
@@ -166,7 +192,9 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
             if value.team:
                 yield Term.TEAM, value.team.organization, name
         case RepositoryRecord():
-            yield from ((Term.GRANTEE, grantee, name) for grantee in mentioned(value) | value.grants.keys())
+            yield from (
+                (Term.GRANTEE, grantee, name) for grantee in mentioned(value) | value.grants.keys()
+            )
             yield from ((Term.WORD, text, name) for text in term_texts(value))
             if value.public:
                 yield Term.PUBLIC, "", name
@@ -178,7 +206,11 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
             yield from ((Term.HOOK_OWNER, scope.partition("/")[0], name) for scope in value.scopes)
             yield Term.HOOK_MAKER, value.by, name
             erased = any(each.erased_ms for each in value.deleted)
-            states = {"unmigrated": value.owned is None, "unowned": not value.owned, "erased": erased}
+            states = {
+                "unmigrated": value.owned is None,
+                "unowned": not value.owned,
+                "erased": erased,
+            }
             yield from ((Term.HOOK_STATE, state, name) for state, holds in states.items() if holds)
 
 
@@ -196,7 +228,11 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
         if token.expires_at:
             yield Term.EXPIRY, entry.part, f"{max(0, int(token.expires_at.timestamp())):012}"
         return
-    yield Term.IN_PART, in_part_text(Term.MEMBER if entry.of == "members" else Term.GRANTEE, entry.key), entry.part
+    yield (
+        Term.IN_PART,
+        in_part_text(Term.MEMBER if entry.of == "members" else Term.GRANTEE, entry.key),
+        entry.part,
+    )
     if entry.value == "admin":
         yield Term.ADMIN_ENTRY, entry.part, entry.key
 
@@ -206,7 +242,8 @@ def in_part_text(kind: Term, text: str) -> str:
 
 
 def maker_of(credential: Token | Key | Job) -> str:
-    """Returns the account that has created a credential, or an empty string if that was an operator or is not known."""
+    """Returns the account that has created a credential, or an empty string if that was an operator
+    or is not known."""
     account = credential.by.partition("/")[0]
     return "" if account == OPERATOR else account
 
@@ -216,7 +253,8 @@ def subject_text(issuer: str, subject: str) -> str:
 
 
 class Stored:
-    """One tag with its decoded blob. If the blob is unreadable, ``value`` is ``None`` and ``problem`` says why."""
+    """One tag with its decoded blob.
+    If the blob is unreadable, ``value`` is ``None`` and ``problem`` says why."""
 
     __slots__ = ("_terms", "blob", "name", "problem", "tag", "value")
 
@@ -241,18 +279,24 @@ class Stored:
         """The tag's terms, as the index stores them."""
         if self._terms is None:
             tag = self.tag
-            found = [(Term.UNREADABLE, "", str(tag))] if self.value is None else terms_of(self.name, self.value)
+            found = (
+                [(Term.UNREADABLE, "", str(tag))]
+                if self.value is None
+                else terms_of(self.name, self.value)
+            )
             own = self.name if tag_of(self.name) == tag else None
             short = tag.removeprefix(_TAGS)
             short = short if short != tag else f"/{tag}"
             self._terms = frozenset(
-                prefix_of(kind, text) + (name if name == own else f"{name} {short}") for kind, text, name in found
+                prefix_of(kind, text) + (name if name == own else f"{name} {short}")
+                for kind, text, name in found
             )
         return self._terms
 
 
 def prefix_of(kind: Term, text: str) -> str:
-    """Returns the start of all terms with this kind and text. A text that is long or has unusual characters is hashed."""
+    """Returns the start of all terms with this kind and text.
+    A text that is long or has unusual characters is hashed."""
     if not _PLAIN.fullmatch(text):
         text = "#" + sha256(text.encode(errors="surrogatepass")).hexdigest()
     return f"{kind}:{text} "
@@ -286,4 +330,7 @@ def term_text(visibility: str, key: str) -> str:
 
 def term_texts(record: RepositoryRecord) -> set[str]:
     """Returns the texts of a repository's ``Term.WORD`` terms."""
-    return {term_text(record.visibility, key_of(word)) for word in words_of(" ".join((record.about, *record.topics)))}
+    return {
+        term_text(record.visibility, key_of(word))
+        for word in words_of(" ".join((record.about, *record.topics)))
+    }

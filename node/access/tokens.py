@@ -1,6 +1,8 @@
-"""Tokens: random secrets that identify their holder. A secret is shown once; only its SHA-256 is stored.
+"""Tokens: random secrets that identify their holder. A secret is shown once; only its SHA-256 is
+stored.
 
-A secret has 192 random bits, so it needs neither a salt nor a slow hash, and failed attempts need no rate limit.
+A secret has 192 random bits, so it needs neither a salt nor a slow hash, and failed attempts need
+no rate limit.
 """
 
 from base64 import urlsafe_b64encode
@@ -22,7 +24,8 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
     sha256: str
     may: Literal["read", "write", "all"] = "write"
-    """The token's scope. A token never has more rights than its holder. ``all`` also allows managing settings and tokens."""
+    """The token's scope. A token never has more rights than its holder.
+    ``all`` also allows managing settings and tokens."""
     ends: date | None = None
     """The last day on which the token works (UTC), or ``None`` if no last day is set."""
     by: str = ""
@@ -37,11 +40,14 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         check_limit(self.refs, self.may)
         if self.expires_at and self.may == "all":
             raise ValueError(
-                "a token with a lifetime in minutes must have scope read or write: scope all would let it renew itself"
+                "a token with a lifetime in minutes must have scope read or write: "
+                "scope all would let it renew itself"
             )
 
     def ended(self, now: datetime) -> bool:
-        return (self.ends is not None and self.ends < now.date()) or (self.expires_at is not None and self.expires_at <= now)
+        return (self.ends is not None and self.ends < now.date()) or (
+            self.expires_at is not None and self.expires_at <= now
+        )
 
 
 def new_secret(random: bytes) -> str:
@@ -54,10 +60,12 @@ def sha256_of(secret: str) -> str:
 
 
 def added(name: str, token: Token, old: Token | None, now: datetime) -> dict[str, object]:
-    """Returns a merge patch that adds a token. The old token gets a ``~`` suffix and is valid through tomorrow at most."""
+    """Returns a merge patch that adds a token.
+    The old token gets a ``~`` suffix and is valid through tomorrow at most."""
     tokens = {name: token}
     if old is not None:
         tomorrow = now.date() + timedelta(days=1)
         tokens[f"{name}~"] = msgspec.structs.replace(old, ends=min(old.ends or tomorrow, tomorrow))
-    # Include every field, because an omitted field would keep its value from an earlier token with the same name.
+    # Include every field, because an omitted field would keep its value from an earlier token with
+    # the same name.
     return {each: msgspec.structs.asdict(kept) for each, kept in tokens.items()}

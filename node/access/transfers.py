@@ -4,7 +4,8 @@ Each fact is stored by the change that makes it true, so that no interruption ca
 
     the source              in the idempotency key of the repository's creation
     the phase "content"     in temporary refs, which also make the nodes refuse clones
-    the phase "settings"    in ``RepositoryRecord.transfer``, along with the interim protection rules
+    the phase "settings"    in ``RepositoryRecord.transfer``, along with the interim protection
+                            rules
 
 Only a restore has the second phase, because every run of an import writes the source's settings.
 ``unfinished_restore`` and ``unfinished_transfer`` return the record, whichever release has begun.

@@ -35,11 +35,18 @@ class Default:
         self.value = value
 
 
-Code = Annotated[str, Default(""), "The reason as a code for programs, or empty if it has none. Later releases may add codes."]
+Code = Annotated[
+    str,
+    Default(""),
+    "The reason as a code for programs, or empty if it has none. Later releases may add codes.",
+]
 Notes = Annotated[
     list[str],
     Default([]),
-    "What has happened to the repository's wiki, and what has not. Present only if there is something to say.",
+    (
+        "What has happened to the repository's wiki, and what has not. "
+        "Present only if there is something to say."
+    ),
 ]
 
 

@@ -25,7 +25,10 @@ _EFFECT = {
 class Effect(TypedDict):
     """Something that stops, survives or becomes unusable."""
 
-    fate: Annotated[Literal["unusable", "survives", "stops", "unknown"], "unknown marks something that could not be checked."]
+    fate: Annotated[
+        Literal["unusable", "survives", "stops", "unknown"],
+        "unknown marks something that could not be checked.",
+    ]
     kind: Literal[
         "token",
         "key",
@@ -42,7 +45,9 @@ class Effect(TypedDict):
         "setting",
     ]
     record: Annotated[str, "The account, group, repository or hook. Empty for the whole cluster."]
-    name: Annotated[str, "The credential, the rule's pattern or the locked path. Empty for the record itself."]
+    name: Annotated[
+        str, "The credential, the rule's pattern or the locked path. Empty for the record itself."
+    ]
     text: str
     command: Annotated[str, "The command that revokes only this item, if there is one."]
     revocable: bool
@@ -50,7 +55,9 @@ class Effect(TypedDict):
     done: Annotated[str, "What this request did: revoked, handed over, or nothing."]
 
 
-@example({"name": "bob", "kind": "user", "effects": [_EFFECT], "changes": [CHANGE], "next": "MSBjaQ"})
+@example(
+    {"name": "bob", "kind": "user", "effects": [_EFFECT], "changes": [CHANGE], "next": "MSBjaQ"}
+)
 class DeparturePage(TypedDict):
     """A page of effects. It may be empty although more follow."""
 
@@ -60,7 +67,10 @@ class DeparturePage(TypedDict):
     changes: NotRequired[
         Annotated[
             list[SettingChange],
-            "What POST has changed. For GET, what it would change, and on the first page the disabling or removal.",
+            (
+                "What POST has changed. For GET, what it would change, "
+                "and on the first page the disabling or removal."
+            ),
         ]
     ]
     next: Annotated[str | None, "Cursor of the next page."]
@@ -72,11 +82,18 @@ class Leftover(TypedDict):
 
     name: str
     count: Annotated[int, "There are at least this many effects."]
-    cluster_admin: Annotated[str, "An account that could take over: the caller or another cluster admin, if any."]
+    cluster_admin: Annotated[
+        str, "An account that could take over: the caller or another cluster admin, if any."
+    ]
     effects: Annotated[list[Effect], f"The first {LEFTOVERS_SHOWN}."]
 
 
-@example({"removed": [{"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]}], "next": "Ym9i"})
+@example(
+    {
+        "removed": [{"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]}],
+        "next": "Ym9i",
+    }
+)
 class LeftoverPage(TypedDict):
     """Removed names that have left something behind. A page may be empty although more follow."""
 

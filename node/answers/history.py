@@ -39,7 +39,11 @@ class Submission(TypedDict):
     updates: Annotated[list[Update], "The first 1,000 ref updates."]
     update_count: int
     import_source: NotRequired[
-        Annotated[str | None, Default(None), "For a creation by repo import: a digest of the source's address."]
+        Annotated[
+            str | None,
+            Default(None),
+            "For a creation by repo import: a digest of the source's address.",
+        ]
     ]
 
 
@@ -65,7 +69,8 @@ class SignatureBy(TypedDict):
     }
 )
 class CertificateState(TypedDict):
-    """The proof that a change is committed. It can be verified offline with the nodes' public keys (docs/reference/rest.md)."""
+    """The proof that a change is committed.
+    It can be verified offline with the nodes' public keys (docs/reference/rest.md)."""
 
     repository: str
     voters: Annotated[str, "Digest of the voter set."]
@@ -89,9 +94,12 @@ class VoterSetState(TypedDict):
     listed: Annotated[int, "The version of the list of nodes that it was computed from."]
 
 
-@example({"old": _VOTERS, "new": {"nodes": ["node-1", "node-2", "node-4"], "number": 1, "listed": 3}})
+@example(
+    {"old": _VOTERS, "new": {"nodes": ["node-1", "node-2", "node-4"], "number": 1, "listed": 3}}
+)
 class HandoverState(TypedDict):
-    """A handover to a new set of voters. The old voters decide the handover itself. The new voters decide later changes."""
+    """A handover to a new set of voters. The old voters decide the handover itself.
+    The new voters decide later changes."""
 
     old: VoterSetState
     new: VoterSetState
@@ -115,10 +123,24 @@ class Entry(TypedDict):
     version: int
     digest: str
     base_digest: str
-    kind: Literal["create", "update", "delete", "pack", "mark", "sweep", "upload", "drop", "lock", "handover", "label"]
+    kind: Literal[
+        "create",
+        "update",
+        "delete",
+        "pack",
+        "mark",
+        "sweep",
+        "upload",
+        "drop",
+        "lock",
+        "handover",
+        "label",
+    ]
     committed_at: Annotated[Time, "When this node learned of the decision."]
     requests: list[Submission]
-    certificate: Annotated[CertificateState | None, "Null if this node inferred the commit from a later one."]
+    certificate: Annotated[
+        CertificateState | None, "Null if this node inferred the commit from a later one."
+    ]
     handover: NotRequired[Annotated[HandoverState | None, Default(None)]]
 
 
@@ -157,7 +179,14 @@ class Rejection(TypedDict):
         "quorum": 2,
         "votes": [TIMED_VOTE],
         "rejections": [],
-        "phases_ms": {"judge": 0.6, "stage": 0.1, "queue": 0.1, "prepare": 3.2, "decide": 0.2, "answer": 0.4},
+        "phases_ms": {
+            "judge": 0.6,
+            "stage": 0.1,
+            "queue": 0.1,
+            "prepare": 3.2,
+            "decide": 0.2,
+            "answer": 0.4,
+        },
         "retry_of": None,
         "settled_at": TIME,
         "settled_by": "",
@@ -168,14 +197,24 @@ class TransactionState(TypedDict):
 
     transaction_id: str
     repo_id: str
-    name: NotRequired[Annotated[str | None, Default(None), "The repository's present name. repo_id is its permanent ID."]]
-    kind: Annotated[str, "Empty, like node_id and actor, if there is no record and the answer comes from the base."]
+    name: NotRequired[
+        Annotated[
+            str | None, Default(None), "The repository's present name. repo_id is its permanent ID."
+        ]
+    ]
+    kind: Annotated[
+        str,
+        "Empty, like node_id and actor, if there is no record and the answer comes from the base.",
+    ]
     node_id: Annotated[str, "The node that took the request."]
     actor: str
     submitted_at: Time | None
     outcome: Annotated[
         Literal["committed", "outpost", "aborted", "unknown", "rejected"] | None,
-        "Null while it runs. outpost means that an outpost has committed it, and sends it home separately.",
+        (
+            "Null while it runs. outpost means that an outpost has committed it, "
+            "and sends it home separately."
+        ),
     ]
     reason: str
     code: NotRequired[Code]
@@ -187,8 +226,13 @@ class TransactionState(TypedDict):
     rejections: list[Rejection]
     phases_ms: Annotated[
         dict[str, float],
-        "How long each phase took, in their order: judge, stage, queue, prepare, then decide and answer, or abort.",
+        (
+            "How long each phase took, in their order: judge, stage, queue, prepare, "
+            "then decide and answer, or abort."
+        ),
     ]
     retry_of: Annotated[str | None, "The aborted transaction that this one retried."]
     settled_at: Time | None
-    settled_by: Annotated[str, "For a transaction that was in doubt, which node settled it and how."]
+    settled_by: Annotated[
+        str, "For a transaction that was in doubt, which node settled it and how."
+    ]

@@ -5,7 +5,14 @@ from typing import Annotated, NotRequired, TypedDict
 from node.answers.common import TIME, Code, Default, Time, example
 
 _HOOK = {"name": "ci", "target": "https://ci.example.org", "repos": ["alice/*"]}
-_HOOK_SHOWN = {**_HOOK, "by": "alice", "since": TIME, "waiting": 2, "waited_s": 41.5, "problem": "the receiver answered 502"}
+_HOOK_SHOWN = {
+    **_HOOK,
+    "by": "alice",
+    "since": TIME,
+    "waiting": 2,
+    "waited_s": 41.5,
+    "problem": "the receiver answered 502",
+}
 
 
 @example({**_HOOK, "secret": "whsec_K5oZfzN95Z9UVu1EsfQmfVNQhnkZ2pj9o9NDN/H/pI4="})
@@ -15,7 +22,9 @@ class HookMade(TypedDict):
     name: str
     target: Annotated[str, "Scheme, host and port of its URL."]
     repos: list[str]
-    secret: Annotated[str, "The secret with which the receiver verifies signatures. It is never shown again."]
+    secret: Annotated[
+        str, "The secret with which the receiver verifies signatures. It is never shown again."
+    ]
 
 
 @example(_HOOK_SHOWN)
@@ -25,17 +34,45 @@ class HookShown(TypedDict):
     name: str
     target: Annotated[str, "Scheme, host and port of its URL."]
     repos: list[str]
-    trashed: NotRequired[Annotated[list[str], Default([]), "Its repositories in the trash. It resumes if they are undeleted."]]
-    refs: NotRequired[Annotated[list[str], Default([]), "The only refs that are reported. Empty if all are."]]
+    trashed: NotRequired[
+        Annotated[
+            list[str],
+            Default([]),
+            "Its repositories in the trash. It resumes if they are undeleted.",
+        ]
+    ]
+    refs: NotRequired[
+        Annotated[list[str], Default([]), "The only refs that are reported. Empty if all are."]
+    ]
     owned: NotRequired[
-        Annotated[bool, Default(False), "Whether it belongs to its repositories and owners, not to its creator."]
+        Annotated[
+            bool,
+            Default(False),
+            "Whether it belongs to its repositories and owners, not to its creator.",
+        ]
     ]
-    stopped: NotRequired[Annotated[bool, Default(False), "Whether it omits repositories because an account has lost access."]]
-    format: NotRequired[Annotated[str, Default("gitquorum"), "The payload format: gitquorum, github or slack."]]
+    stopped: NotRequired[
+        Annotated[
+            bool,
+            Default(False),
+            "Whether it omits repositories because an account has lost access.",
+        ]
+    ]
+    format: NotRequired[
+        Annotated[str, Default("gitquorum"), "The payload format: gitquorum, github or slack."]
+    ]
     chosen_secret: NotRequired[
-        Annotated[bool, Default(False), "Whether the creator chose the secret. A rotation keeps such a secret."]
+        Annotated[
+            bool,
+            Default(False),
+            "Whether the creator chose the secret. A rotation keeps such a secret.",
+        ]
     ]
-    active: NotRequired[Annotated[bool, Default(True), "Whether events are sent. GitHub's API can deactivate a hook."]]
+    active: NotRequired[
+        Annotated[
+            bool, Default(True), "Whether events are sent. GitHub's API can deactivate a hook."
+        ]
+    ]
     by: Annotated[str, "The account that created or adopted it, or operator."]
     since: Time
     waiting: Annotated[int, "The number of repositories with a pending event, counted up to 100."]
@@ -49,7 +86,11 @@ class HookList(TypedDict):
     """A page of hooks."""
 
     hooks: list[HookShown]
-    next: NotRequired[Annotated[str | None, Default(None), "The cursor of the next page, or null on the last one."]]
+    next: NotRequired[
+        Annotated[
+            str | None, Default(None), "The cursor of the next page, or null on the last one."
+        ]
+    ]
 
 
 @example({"name": "ci", "ok": True, "status": 204, "detail": "the receiver answered 204"})

@@ -22,18 +22,27 @@ _NODE = {
     "problem": "",
 }
 
-_MEMBER = {"node_id": "node-1", "version": "0.7.0", "level": 5, "prepared_level": 5, "supported_level": 6, "obstacle": ""}
+_MEMBER = {
+    "node_id": "node-1",
+    "version": "0.7.0",
+    "level": 5,
+    "prepared_level": 5,
+    "supported_level": 6,
+    "obstacle": "",
+}
 
 
 @example(_NODE)
 class ListedNode(TypedDict):
-    """One member. Its self-reported fields are null while it is unreachable or still counting its repositories."""
+    """One member.
+    Its self-reported fields are null while it is unreachable or still counting its repositories."""
 
     node_id: str
     url: str
     public_keys: list[str]
     state: Annotated[
-        Literal["joining", "active", "draining", "gone", "removed"], "Repositories are placed on active nodes only."
+        Literal["joining", "active", "draining", "gone", "removed"],
+        "Repositories are placed on active nodes only.",
     ]
     region: str
     zone: str
@@ -41,8 +50,12 @@ class ListedNode(TypedDict):
     reachable: bool
     free_bytes: int | None
     repositories: Annotated[int | None, "The number of repositories that it votes on."]
-    read_replicas: Annotated[int | None, "The number of repositories that it stores without voting."]
-    behind_s: Annotated[float | None, "Upper bound on the age of its copies, in seconds; 0 while it keeps up."]
+    read_replicas: Annotated[
+        int | None, "The number of repositories that it stores without voting."
+    ]
+    behind_s: Annotated[
+        float | None, "Upper bound on the age of its copies, in seconds; 0 while it keeps up."
+    ]
     incoming: Annotated[int, "Repositories that have yet to move to it."]
     outgoing: Annotated[int | None, "Repositories that have yet to leave it."]
     problem: Annotated[str, "Why it cannot take repositories; empty if it can."]
@@ -63,7 +76,9 @@ class ListedNode(TypedDict):
 class ListedNodes(TypedDict):
     """The cluster's members, and the progress of moving repositories between members."""
 
-    version: Annotated[int, "The number of changes to the list. While it is 0, the members setting applies."]
+    version: Annotated[
+        int, "The number of changes to the list. While it is 0, the members setting applies."
+    ]
     replicas: int | Literal["all"]
     read_replicas: Annotated[int, "Copies of a repository in each region other than its home."]
     home: Annotated[str, "The default home region of repositories."]
@@ -84,7 +99,8 @@ class NodeInvitation(TypedDict):
 
 @example({"sealed": "c2VhbGVk"})
 class NodeWelcome(TypedDict):
-    """The cluster's settings and shared keys for a new node. They are signed, and encrypted with that node's public key."""
+    """The cluster's settings and shared keys for a new node.
+    They are signed, and encrypted with that node's public key."""
 
     sealed: str
 
@@ -96,7 +112,9 @@ class UpgradeMember(TypedDict):
     node_id: str
     version: str | None
     level: Annotated[int | None, "The level that it works at."]
-    prepared_level: Annotated[int | None, "Only programs that support this level can open its data."]
+    prepared_level: Annotated[
+        int | None, "Only programs that support this level can open its data."
+    ]
     supported_level: Annotated[int | None, "The highest level that its program supports."]
     obstacle: Annotated[str, "Why this member prevents finalizing; empty if it does not."]
 
@@ -107,8 +125,11 @@ class UpgradeStatus(TypedDict):
 
     state: Annotated[
         Literal["blocked", "ready", "finalizing", "finalized"],
-        "blocked: a member has an obstacle. ready: the level can be raised. finalizing: the nodes are raising it, "
-        "and finish by themselves once all of them are running. finalized: the cluster is at the supported level.",
+        (
+            "blocked: a member has an obstacle. ready: the level can be raised. finalizing: "
+            "the nodes are raising it, and finish by themselves once all of them are running. "
+            "finalized: the cluster is at the supported level."
+        ),
     ]
     level: Annotated[int, "The level that the answering node works at."]
     supported_level: Annotated[int, "The highest level that the answering node supports."]

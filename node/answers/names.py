@@ -23,7 +23,9 @@ class Named(TypedDict):
     changed: bool
     transaction_id: str
     notes: NotRequired[Notes]
-    changes: NotRequired[Annotated[list[SettingChange], Default([]), "What a new owner has changed in the rights."]]
+    changes: NotRequired[
+        Annotated[list[SettingChange], Default([]), "What a new owner has changed in the rights."]
+    ]
 
 
 @example(_TRASHED)
@@ -54,13 +56,16 @@ class TrashPage(TrashSettings):
 
 @example({"name": "alicia", "changed": True, "repositories": 3, "finished": True, "issuers": []})
 class OwnerRenamed(TypedDict):
-    """The progress of a rename. The new name has all rights of the old one, even before the rename is finished."""
+    """The progress of a rename.
+    The new name has all rights of the old one, even before the rename is finished."""
 
     name: str
     changed: Annotated[bool, "Whether this request changed anything."]
     repositories: Annotated[int, "How many repositories this request moved."]
     finished: Annotated[bool, "If false, repeat the request."]
-    issuers: Annotated[list[str], "The issuers in node.toml that map to the old name. They follow the rename."]
+    issuers: Annotated[
+        list[str], "The issuers in node.toml that map to the old name. They follow the rename."
+    ]
 
 
 @example({"kind": "user", "former": "alice", "name": "alicia"})

@@ -6,7 +6,15 @@ from node import __version__
 from node.answers.common import EXAMPLES, TIME, Code, Default, Time, example
 
 
-@example({"node_id": "node-2", "url": "http://127.0.0.1:3002", "state": "alive", "reason": "", "last_seen_s": 0.2})
+@example(
+    {
+        "node_id": "node-2",
+        "url": "http://127.0.0.1:3002",
+        "state": "alive",
+        "reason": "",
+        "last_seen_s": 0.2,
+    }
+)
 class Peer(TypedDict):
     """This node's view of a peer."""
 
@@ -26,7 +34,11 @@ class Broker(TypedDict):
     state: Annotated[Literal["up", "down"], "down: not connected, frozen, or blocked by an alarm."]
     detail: str
     fallback: NotRequired[
-        Annotated[list[str], Default([]), "Peers that get messages over HTTP, because one end has lost the broker."]
+        Annotated[
+            list[str],
+            Default([]),
+            "Peers that get messages over HTTP, because one end has lost the broker.",
+        ]
     ]
 
 
@@ -41,11 +53,16 @@ class TimeBounds(TypedDict):
 class Pulse(TypedDict, total=False):
     """The part of a node's health that every caller sees."""
 
-    status: Annotated[Literal["ok", "degraded", "starting"], "degraded: a peer, the broker or the quorum is missing."]
+    status: Annotated[
+        Literal["ok", "degraded", "starting"],
+        "degraded: a peer, the broker or the quorum is missing.",
+    ]
     ready: Annotated[bool, "Whether the node has finished starting, and serves requests."]
     write_ready: Annotated[bool, "Whether a quorum is reachable."]
     timestamp: Annotated[Time, "The current time on this node's clock."]
-    time: Annotated[TimeBounds | None, Default(None), "The cluster's time. Null while too few clocks are known."]
+    time: Annotated[
+        TimeBounds | None, Default(None), "The cluster's time. Null while too few clocks are known."
+    ]
 
 
 @example(
@@ -101,10 +118,13 @@ class Pulse(TypedDict, total=False):
     }
 )
 class Health(Pulse, total=False):
-    """A node's health. Cluster admins see all fields. Other callers see only status, ready, write_ready, timestamp and time."""
+    """A node's health. Cluster admins see all fields.
+    Other callers see only status, ready, write_ready, timestamp and time."""
 
     node_id: Annotated[str, Default("")]
-    cpu_percent: Annotated[float, Default(0.0), "CPU use of the whole machine, sampled every two seconds."]
+    cpu_percent: Annotated[
+        float, Default(0.0), "CPU use of the whole machine, sampled every two seconds."
+    ]
     memory_percent: Annotated[float, Default(0.0)]
     peer_count: Annotated[int, Default(0)]
     peers: Annotated[list[Peer], Default([])]
@@ -122,51 +142,100 @@ class Health(Pulse, total=False):
     ]
     standing_reason: Annotated[str, Default("")]
     standing_code: Code
-    standing_since: Annotated[Time | None, Default(None), "When this standing began. Null if it is not recorded."]
-    waits_for: Annotated[str, Default(""), "What the node is waiting for, if it is not a member yet."]
+    standing_since: Annotated[
+        Time | None, Default(None), "When this standing began. Null if it is not recorded."
+    ]
+    waits_for: Annotated[
+        str, Default(""), "What the node is waiting for, if it is not a member yet."
+    ]
     last_repair: Annotated[
-        str, Default(""), "The last damage that was repaired on this node's disk, and when. Empty if there was none."
+        str,
+        Default(""),
+        "The last damage that was repaired on this node's disk, and when. Empty if there was none.",
     ]
-    maintenance: Annotated[str, Default(""), "Running repacks and sweeps, and the space saved since the start."]
+    maintenance: Annotated[
+        str, Default(""), "Running repacks and sweeps, and the space saved since the start."
+    ]
     encrypted: Annotated[
-        bool | None, Default(None), "Whether data_dir lies on an encrypted disk (LUKS, fscrypt). Null if the node cannot tell."
+        bool | None,
+        Default(None),
+        "Whether data_dir lies on an encrypted disk (LUKS, fscrypt). Null if the node cannot tell.",
     ]
-    pre_receive: Annotated[str, Default(""), "SHA-256 of the program that may refuse pushes, or why it cannot be read."]
+    pre_receive: Annotated[
+        str, Default(""), "SHA-256 of the program that may refuse pushes, or why it cannot be read."
+    ]
     backup_age_s: Annotated[
-        int | None, Default(None), "Seconds since this machine's last good nightly backup. Null if it has no schedule."
+        int | None,
+        Default(None),
+        "Seconds since this machine's last good nightly backup. Null if it has no schedule.",
     ]
-    rescued: Annotated[int, Default(0), "Repositories in .rescued that may have the only copy of a push."]
+    rescued: Annotated[
+        int, Default(0), "Repositories in .rescued that may have the only copy of a push."
+    ]
     version: Annotated[str, Default(""), "The version of the program."]
     level: Annotated[int, Default(1), "The cluster level that this node works at."]
-    prepared_level: Annotated[int, Default(1), "Only programs that support this level can open this node's data."]
-    supported_level: Annotated[int, Default(1), "The highest cluster level that the program supports."]
-    hook_key: Annotated[str, Default(""), "Fingerprint of the key of webhooks; empty without hook_targets."]
+    prepared_level: Annotated[
+        int, Default(1), "Only programs that support this level can open this node's data."
+    ]
+    supported_level: Annotated[
+        int, Default(1), "The highest cluster level that the program supports."
+    ]
+    hook_key: Annotated[
+        str, Default(""), "Fingerprint of the key of webhooks; empty without hook_targets."
+    ]
     hook_targets: Annotated[list[str], Default([]), "The origins to which webhooks may be sent."]
-    open_to_network: Annotated[bool, Default(False), "Warning: other machines can read and write without a token."]
+    open_to_network: Annotated[
+        bool, Default(False), "Warning: other machines can read and write without a token."
+    ]
     ssh: Annotated[Literal["off", "open", "closed"], Default("off"), "The state of ssh_port."]
-    history_whole: Annotated[bool, Default(True), "False while this node lacks part of the history of changes."]
-    clock_skew_s: Annotated[float, Default(0.0), "Seconds that this clock is ahead of the time of a majority."]
+    history_whole: Annotated[
+        bool, Default(True), "False while this node lacks part of the history of changes."
+    ]
+    clock_skew_s: Annotated[
+        float, Default(0.0), "Seconds that this clock is ahead of the time of a majority."
+    ]
     clock_offsets_s: Annotated[
         dict[str, float | None],
         Default({}),
         "Seconds that each peer's clock is ahead of this one. Null if the clock is unknown.",
     ]
-    repositories: Annotated[int | None, Default(None), "How many repositories this node votes on. Null until counted."]
-    without_quorum: Annotated[int, Default(0), "How many of this node's repositories have no reachable quorum."]
+    repositories: Annotated[
+        int | None, Default(None), "How many repositories this node votes on. Null until counted."
+    ]
+    without_quorum: Annotated[
+        int, Default(0), "How many of this node's repositories have no reachable quorum."
+    ]
     region: Annotated[str, Default(""), "Empty if the cluster has only one."]
     read_replicas: Annotated[int, Default(0), "Repositories that this node keeps without a vote."]
-    behind_s: Annotated[float, Default(0), "Upper bound on the age of this node's copies; 0 while it keeps up."]
-    degraded: Annotated[
-        str, Default(""), "disk_failed, building_index, disk_full, disk_slow or behind. Empty for a healthy node."
+    behind_s: Annotated[
+        float, Default(0), "Upper bound on the age of this node's copies; 0 while it keeps up."
     ]
-    cluster_id: Annotated[str, Default(""), "Identifies the founding of this node's cluster. Empty until it has one."]
-    other_clusters: Annotated[dict[str, str], Default({}), "Peers that belong to another cluster, with its ID."]
-    lfs_missing: Annotated[int | None, Default(0), "Large files that are not on this disk yet. Null until counted."]
-    lfs_store_problem: Annotated[str | None, Default(None), "Why the bucket does not work; empty if it does."]
+    degraded: Annotated[
+        str,
+        Default(""),
+        "disk_failed, building_index, disk_full, disk_slow or behind. Empty for a healthy node.",
+    ]
+    cluster_id: Annotated[
+        str, Default(""), "Identifies the founding of this node's cluster. Empty until it has one."
+    ]
+    other_clusters: Annotated[
+        dict[str, str], Default({}), "Peers that belong to another cluster, with its ID."
+    ]
+    lfs_missing: Annotated[
+        int | None, Default(0), "Large files that are not on this disk yet. Null until counted."
+    ]
+    lfs_store_problem: Annotated[
+        str | None, Default(None), "Why the bucket does not work; empty if it does."
+    ]
     lfs_store: Annotated[str, Default(""), "The bucket for new large files; empty without one."]
 
 
-@example({"url": "ssh://git@127.0.0.1:3021", "known_hosts": ["[127.0.0.1]:3021 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIK3v"]})
+@example(
+    {
+        "url": "ssh://git@127.0.0.1:3021",
+        "known_hosts": ["[127.0.0.1]:3021 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIK3v"],
+    }
+)
 class Ssh(TypedDict):
     """This node's SSH address and host keys. Both fields are empty if SSH is off."""
 
@@ -174,9 +243,12 @@ class Ssh(TypedDict):
     known_hosts: list[str]
 
 
-@example({"certificates": ["-----BEGIN CERTIFICATE-----\nMIIBdTCCARug…\n-----END CERTIFICATE-----\n"]})
+@example(
+    {"certificates": ["-----BEGIN CERTIFICATE-----\nMIIBdTCCARug…\n-----END CERTIFICATE-----\n"]}
+)
 class Authorities(TypedDict):
-    """The certificates of the cluster's own CA, in PEM format: two during a rotation, and none if another CA is in use."""
+    """The certificates of the cluster's own CA, in PEM format: two during a rotation, and none if
+    another CA is in use."""
 
     certificates: list[str]
 

@@ -11,8 +11,12 @@ class CommittedChange(TypedDict):
     """A change that is stored on a quorum of nodes."""
 
     repo_id: str
-    replicated: Annotated[bool, "Whether more than one node stores it. False only in a single-node cluster."]
-    peers_confirmed: Annotated[int, "How many nodes are known to store it durably, besides the receiving node."]
+    replicated: Annotated[
+        bool, "Whether more than one node stores it. False only in a single-node cluster."
+    ]
+    peers_confirmed: Annotated[
+        int, "How many nodes are known to store it durably, besides the receiving node."
+    ]
     quorum: Annotated[int, "The number of yes votes that it needed, including the node's own."]
     version: int
     transaction_id: str
@@ -30,7 +34,16 @@ COMMITTED = {
 }
 
 
-@example({"repo_id": "acme/web", "version": 42, "branches": 3, "tags": 9, "large_files": 1, "copied_bytes": 0})
+@example(
+    {
+        "repo_id": "acme/web",
+        "version": 42,
+        "branches": 3,
+        "tags": 9,
+        "large_files": 1,
+        "copied_bytes": 0,
+    }
+)
 class Parent(TypedDict):
     """The parent of a fork, and a summary of the data that the fork inherited."""
 
@@ -39,7 +52,9 @@ class Parent(TypedDict):
     branches: int
     tags: int
     large_files: int
-    copied_bytes: Annotated[int, "The size of the packs that were copied instead of linked, on the nodes that answered."]
+    copied_bytes: Annotated[
+        int, "The size of the packs that were copied instead of linked, on the nodes that answered."
+    ]
 
 
 @example({**COMMITTED, "created": True})
@@ -70,7 +85,9 @@ class Deleted(CommittedChange):
     """A repository was deleted."""
 
     deleted: Annotated[Literal[True], Default(True)]
-    expires_at: NotRequired[Annotated[Time | None, Default(None), "Present only if it is in the trash."]]
+    expires_at: NotRequired[
+        Annotated[Time | None, Default(None), "Present only if it is in the trash."]
+    ]
     notes: NotRequired[Notes]
 
 
@@ -96,12 +113,20 @@ class NodeVote(TypedDict):
 
 @example(TIMED_VOTE)
 class TimedVote(NodeVote):
-    """One voter's part in a transaction, with the time that each step took. A time is null if it is not known."""
+    """One voter's part in a transaction, with the time that each step took.
+    A time is null if it is not known."""
 
-    after_ms: Annotated[float | None, "The time from the first request to the voter until its answer."]
-    held_ms: Annotated[float | None, "The part of after_ms that was spent on the voter. The rest was spent in transit."]
+    after_ms: Annotated[
+        float | None, "The time from the first request to the voter until its answer."
+    ]
+    held_ms: Annotated[
+        float | None,
+        "The part of after_ms that was spent on the voter. The rest was spent in transit.",
+    ]
     disk_ms: Annotated[float | None, "How much of held_ms it waited for its journal."]
-    after_decision: Annotated[bool, "Whether its answer arrived after the change was decided or abandoned."]
+    after_decision: Annotated[
+        bool, "Whether its answer arrived after the change was decided or abandoned."
+    ]
 
 
 @example(
@@ -140,7 +165,8 @@ class FilesCommitted(CommittedChange):
     }
 )
 class Unsettled(TypedDict):
-    """The outcome is not known yet: the change is being settled, and may or may not be committed."""
+    """The outcome is not known yet: the change is being settled, and may or may not be
+    committed."""
 
     repo_id: str
     outcome: Annotated[Literal["unknown"], Default("unknown")]

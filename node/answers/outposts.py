@@ -21,7 +21,12 @@ _OUTPOST = {
     "problem_seconds": 30.2,
     "pack_bytes_needed": 0,
 }
-_CONFLICT = {"name": f"refs/conflicts/eu/heads/main/{SHA1[:10]}", "oid": SHA1, "region": "eu", "ref": "refs/heads/main"}
+_CONFLICT = {
+    "name": f"refs/conflicts/eu/heads/main/{SHA1[:10]}",
+    "oid": SHA1,
+    "region": "eu",
+    "ref": "refs/heads/main",
+}
 
 
 @example(_OUTPOST)
@@ -34,7 +39,9 @@ class OutpostInfo(TypedDict):
     writes: Literal["cut-off", "always"]
     policy: Literal["keep-both", "last-writer-wins", "manual"]
     state: Literal["starting", "active", "removing"]
-    reachable: Annotated[bool, "Whether one of its voters answers. If not, the counts are unknown and shown as 0."]
+    reachable: Annotated[
+        bool, "Whether one of its voters answers. If not, the counts are unknown and shown as 0."
+    ]
     in_use: Annotated[bool, "Whether the answering node sends its clients there now."]
     unsent_refs: Annotated[int, "The number of refs with pushes that have not reached home yet."]
     unsent_seconds: Annotated[float, "The age of the oldest of those pushes."]
@@ -42,7 +49,9 @@ class OutpostInfo(TypedDict):
     problem: Annotated[str, "Why the last attempt to reconcile it with home failed, or empty."]
     code: NotRequired[Code]
     problem_seconds: NotRequired[Annotated[float, "For how long every attempt has failed."]]
-    pack_bytes_needed: NotRequired[Annotated[int, "The pack_bytes_max needed for a ref that is too large to send, or else 0."]]
+    pack_bytes_needed: NotRequired[
+        Annotated[int, "The pack_bytes_max needed for a ref that is too large to send, or else 0."]
+    ]
 
 
 @example({"outposts": [_OUTPOST], "next": "YWxpY2UvcHJvamVjdA"})
@@ -55,17 +64,28 @@ class OutpostPage(TypedDict):
 
 @example({**_CONFLICT, "held": False, "ref_exists": True})
 class Conflict(TypedDict):
-    """A ref value that lost a conflict, or that the home region refused. Deleting its conflict ref resolves the conflict."""
+    """A ref value that lost a conflict, or that the home region refused.
+    Deleting its conflict ref resolves the conflict."""
 
     name: str
     oid: str
     region: Annotated[str, "The outpost's region."]
-    ref: Annotated[str | None, "The original ref. Null if it did not fit into the conflict ref's name."]
-    held: Annotated[bool, "Whether the outpost's policy is manual, so that it must be merged at home."]
-    ref_exists: NotRequired[Annotated[bool, "Whether that ref exists. If not, there is nothing to merge the value with."]]
+    ref: Annotated[
+        str | None, "The original ref. Null if it did not fit into the conflict ref's name."
+    ]
+    held: Annotated[
+        bool, "Whether the outpost's policy is manual, so that it must be merged at home."
+    ]
+    ref_exists: NotRequired[
+        Annotated[
+            bool, "Whether that ref exists. If not, there is nothing to merge the value with."
+        ]
+    ]
 
 
-@example({"conflicts": [{**_CONFLICT, "held": False, "ref_exists": True}], "next": "cmVmcy9jb25mbGljdHM"})
+@example(
+    {"conflicts": [{**_CONFLICT, "held": False, "ref_exists": True}], "next": "cmVmcy9jb25mbGljdHM"}
+)
 class ConflictPage(TypedDict):
     """Conflict refs, by name."""
 

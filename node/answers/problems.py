@@ -10,7 +10,10 @@ from node.answers.common import TXN, Default, example
         "type": "/problems/quorum-not-reached",
         "title": "Quorum not reached",
         "status": 503,
-        "detail": "Quorum not reached (1/2): node-2 no answer. Nothing was changed; it is safe to try again.",
+        "detail": (
+            "Quorum not reached (1/2): node-2 no answer. Nothing was changed; "
+            "it is safe to try again."
+        ),
         "instance": "/repos",
         "request_id": "4f1d2a9c0b7e6d53",
         "transaction_id": TXN,
@@ -26,10 +29,18 @@ class Problem(TypedDict):
     detail: Annotated[str, "What happened, and what to do."]
     instance: Annotated[str, "The requested path."]
     request_id: str
-    code: NotRequired[Annotated[str | None, Default(None), "The cause as a code, if it has one. Later releases may add codes."]]
+    code: NotRequired[
+        Annotated[
+            str | None,
+            Default(None),
+            "The cause as a code, if it has one. Later releases may add codes.",
+        ]
+    ]
 
 
-@example({"type": "/problems/busy", "status": 503, "title": "Too busy", "advice": "Try again later."})
+@example(
+    {"type": "/problems/busy", "status": 503, "title": "Too busy", "advice": "Try again later."}
+)
 class ProblemKind(TypedDict):
     """What a problem type means."""
 

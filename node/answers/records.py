@@ -1,6 +1,7 @@
 """Access records as JSON, which is how ``GET /access``, an export and a backup have them.
 
-``node/access/records.py`` defines the records and explains their fields. A field that has its default value is absent.
+``node/access/records.py`` defines the records and explains their fields. A field that has its
+default value is absent.
 """
 
 from typing import Literal, Required, TypedDict

@@ -1,4 +1,5 @@
-"""The answers to an operator who recovers, checks or repairs data. Only ``Recovered`` is part of the public API."""
+"""The answers to an operator who recovers, checks or repairs data.
+Only ``Recovered`` is part of the public API."""
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 
@@ -37,7 +38,9 @@ class Recovered(TypedDict):
     version: Annotated[int, "The version of this node's copy. Later changes are lost."]
     refs: int
     lost_voters: list[str]
-    refs_in_doubt: Annotated[list[str], "Up to 20 refs of a push that is left out, but may have been acknowledged."]
+    refs_in_doubt: Annotated[
+        list[str], "Up to 20 refs of a push that is left out, but may have been acknowledged."
+    ]
     missing_files: Annotated[int, "Large files that this node lacks."]
     old_state: NotRequired[
         Annotated[
@@ -46,9 +49,17 @@ class Recovered(TypedDict):
         ]
     ]
     reference: NotRequired[Annotated[str, "The name that messages use for the repository."]]
-    kept_in: NotRequired[Annotated[str, "The name of the repository that has the kept refs. Empty if nothing is kept."]]
-    old_copies: NotRequired[Annotated[list[str], "The reachable nodes that keep the files of the old ID on disk."]]
-    unusable_copies: NotRequired[Annotated[list[str], "The nodes with a newer copy that is set aside."]]
+    kept_in: NotRequired[
+        Annotated[
+            str, "The name of the repository that has the kept refs. Empty if nothing is kept."
+        ]
+    ]
+    old_copies: NotRequired[
+        Annotated[list[str], "The reachable nodes that keep the files of the old ID on disk."]
+    ]
+    unusable_copies: NotRequired[
+        Annotated[list[str], "The nodes with a newer copy that is set aside."]
+    ]
 
 
 class RejoinPlan(TypedDict):
@@ -72,7 +83,9 @@ class Repaired(TypedDict):
     repository: Annotated[str, "Empty if the damage is in the journal's file."]
     found: list[str]
     actions: list[str]
-    problem: Annotated[str, "Why the damage could not be repaired. Empty after a successful repair."]
+    problem: Annotated[
+        str, "Why the damage could not be repaired. Empty after a successful repair."
+    ]
     found_at_ms: int
     ended_at_ms: int
 

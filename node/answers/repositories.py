@@ -62,17 +62,33 @@ class Repository(TypedDict):
     exists: Annotated[Literal[True], Default(True)]
     head: str
     version: Annotated[int, "Number of committed changes."]
-    digest: Annotated[str, "The chained hash of all changes. Replicas with equal digests are identical."]
-    path: NotRequired[Annotated[str, Default(""), "The bare repository on this node's disk. Empty except for cluster admins."]]
+    digest: Annotated[
+        str, "The chained hash of all changes. Replicas with equal digests are identical."
+    ]
+    path: NotRequired[
+        Annotated[
+            str,
+            Default(""),
+            "The bare repository on this node's disk. Empty except for cluster admins.",
+        ]
+    ]
     size: Annotated[int, "Bytes on this node's disk, without large files."]
     large_files: NotRequired[Annotated[int, "The number of Git LFS files."]]
     large_files_size: NotRequired[Annotated[int, "The total size of the Git LFS files, in bytes."]]
     about: NotRequired[Annotated[str, "Its description, or empty."]]
     unfinished: NotRequired[
-        Annotated[str, Default(""), "The restore or import command that has not finished writing it, or empty."]
+        Annotated[
+            str,
+            Default(""),
+            "The restore or import command that has not finished writing it, or empty.",
+        ]
     ]
-    object_format: NotRequired[Annotated[str, ObjectFormat, "The hash function that names its objects."]]
-    object_format_fixed: NotRequired[Annotated[bool, "False if the first push is still to decide the object format."]]
+    object_format: NotRequired[
+        Annotated[str, ObjectFormat, "The hash function that names its objects."]
+    ]
+    object_format_fixed: NotRequired[
+        Annotated[bool, "False if the first push is still to decide the object format."]
+    ]
     limits: NotRequired[PushLimits]
 
 
@@ -120,7 +136,15 @@ class ReplicaState(TypedDict):
         "repo_id": "alice/project",
         "version": 42,
         "digest": DIGEST,
-        "replicas": [{"node_id": "node-1", "state": "current", "version": 42, "digest": DIGEST, "applied": 42}],
+        "replicas": [
+            {
+                "node_id": "node-1",
+                "state": "current",
+                "version": 42,
+                "digest": DIGEST,
+                "applied": 42,
+            }
+        ],
     }
 )
 class Replicas(TypedDict):
@@ -149,18 +173,35 @@ class SweepState(TypedDict):
 
     repo_id: str
     marked: Annotated[int, "The version at which it began; 0 if there was none."]
-    running: Annotated[bool, "True until the sweep's pack is committed. Each node then deletes its old files."]
+    running: Annotated[
+        bool, "True until the sweep's pack is committed. Each node then deletes its old files."
+    ]
     packs: int
     size: Annotated[int, "Bytes of the packs that the repository has now, with their indexes."]
     done_bytes: NotRequired[
-        Annotated[int, "While a sweep runs: bytes of the pieces and pushes that were stored since it began."]
+        Annotated[
+            int,
+            "While a sweep runs: bytes of the pieces and pushes that were stored since it began.",
+        ]
     ]
     large_files: NotRequired[Annotated[int, "How many large files the repository has now."]]
     can_keep_orphans: NotRequired[
-        Annotated[bool, "False below cluster level 6, where an older node may delete large files without a pointer."]
+        Annotated[
+            bool,
+            (
+                "False below cluster level 6, "
+                "where an older node may delete large files without a pointer."
+            ),
+        ]
     ]
     large_files_deleted: NotRequired[
-        Annotated[int, "How many large files the sweep has deleted. Absent if this node lacks that part of the history."]
+        Annotated[
+            int,
+            (
+                "How many large files the sweep has deleted. "
+                "Absent if this node lacks that part of the history."
+            ),
+        ]
     ]
 
 
@@ -185,7 +226,9 @@ class MissingFilePage(TypedDict):
     accepted: Annotated[int, "The number of missing files whose loss an admin has accepted."]
     files: Annotated[list[str], "The SHA-256 of the files in count, sorted."]
     next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]
-    lost_files: Annotated[list[str], "To accept the loss, set the repository's lost_files to this with PATCH /access."]
+    lost_files: Annotated[
+        list[str], "To accept the loss, set the repository's lost_files to this with PATCH /access."
+    ]
     obstacle: Annotated[str, "Why this cluster cannot record an accepted loss, or empty."]
 
 
@@ -207,8 +250,12 @@ class Voters(TypedDict):
     repo_id: Annotated[str, "Its present name."]
     id: Annotated[str, "Its permanent ID, as in logs and certificates."]
     voters: list[str]
-    target: Annotated[list[str], "The voters that placement wants. They differ while the repository is moving."]
-    read_replicas: Annotated[list[str], "The nodes of other regions that should keep a copy without a vote."]
+    target: Annotated[
+        list[str], "The voters that placement wants. They differ while the repository is moving."
+    ]
+    read_replicas: Annotated[
+        list[str], "The nodes of other regions that should keep a copy without a vote."
+    ]
     unreachable: Annotated[list[str], "The voters that this node suspects to be down."]
     handovers: Annotated[int, "How often its voters have changed."]
     version: int

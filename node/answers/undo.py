@@ -45,4 +45,6 @@ class Reflog(TypedDict):
 
     repo_id: str
     entries: list[RefChange]
-    next: Annotated[int | None, "The value of until for the next page. It may be set even on an empty page."]
+    next: Annotated[
+        int | None, "The value of until for the next page. It may be set even on an empty page."
+    ]

@@ -1,4 +1,5 @@
-"""Decides which saved webhooks a restore may write. A hook must never pass to a repository that only shares a name."""
+"""Decides which saved webhooks a restore may write.
+A hook must never pass to a repository that only shares a name."""
 
 from collections.abc import Callable, Mapping
 
@@ -7,17 +8,29 @@ from node.answers.records import ShownDeletion, ShownRecord
 
 
 def for_new_cluster(records: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
-    """Removes the deleted repositories from the hooks, because a new cluster has none. A hook without others is left out."""
-    kept = {name: record.copy() for name, record in records.items() if not name.startswith(PREFIX) or record["repos"]}
+    """Removes the deleted repositories from the hooks, because a new cluster has none.
+    A hook without others is left out."""
+    kept = {
+        name: record.copy()
+        for name, record in records.items()
+        if not name.startswith(PREFIX) or record["repos"]
+    }
     for record in kept.values():
         record.pop("deleted", None)
     return kept
 
 
 def fits(saved: ShownRecord, present: ShownRecord, is_same: Callable[[str], bool]) -> bool:
-    """Whether a saved hook may replace the present one. ``is_same`` tells whether a name still has its saved repository."""
-    added = [name for name in saved["repos"] if not name.endswith("*") and name not in present.get("repos", ())]
-    return _trashed(saved) == _trashed(present) and bool(saved["repos"]) and all(map(is_same, added))
+    """Whether a saved hook may replace the present one.
+    ``is_same`` tells whether a name still has its saved repository."""
+    added = [
+        name
+        for name in saved["repos"]
+        if not name.endswith("*") and name not in present.get("repos", ())
+    ]
+    return (
+        _trashed(saved) == _trashed(present) and bool(saved["repos"]) and all(map(is_same, added))
+    )
 
 
 def has_ended(hook: ShownRecord) -> bool:

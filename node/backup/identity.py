@@ -1,11 +1,12 @@
 """Compares a repository in the cluster with a saved one.
 
-Neither the name, the ID nor the version is proof. A name can be reused after a rename or a deletion, an erased repository's ID
-is reused for the next repository with the same name, and a cluster that was rolled back reaches its old versions again with
-other changes. The proof is the position: a repository continues a saved one if its history has the saved version's digest.
+Neither the name, the ID nor the version is proof. A name can be reused after a rename or a
+deletion, an erased repository's ID is reused for the next repository with the same name, and a
+cluster that was rolled back reaches its old versions again with other changes. The proof is the
+position: a repository continues a saved one if its history has the saved version's digest.
 
-A recovery and a restore begin a new history, and a backup holds only the last change of the old one. Where positions cannot
-decide, the content does, and doubt counts against the cluster.
+A recovery and a restore begin a new history, and a backup holds only the last change of the old
+one. Where positions cannot decide, the content does, and doubt counts against the cluster.
 """
 
 from collections.abc import Iterator, Mapping
@@ -37,7 +38,8 @@ CONTINUING = ("same", "ahead")
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Where the folder has a position: the newest backup, and the repository's ID and name in that backup."""
+    """Where the folder has a position: the newest backup, and the repository's ID and name in that
+    backup."""
 
     number: int
     repository: RepoId
@@ -45,13 +47,16 @@ class Origin:
 
 
 def is_from(folder: Folder, backup: Backup, source: Source) -> bool:
-    """Whether the backup is from this cluster, which may have been rolled back since. Without an ID, shared history decides."""
+    """Whether the backup is from this cluster, which may have been rolled back since.
+    Without an ID, shared history decides."""
     if not _shares_keys(backup, source):
         return False
     if backup.cluster_id and backup.cluster_id == source.cluster_id:
         return True
     keys = (
-        [ACCESS_REPOSITORY.key] if backup.cluster_id and ACCESS_REPOSITORY.key in backup.repositories else backup.repositories
+        [ACCESS_REPOSITORY.key]
+        if backup.cluster_id and ACCESS_REPOSITORY.key in backup.repositories
+        else backup.repositories
     )
     for key in keys:
         found = source.snapshot(key)
@@ -59,20 +64,30 @@ def is_from(folder: Folder, backup: Backup, source: Source) -> bool:
             if source.has_committed(key, backup.repositories[key].position):
                 return True
             with suppress(Damaged):
-                if not backup.cluster_id and _began_alike(value_of(folder, backup, key), found[0], source):
+                if not backup.cluster_id and _began_alike(
+                    value_of(folder, backup, key), found[0], source
+                ):
                     return True
     return False
 
 
 def _began_alike(saved: Register, present: Register, source: Source) -> bool:
-    """Whether both got the same pack in the same version. That proves nothing for ``gitquorum/access``, whose first records are
-    alike in all clusters, nor for a restored repository."""
+    """Whether both got the same pack in the same version. That proves nothing for
+    ``gitquorum/access``, whose first records are alike in all clusters, nor for a restored
+    repository."""
     shared = any(saved.packs.get(name) == listed for name, listed in present.packs.items())
-    return shared and present.repository != ACCESS_REPOSITORY.key and not source.creation(present).restored_from
+    return (
+        shared
+        and present.repository != ACCESS_REPOSITORY.key
+        and not source.creation(present).restored_from
+    )
 
 
 def _shares_keys(backup: Backup, source: Source) -> bool:
-    return any(not set(keys).isdisjoint(source.signers.keys.get(node, ())) for node, keys in backup.signers.keys.items())
+    return any(
+        not set(keys).isdisjoint(source.signers.keys.get(node, ()))
+        for node, keys in backup.signers.keys.items()
+    )
 
 
 class Identity:
@@ -85,38 +100,56 @@ class Identity:
     def relation(self, backup: Backup, saved_id: RepoId, present: Register) -> Relation:
         """Compares ``present``, which the node has just served, with a repository of the backup."""
         saved = backup.repositories[saved_id]
-        in_place = present.repository == saved_id and present.deleted_at_version < saved.position.version
-        if present.position == saved.position or (in_place and self._source.has_committed(saved_id, saved.position)):
+        in_place = (
+            present.repository == saved_id and present.deleted_at_version < saved.position.version
+        )
+        if present.position == saved.position or (
+            in_place and self._source.has_committed(saved_id, saved.position)
+        ):
             if self.lost_outpost(backup, saved_id):
                 return "behind" if present.position == saved.position else "diverged"
             return "same" if present.position == saved.position else "ahead"
         creation = self._source.creation(present)
-        if in_place and (creation == saved.creation if saved.creation else _shares_keys(backup, self._source)):
+        if in_place and (
+            creation == saved.creation if saved.creation else _shares_keys(backup, self._source)
+        ):
             return self._after_rollback(backup, saved_id, present)
         if may_succeed(present.repository, saved_id) and self.state(saved_id) == "abandoned":
             return self._after_recovery(backup, saved_id, present)
-        return self._after_restore(backup, saved_id, present, creation) if creation.restored_from else "other"
+        return (
+            self._after_restore(backup, saved_id, present, creation)
+            if creation.restored_from
+            else "other"
+        )
 
     def lost_outpost(self, backup: Backup, home_id: RepoId) -> bool:
-        """Whether a saved outpost has pushes that were not yet at home, and that the cluster has lost."""
+        """Whether a saved outpost has pushes that were not yet at home, and that the cluster has
+        lost."""
         for key, (home, region) in backup.outposts.items():
             if home == home_id:
                 saved = value_of(self._folder, backup, home_id)
                 outpost = value_of(self._folder, backup, key)
-                has_unsent = len(merged(saved, {region: outpost}).refs) > len(merged(saved, {}).refs)
-                if has_unsent and self.state(key) != "abandoned" and not self.continues(backup, key):
+                has_unsent = len(merged(saved, {region: outpost}).refs) > len(
+                    merged(saved, {}).refs
+                )
+                if (
+                    has_unsent
+                    and self.state(key) != "abandoned"
+                    and not self.continues(backup, key)
+                ):
                     return True
         return False
 
     def continues(self, backup: Backup, saved_id: RepoId, *, served: bool = False) -> bool:
-        """Whether the history of this ID has the saved position. The repository may have been deleted since. ``served`` says
-        that the node has already served a snapshot of it."""
+        """Whether the history of this ID has the saved position. The repository may have been
+        deleted since. ``served`` says that the node has already served a snapshot of it."""
         if not served:
             self._source.snapshot(saved_id)
         return self._source.has_committed(saved_id, backup.repositories[saved_id].position)
 
     def _after_rollback(self, backup: Backup, saved_id: RepoId, present: Register) -> Relation:
-        """The backup proves that the cluster is only behind if it has the cluster's last change, or that change's pack."""
+        """The backup proves that the cluster is only behind if it has the cluster's last change, or
+        that change's pack."""
         saved = backup.repositories[saved_id]
         value = value_of(self._folder, backup, saved_id)
         relation = self._by_content(value, present)
@@ -128,11 +161,14 @@ class Identity:
         return "behind" if last and value.packs.get(last[0].pack.name) == last[0] else relation
 
     def _after_recovery(self, backup: Backup, saved_id: RepoId, present: Register) -> Relation:
-        """A recovery keeps the packs of the copy that it continues from. If they include all saved packs and another one, that
-        copy was newer than the backup, because a pack never leaves a repository without its replacement."""
+        """A recovery keeps the packs of the copy that it continues from. If they include all saved
+        packs and another one, that copy was newer than the backup, because a pack never leaves a
+        repository without its replacement."""
         saved = value_of(self._folder, backup, saved_id)
         first = _Content({}, set(), set())
-        for change in self._source.changes(present.repository, present.deleted_at_version, present.position.version):
+        for change in self._source.changes(
+            present.repository, present.deleted_at_version, present.position.version
+        ):
             request = change.requests[0]
             if not request.parent and not change.handover:
                 break
@@ -141,14 +177,22 @@ class Identity:
             first.files.update(file.sha256 for file in (request.lfs.adds if request.lfs else ()))
         wanted = _Content.of(saved)
         relation = self._by_content(saved, present)
-        if relation != "same" and first.files >= wanted.files and (first.refs == wanted.refs or first.packs > wanted.packs):
+        if (
+            relation != "same"
+            and first.files >= wanted.files
+            and (first.refs == wanted.refs or first.packs > wanted.packs)
+        ):
             return "ahead"
         return relation
 
-    def _after_restore(self, backup: Backup, saved_id: RepoId, present: Register, creation: Creation) -> Relation:
+    def _after_restore(
+        self, backup: Backup, saved_id: RepoId, present: Register, creation: Creation
+    ) -> Relation:
         saved = backup.repositories[saved_id]
         origin = self.origin(creation.restored_from)
-        is_namesake = origin and (origin.repository == saved_id or origin.name == backup.key_of(saved_id))
+        is_namesake = origin and (
+            origin.repository == saved_id or origin.name == backup.key_of(saved_id)
+        )
         is_sibling = saved.creation and saved.creation.restored_from == creation.restored_from
         if not (creation.restored_from == saved.position.digest or is_namesake or is_sibling):
             return "other"
@@ -156,7 +200,9 @@ class Identity:
         relation = self._by_content(wanted, present)
         if relation == "same":
             return relation
-        if creation.restored_from == saved.position.digest or (is_sibling and _Content.of(present).includes(wanted)):
+        if creation.restored_from == saved.position.digest or (
+            is_sibling and _Content.of(present).includes(wanted)
+        ):
             return "ahead"
         return "ahead" if origin and self._leads_to(backup, saved_id, origin) else relation
 
@@ -168,10 +214,16 @@ class Identity:
         if creation and creation.restored_from == saved.position.digest:
             return True
         value = value_of(self._folder, later, origin.repository)
-        if origin.repository != saved_id or not value.deleted_at_version < saved.position.version < value.position.version:
+        if (
+            origin.repository != saved_id
+            or not value.deleted_at_version < saved.position.version < value.position.version
+        ):
             return False
         lost = (copy for _, each in self._folder.newest_first() for copy in each.only_copies or ())
-        return not any(copy.repository == saved_id and copy.reason in ("behind", "diverged", "missing") for copy in lost)
+        return not any(
+            copy.repository == saved_id and copy.reason in ("behind", "diverged", "missing")
+            for copy in lost
+        )
 
     def _by_content(self, saved: Register, present: Register) -> Relation:
         """The cluster is behind if it has no ref, commit or large file that the backup lacks."""
@@ -180,14 +232,20 @@ class Identity:
         if ours.refs == theirs.refs and ours.files >= theirs.files and present.head == saved.head:
             return "same"
         if ours.refs.keys() <= theirs.refs.keys() and ours.files <= theirs.files:
-            with suppress(CommandError), linked(self._folder, saved.needs(0).packs, saved.object_format) as objects:
+            with (
+                suppress(CommandError),
+                linked(self._folder, saved.needs(0).packs, saved.object_format) as objects,
+            ):
                 tips = set(ours.refs.values())
                 return "behind" if objects.present(tips) == tips else "diverged"
         return "diverged"
 
     def renamed(self, saved_id: RepoId, saved_name: RepoId) -> Iterator[tuple[RepoId, Register]]:
-        """Yields the repositories with other names that have this ID, or that a recovery may have made of it."""
-        for key in self.successors(saved_id) if self.state(saved_id) == "abandoned" else (saved_id,):
+        """Yields the repositories with other names that have this ID, or that a recovery may have
+        made of it."""
+        for key in (
+            self.successors(saved_id) if self.state(saved_id) == "abandoned" else (saved_id,)
+        ):
             state, name = self._listed.get(key, ("", key))
             if state == "live" and name != saved_name and (snapshot := self._source.snapshot(key)):
                 yield name, snapshot[0]
@@ -195,14 +253,18 @@ class Identity:
     def successors(self, saved_id: RepoId) -> list[RepoId]:
         """Returns the IDs that a recovery may have given the repository."""
         similar = self._listed.starting_with(successor_prefix(saved_id))
-        return [key for key in similar if self.state(key) != "abandoned" and may_succeed(key, saved_id)]
+        return [
+            key for key in similar if self.state(key) != "abandoned" and may_succeed(key, saved_id)
+        ]
 
     def state(self, repository: RepoId) -> str:
-        """Returns the state in the cluster's list of repositories, or an empty string if the ID is not listed."""
+        """Returns the state in the cluster's list of repositories, or an empty string if the ID is
+        not listed."""
         return self._listed.get(repository, ("", repository))[0]
 
     def last_name(self, repository: RepoId) -> RepoId:
-        """Returns the name in the cluster's list of repositories, or an empty string if the ID is not listed."""
+        """Returns the name in the cluster's list of repositories, or an empty string if the ID is
+        not listed."""
         return self._listed.get(repository, ("", RepoId("")))[1]
 
     def origin(self, digest: str) -> Origin | None:
@@ -212,7 +274,10 @@ class Identity:
     @cached_property
     def _listed(self) -> DiskMap[RepoId, tuple[str, RepoId]]:
         listed = all_copies(self._source.url, fresh=True) or ()
-        return DiskMap(tuple[str, RepoId], ((each.id, (each.state, RepoId(each.name.lower()))) for each in listed))
+        return DiskMap(
+            tuple[str, RepoId],
+            ((each.id, (each.state, RepoId(each.name.lower()))) for each in listed),
+        )
 
     @cached_property
     def _origins(self) -> Mapping[str, Origin]:
@@ -225,7 +290,8 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class _Content:
-    """What users have stored in a repository. The refs that commands and outposts keep for themselves are left out."""
+    """What users have stored in a repository.
+    The refs that commands and outposts keep for themselves are left out."""
 
     refs: dict[str, str]
     packs: set[str]
@@ -233,7 +299,9 @@ class _Content:
 
     @staticmethod
     def of(register: Register) -> "_Content":
-        refs = {str(ref): str(value.oid) for ref, value in register.refs.items() if _is_content(ref)}
+        refs = {
+            str(ref): str(value.oid) for ref, value in register.refs.items() if _is_content(ref)
+        }
         return _Content(refs, set(register.packs), set(register.files))
 
     def includes(self, other: Register) -> bool:

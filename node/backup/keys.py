@@ -1,4 +1,5 @@
-"""Saves the settings and keys that all nodes share in a backup folder, so that ``setup --restore`` can bring them back."""
+"""Saves the settings and keys that all nodes share in a backup folder, so that ``setup --restore``
+can bring them back."""
 
 from pathlib import Path
 
@@ -22,4 +23,6 @@ def saved_keys(backup: Path) -> Welcome | None:
     except FileNotFoundError:
         return None
     except (ValueError, msgspec.DecodeError) as error:
-        raise CommandError(f"{backup / KEYS} is damaged; put back a copy, or delete it to continue with new keys") from error
+        raise CommandError(
+            f"{backup / KEYS} is damaged; put back a copy, or delete it to continue with new keys"
+        ) from error

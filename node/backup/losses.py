@@ -1,7 +1,9 @@
-"""Finds what earlier backups have and the cluster has lost, so that pruning, which has no cluster to ask, can keep it.
+"""Finds what earlier backups have and the cluster has lost, so that pruning, which has no cluster
+to ask, can keep it.
 
-Each backup compares the previous one with the cluster's history, and checks its list of only copies again. An entry stays
-on the list until a backup contains what it stands for, or until an operator gives its backup up.
+Each backup compares the previous one with the cluster's history, and checks its list of only copies
+again. An entry stays on the list until a backup contains what it stands for, or until an operator
+gives its backup up.
 
 A repository that a user has deleted is no loss: its history continues with the deletion.
 """
@@ -31,9 +33,16 @@ _REASONS: Mapping[Relation, Reason] = {"behind": "behind", "diverged": "diverged
 
 
 class Losses:
-    """``made`` is the backup that is about to be added. ``not_uploaded`` has the large files that its repositories lack."""
+    """``made`` is the backup that is about to be added.
+    ``not_uploaded`` has the large files that its repositories lack."""
 
-    def __init__(self, source: Source, folder: Folder, made: Backup, not_uploaded: Mapping[RepoId, Collection[Digest]]) -> None:
+    def __init__(
+        self,
+        source: Source,
+        folder: Folder,
+        made: Backup,
+        not_uploaded: Mapping[RepoId, Collection[Digest]],
+    ) -> None:
         self._source = source
         self._folder = folder
         self._made = made
@@ -45,10 +54,14 @@ class Losses:
         self._checked: DiskMap[str, bool] = disk_set()
 
     def find(self) -> tuple[OnlyCopy, ...]:
-        """Versions before 0.5.0 did not check the history, so all backups since the last one with a list are compared."""
+        """Versions before 0.5.0 did not check the history, so all backups since the last one with a
+        list are compared."""
         previous = None
         for number, backup in self._folder.newest_first():
-            for copy in chain(self._folder.only_copies(backup), self._changed_since(number, backup, is_previous=not previous)):
+            for copy in chain(
+                self._folder.only_copies(backup),
+                self._changed_since(number, backup, is_previous=not previous),
+            ):
                 self._check(copy)
             previous = previous or backup
             if backup.only_copies is not None:
@@ -57,30 +70,51 @@ class Losses:
             self._check(copy)
         return tuple(sorted(self._found, key=lambda copy: (copy.number, copy.name)))
 
-    def _changed_since(self, number: int, backup: Backup, *, is_previous: bool) -> Iterator[OnlyCopy]:
-        """Yields the repositories that the new backup does not have in the same version, and those with outposts. Of an older
-        backup, it skips the versions that precede an only copy, and those whose history has ended with a recovery."""
+    def _changed_since(
+        self, number: int, backup: Backup, *, is_previous: bool
+    ) -> Iterator[OnlyCopy]:
+        """Yields the repositories that the new backup does not have in the same version, and those
+        with outposts. Of an older backup, it skips the versions that precede an only copy, and
+        those whose history has ended with a recovery."""
         homes = self._homes(number)
-        lost = {copy.repository: copy.position.version for copy in self._found if copy.reason in LOST and copy.number > number}
+        lost = {
+            copy.repository: copy.position.version
+            for copy in self._found
+            if copy.reason in LOST and copy.number > number
+        }
         for key, saved in backup.repositories.items():
             now = self._made.repositories.get(key)
-            if key in backup.outposts or (now and now.position == saved.position and key not in homes):
+            if key in backup.outposts or (
+                now and now.position == saved.position and key not in homes
+            ):
                 continue
-            if is_previous or (saved.position.version > lost.get(key, 0) and self._identity.state(key) != "abandoned"):
+            if is_previous or (
+                saved.position.version > lost.get(key, 0)
+                and self._identity.state(key) != "abandoned"
+            ):
                 yield OnlyCopy(number, key, backup.key_of(key), saved.position, "unverified")
 
     def _restored_since(self, previous: Backup) -> Iterator[OnlyCopy]:
-        """Yields the saved repositories that a restore has begun to copy since the previous backup."""
+        """Yields the saved repositories that a restore has begun to copy since the previous
+        backup."""
         for key, saved in self._made.repositories.items():
             before = previous.repositories.get(key)
             is_new = saved.creation and not (before and before.creation == saved.creation)
-            if saved.creation and is_new and (origin := self._identity.origin(saved.creation.restored_from)):
+            if (
+                saved.creation
+                and is_new
+                and (origin := self._identity.origin(saved.creation.restored_from))
+            ):
                 position = self._backup(origin.number).repositories[origin.repository].position
-                yield OnlyCopy(origin.number, origin.repository, origin.name, position, "unfinished")
+                yield OnlyCopy(
+                    origin.number, origin.repository, origin.name, position, "unfinished"
+                )
 
     def _check(self, copy: OnlyCopy) -> None:
         """Outposts change independently of their home, so a home is checked in each backup."""
-        checked = f"{copy.position.digest} {copy.number * (copy.repository in self._homes(copy.number))}"
+        checked = (
+            f"{copy.position.digest} {copy.number * (copy.repository in self._homes(copy.number))}"
+        )
         if checked in self._checked:
             return
         try:
@@ -92,7 +126,8 @@ class Losses:
         self._checked[checked] = True
 
     def _homes_in(self, number: int) -> Collection[RepoId]:
-        """Returns the repositories that have outposts in a backup. An unreadable backup must not prevent a new one."""
+        """Returns the repositories that have outposts in a backup.
+        An unreadable backup must not prevent a new one."""
         with suppress(Damaged):
             return {home for home, _ in self._backup(number).outposts.values()}
         return ()
@@ -102,26 +137,47 @@ class Losses:
         if copy.repository == ACCESS_REPOSITORY.key:
             if self._identity.continues(backup, ACCESS_REPOSITORY.key, served=True):
                 return None
-            return _REASONS.get(Rights(self._source, self._folder, backup, self._identity).relation(copy.number))
+            return _REASONS.get(
+                Rights(self._source, self._folder, backup, self._identity).relation(copy.number)
+            )
         if restored := self._restored.get(copy.position.digest):
-            return None if any(self._is_finished(key, backup, copy.repository) for key in restored) else "unfinished"
-        return self._lost(backup, copy.repository) or ("large files" if self._has_lacking_files(backup, copy) else None)
+            return (
+                None
+                if any(self._is_finished(key, backup, copy.repository) for key in restored)
+                else "unfinished"
+            )
+        return self._lost(backup, copy.repository) or (
+            "large files" if self._has_lacking_files(backup, copy) else None
+        )
 
     def _lost(self, backup: Backup, key: RepoId) -> Reason | None:
         identity = self._identity
         served = key in self._made.repositories
         recovered = not served and identity.state(key) == "abandoned"
-        if not recovered and identity.continues(backup, key, served=served) and not identity.lost_outpost(backup, key):
+        if (
+            not recovered
+            and identity.continues(backup, key, served=served)
+            and not identity.lost_outpost(backup, key)
+        ):
             return None
         keys = identity.successors(key) if recovered else [key]
-        relations = [identity.relation(backup, key, found[0]) for each in keys if (found := self._source.snapshot(each))]
+        relations = [
+            identity.relation(backup, key, found[0])
+            for each in keys
+            if (found := self._source.snapshot(each))
+        ]
         if any(each in CONTINUING for each in relations) or (recovered and keys and not relations):
             return None
         return next((_REASONS[each] for each in relations if each in _REASONS), "missing")
 
     def _has_lacking_files(self, backup: Backup, copy: OnlyCopy) -> bool:
-        """Whether the saved repository has large files that it refers to and lacks today, as after a recovery."""
-        own = (key for key in self._not_uploaded if key == copy.repository or self._made.key_of(key) == copy.name)
+        """Whether the saved repository has large files that it refers to and lacks today, as after
+        a recovery."""
+        own = (
+            key
+            for key in self._not_uploaded
+            if key == copy.repository or self._made.key_of(key) == copy.name
+        )
         lacking = [file for key in own for file in self._not_uploaded[key]]
         if not lacking:
             return False
@@ -129,8 +185,13 @@ class Losses:
         return any(file in files and self._folder.has(files[file].file) for file in lacking)
 
     def _is_finished(self, key: RepoId, backup: Backup, origin: RepoId) -> bool:
-        """Whether the new backup has the repository ``key`` as a completely restored copy of ``origin``."""
-        rest = remainder(self._source, wanted_of(self._folder, backup, origin), value_of(self._folder, self._made, key))
+        """Whether the new backup has the repository ``key`` as a completely restored copy of
+        ``origin``."""
+        rest = remainder(
+            self._source,
+            wanted_of(self._folder, backup, origin),
+            value_of(self._folder, self._made, key),
+        )
         digest = backup.repositories[origin].position.digest
         record = self._records.get(self._made.key_of(key), {})
         return unfinished_restore(digest, rest, self._folder, record) is None
@@ -141,7 +202,8 @@ class Losses:
 
     @cached_property
     def _restored(self) -> Mapping[str, list[RepoId]]:
-        """Maps the digests of saved positions to the repositories of the new backup that were restored from them."""
+        """Maps the digests of saved positions to the repositories of the new backup that were
+        restored from them."""
         found: DiskMap[str, list[RepoId]] = DiskMap(list[RepoId])
         for key, saved in self._made.repositories.items():
             if saved.creation and (digest := saved.creation.restored_from):

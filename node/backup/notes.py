@@ -1,10 +1,12 @@
 """The notes that a restore leaves in the backup folder, for pruning and for later runs.
 
-    partial/000007-3f9a….restore    a restore of backup 7 has begun; it holds the command, and is removed when the restore ends
-    partial/000007.accounts         the position of ``gitquorum/access`` after the accounts of backup 7 were written back
+    partial/000007-3f9a….restore    a restore of backup 7 has begun; it holds the command, and is
+                                    removed when the restore ends
+    partial/000007.accounts         the position of ``gitquorum/access`` after the accounts of
+                                    backup 7 were written back
 
-A restore must also work from a read-only or full disk, so a note that cannot be written is skipped. The cluster's own history
-then still shows which repositories are half restored (``remainder.py``).
+A restore must also work from a read-only or full disk, so a note that cannot be written is skipped.
+The cluster's own history then still shows which repositories are half restored (``remainder.py``).
 """
 
 import os
@@ -23,16 +25,23 @@ NOTE_BYTES_MAX = 64 * 1024
 
 
 class Notes:
-    """A ``request`` identifies a restore apart from the backup's number: the cluster, the repositories and the new name."""
+    """A ``request`` identifies a restore apart from the backup's number: the cluster, the
+    repositories and the new name."""
 
     def __init__(self, folder: Folder) -> None:
         self._path = folder.path / "partial"
 
     @contextmanager
-    def restoring(self, number: int, request: Sequence[str], command: str, *, chosen: bool = False) -> Iterator[None]:
-        """Leaves a note behind unless the block ends normally. If the operator has ``chosen`` the number, the note protects the
-        backup, but no restore of the last backup continues from it: the operator may have stopped a wrong choice."""
-        last, numbered = (self._path / f"{number:06}-{_digest(each)}.restore" for each in (request, ("--number", *request)))
+    def restoring(
+        self, number: int, request: Sequence[str], command: str, *, chosen: bool = False
+    ) -> Iterator[None]:
+        """Leaves a note behind unless the block ends normally. If the operator has ``chosen`` the
+        number, the note protects the backup, but no restore of the last backup continues from it:
+        the operator may have stopped a wrong choice."""
+        last, numbered = (
+            self._path / f"{number:06}-{_digest(each)}.restore"
+            for each in (request, ("--number", *request))
+        )
         self._write(numbered if chosen else last, os.fsencode(command))
         yield
         for note in (last, numbered):
@@ -40,7 +49,8 @@ class Notes:
                 note.unlink()
 
     def interrupted(self, request: Sequence[str] | None = None) -> dict[int, str]:
-        """Maps the numbers of backups to the commands that began to restore them and have not ended."""
+        """Maps the numbers of backups to the commands that began to restore them and have not
+        ended."""
         notes = sorted(self._path.glob(f"*-{'*' if request is None else _digest(request)}.restore"))
         return {number: os.fsdecode(_read(note)) for note in notes if (number := _number(note))}
 

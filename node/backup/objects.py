@@ -1,4 +1,5 @@
-"""Reads a saved repository's objects with stock git, through a temporary repository that links to the saved packs."""
+"""Reads a saved repository's objects with stock git, through a temporary repository that links to
+the saved packs."""
 
 import os
 import tempfile
@@ -24,7 +25,10 @@ BLOBS_AT_ONCE = 10_000
 
 class Objects(LocalRepository):
     def blobs(self, oids: list[str]) -> list[bytes]:
-        with temporary_writes(), self.reading("cat-file", "--buffer", "--batch=%(objectsize)", given=oids) as stream:
+        with (
+            temporary_writes(),
+            self.reading("cat-file", "--buffer", "--batch=%(objectsize)", given=oids) as stream,
+        ):
             output = stream.read()
         found = []
         at = 0
@@ -53,11 +57,15 @@ def objects_of(folder: Folder, register: Register) -> Iterator[Objects]:
 
 
 @contextmanager
-def linked(folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat) -> Iterator[Objects]:
+def linked(
+    folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat
+) -> Iterator[Objects]:
     """Creates a temporary repository that links to the packs. The packs are not verified."""
     with ExitStack() as stack:
         with temporary_writes():
-            objects = Objects(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-restore-"))))
+            objects = Objects(
+                Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-restore-")))
+            )
             objects.create(object_format)
             for pack in packs:
                 for file in files_of(pack):
@@ -67,17 +75,29 @@ def linked(folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat
 
 
 def lists_in(folder: Folder, saved: Saved, access: Register) -> Lists:
-    """Reads the repository lists from a saved snapshot of ``gitquorum/access``. Raises ``Damaged`` and ``CommandError``."""
+    """Reads the repository lists from a saved snapshot of ``gitquorum/access``.
+    Raises ``Damaged`` and ``CommandError``."""
     if ENABLED_TAG not in access.refs:
         return Lists()
-    with objects_of(folder, access) as objects, (folder.path / file_of(saved.snapshot, "snapshot")).open("rb") as lines:
-        tags = ((tag, oid) for page in pages_in(lines) for tag, oid, _ in page.refs if tag.startswith(LIST_PREFIXES))
+    with (
+        objects_of(folder, access) as objects,
+        (folder.path / file_of(saved.snapshot, "snapshot")).open("rb") as lines,
+    ):
+        tags = (
+            (tag, oid)
+            for page in pages_in(lines)
+            for tag, oid, _ in page.refs
+            if tag.startswith(LIST_PREFIXES)
+        )
         return lists_of(tags, lambda oids: dict(zip(oids, objects.blobs(list(oids)), strict=True)))
 
 
-def unlisted_pointers(folder: Folder, register: Register, packs: Collection[PackRef]) -> dict[str, Digest]:
-    """Maps LFS pointers in the packs to their large files, unless the register lists the file. Includes unreachable pointers.
-    A repository has such pointers after ``git push --mirror`` without ``git lfs push --all``.
+def unlisted_pointers(
+    folder: Folder, register: Register, packs: Collection[PackRef]
+) -> dict[str, Digest]:
+    """Maps LFS pointers in the packs to their large files, unless the register lists the file.
+    Includes unreachable pointers. A repository has such pointers after ``git push --mirror``
+    without ``git lfs push --all``.
 
     Raises:
         CommandError: git cannot read the packs.
@@ -86,7 +106,12 @@ def unlisted_pointers(folder: Folder, register: Register, packs: Collection[Pack
     if not packs:
         return found
     with linked(folder, packs, register.object_format) as objects:
-        listing = map(str.split, objects.lines("cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"))
+        listing = map(
+            str.split,
+            objects.lines(
+                "cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"
+            ),
+        )
         small = [oid for oid, kind, *size in listing if kind == "blob" and int(size[0]) in SIZES]
         for first in range(0, len(small), BLOBS_AT_ONCE):
             oids = small[first : first + BLOBS_AT_ONCE]
@@ -95,11 +120,21 @@ def unlisted_pointers(folder: Folder, register: Register, packs: Collection[Pack
     return found
 
 
-def reached_files(folder: Folder, register: Register, pointers: dict[str, Digest]) -> dict[Digest, str]:
-    """Returns one path for each large file that is reachable from a ref. Raises ``CommandError``."""
+def reached_files(
+    folder: Folder, register: Register, pointers: dict[str, Digest]
+) -> dict[Digest, str]:
+    """Returns one path for each large file that is reachable from a ref.
+    Raises ``CommandError``."""
     tips = {ref.oid for ref in register.refs.values()}
     if not (pointers and tips):
         return {}
     with linked(folder, register.needs(0).packs, register.object_format) as objects:
-        reached = (line.partition(" ") for line in objects.lines("rev-list", "--objects", "--stdin", given=tips))
-        return {pointers[oid]: os.fsencode(path).decode(errors="replace") for oid, _, path in reached if oid in pointers}
+        reached = (
+            line.partition(" ")
+            for line in objects.lines("rev-list", "--objects", "--stdin", given=tips)
+        )
+        return {
+            pointers[oid]: os.fsencode(path).decode(errors="replace")
+            for oid, _, path in reached
+            if oid in pointers
+        }

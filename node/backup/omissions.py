@@ -1,5 +1,5 @@
-"""Lists the items omitted by a restore: it compares the saved access records with the cluster's records afterwards, and names
-the relations between repositories, which are never restored."""
+"""Lists the items omitted by a restore: it compares the saved access records with the cluster's
+records afterwards, and names the relations between repositories, which are never restored."""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
@@ -38,9 +38,14 @@ _FLAGS = {
 
 
 def omissions(
-    saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord], repositories: Collection[str], *, accounts: bool
+    saved: Mapping[str, ShownRecord],
+    present: Mapping[str, ShownRecord],
+    repositories: Collection[str],
+    *,
+    accounts: bool,
 ) -> Iterator[str]:
-    """Yields the unrestored settings and webhooks of ``repositories``. ``accounts`` adds accounts, groups and all webhooks."""
+    """Yields the unrestored settings and webhooks of ``repositories``.
+    ``accounts`` adds accounts, groups and all webhooks."""
     for owner in () if accounts else sorted({name.partition("/")[0] for name in repositories}):
         if saved.get(owner, {}).get("protect") and not present.get(owner, {}).get("protect"):
             yield f"{owner}: the rules for all of its repositories"
@@ -49,27 +54,44 @@ def omissions(
         if name.startswith(PREFIX):
             differs = record != present.get(name) and not has_ended(record)
             if differs and (accounts or not patterns.isdisjoint(record["repos"])):
-                yield f"webhook {name.removeprefix(PREFIX)}" + ": its saved settings" * (name in present)
+                yield f"webhook {name.removeprefix(PREFIX)}" + ": its saved settings" * (
+                    name in present
+                )
         elif name in repositories:
             yield from _differences(name, record, present.get(name, {}))
         elif accounts and record.get("kind") in ("user", "group"):
             exists = present.get(name, {}).get("kind") == record["kind"]
-            yield from _differences(name, record, present[name]) if exists else [f"{record['kind']} {name}"]
+            yield from (
+                _differences(name, record, present[name])
+                if exists
+                else [f"{record['kind']} {name}"]
+            )
 
 
-def relations(backup: Backup, lists: Lists, restored: Mapping[RepoId, RepoId], *, trash: bool) -> Iterator[str]:
-    """Yields the parents, outposts and former names of the ``restored`` repositories, which maps saved IDs to present names."""
+def relations(
+    backup: Backup, lists: Lists, restored: Mapping[RepoId, RepoId], *, trash: bool
+) -> Iterator[str]:
+    """Yields the parents, outposts and former names of the ``restored`` repositories, which maps
+    saved IDs to present names."""
     generated = set()
     for key, name in restored.items():
         creation = backup.repositories[key].creation
         listing = lists.get(key)
         parent = lists.get(creation.parent) if creation else None
-        recovered = creation and parent and parent.state == "abandoned" and may_succeed(key, creation.parent)
+        recovered = (
+            creation
+            and parent
+            and parent.state == "abandoned"
+            and may_succeed(key, creation.parent)
+        )
         if recovered or (listing and listing.follows):
             generated.add(key)  # the cluster chose this ID, so it is no former name
         if creation and creation.parent and not recovered:
             yield f"{name}: the record that it is a fork of {lists.name_of(creation.parent)}"
-        yield from (f"{name}: its outpost in {each.region}" for each in (listing.outposts if listing else ()))
+        yield from (
+            f"{name}: its outpost in {each.region}"
+            for each in (listing.outposts if listing else ())
+        )
     for former, entry in lists.entries.items():
         key = lists.id_of(former)
         if key in restored and former != backup.key_of(key) and former not in generated:
@@ -85,7 +107,9 @@ def _differences(name: str, saved: Mapping[str, Any], present: Mapping[str, Any]
     for field, words in _ENTRIES.items():
         for label, value in saved.get(field, {}).items():
             now = present.get(field, {}).get(label)
-            if now == value or (now and field in ("keys", "jobs") and now | {"by": ""} == value | {"by": ""}):
+            if now == value or (
+                now and field in ("keys", "jobs") and now | {"by": ""} == value | {"by": ""}
+            ):
                 continue
             if field == "protect" and now is not None:
                 yield f"{name}: {words} {label} was ({_rule(value)}), is now ({_rule(now)})"
@@ -95,5 +119,7 @@ def _differences(name: str, saved: Mapping[str, Any], present: Mapping[str, Any]
 
 def _rule(rule: ShownRule) -> str:
     lists = {field: value for field, value in rule.items() if isinstance(value, list)}
-    said = [f"{field}: {', '.join(value) or 'nobody'}" for field, value in lists.items()] + ["strict"] * ("strict" in rule)
+    said = [f"{field}: {', '.join(value) or 'nobody'}" for field, value in lists.items()] + [
+        "strict"
+    ] * ("strict" in rule)
     return "; ".join(said) or "the default"

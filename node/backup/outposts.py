@@ -1,7 +1,8 @@
 """Restores conflict refs, and outpost pushes that had not yet reached the home repository.
 
-A restore pushes as an ordinary client, so it may not write conflict refs or an outpost's refs. These refs are restored under
-``refs/recovered/`` instead, and must be merged manually. The outposts themselves are not restored.
+A restore pushes as an ordinary client, so it may not write conflict refs or an outpost's refs.
+These refs are restored under ``refs/recovered/`` instead, and must be merged manually. The outposts
+themselves are not restored.
 """
 
 from collections.abc import Mapping
@@ -18,8 +19,11 @@ from node.protocol.model.register import Register
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
     """Adds the outposts' unsent refs to the home register. ``outposts`` is keyed by region.
 
-    If an outpost and the home have different receipts, the home snapshot may be outdated. Then all differing refs are added."""
-    refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES) and not is_metadata(ref)}
+    If an outpost and the home have different receipts, the home snapshot may be outdated. Then all
+    differing refs are added."""
+    refs: dict[RefName, Ref | None] = {
+        ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES) and not is_metadata(ref)
+    }
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs = home.packs
     files = home.files
@@ -27,11 +31,18 @@ def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
         receipt = receipt_ref(outpost.repository)
         in_step = home.refs.get(receipt) == outpost.refs.get(receipt)
         other = (
-            ref for ref, value in outpost.refs.items() if not ref.startswith(NODE_PREFIXES) and value != home.refs.get(ref)
+            ref
+            for ref, value in outpost.refs.items()
+            if not ref.startswith(NODE_PREFIXES) and value != home.refs.get(ref)
         )
-        kept = {ref: outpost.refs[ref] for ref in other if not in_step or is_unsent(outpost.refs, ref)}
+        kept = {
+            ref: outpost.refs[ref] for ref in other if not in_step or is_unsent(outpost.refs, ref)
+        }
         if kept:
-            refs |= {recovered_ref(next(conflict_refs(region, ref, value.oid))): value for ref, value in kept.items()}
+            refs |= {
+                recovered_ref(next(conflict_refs(region, ref, value.oid))): value
+                for ref, value in kept.items()
+            }
             packs = packs.changed(dict(outpost.packs))
             files = files.changed(dict(outpost.files))
     return replace(home, refs=home.refs.changed(refs), packs=packs, files=files)

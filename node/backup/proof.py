@@ -1,7 +1,9 @@
-"""Verifies snapshots before they are used. A snapshot has one page per line, both in transit and in the folder.
+"""Verifies snapshots before they are used. A snapshot has one page per line, both in transit and in
+the folder.
 
-The list of repositories may not fit into memory. The tags that store this list are therefore omitted from the returned
-register, although they are included when the digest of ``gitquorum/access`` is verified. ``objects.py`` reads these tags.
+The list of repositories may not fit into memory. The tags that store this list are therefore
+omitted from the returned register, although they are included when the digest of
+``gitquorum/access`` is verified. ``objects.py`` reads these tags.
 """
 
 from collections.abc import Iterable, Iterator
@@ -25,8 +27,11 @@ from node.service.repositories.snapshot_reports import Signers
 _PAGE = msgspec.json.Decoder(SnapshotPage)
 
 
-def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers, *, with_list: bool = False) -> Register:
-    """Returns the snapshot's register. Raises ``HistoryRefused`` unless a quorum of ``signers`` committed that exact value."""
+def value_in(
+    lines: Iterable[bytes], repository: RepoId, signers: Signers, *, with_list: bool = False
+) -> Register:
+    """Returns the snapshot's register.
+    Raises ``HistoryRefused`` unless a quorum of ``signers`` committed that exact value."""
     pages = list[SnapshotPage]()
     list_sum = 0
 
@@ -40,13 +45,24 @@ def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers, *, wi
 
     for page in pages_in(lines):
         if repository == ACCESS_REPOSITORY.key and not with_list:
-            list_sum += sum(entry_hash(tag, Ref(oid, peeled)) for tag, oid, peeled in page.refs if tag.startswith(ENTRY_PREFIX))
-            pages.append(structs.replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX))))
+            list_sum += sum(
+                entry_hash(tag, Ref(oid, peeled))
+                for tag, oid, peeled in page.refs
+                if tag.startswith(ENTRY_PREFIX)
+            )
+            pages.append(
+                structs.replace(
+                    page,
+                    refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX)),
+                )
+            )
         else:
             pages.append(page)
     if not pages:
         raise HistoryRefused("the snapshot is empty")
-    return proved(repository, pages, lambda voters, certificate: certificate.flaw(voters, verify), table=table).register
+    return proved(
+        repository, pages, lambda voters, certificate: certificate.flaw(voters, verify), table=table
+    ).register
 
 
 def pages_in(lines: Iterable[bytes]) -> Iterator[SnapshotPage]:

@@ -1,9 +1,9 @@
-"""Restores the repository settings that grant no access: branch protection, the archived flag, the description, the topics,
-and the settings for large files.
+"""Restores the repository settings that grant no access: branch protection, the archived flag, the
+description, the topics, and the settings for large files.
 
-These settings may forbid the restore's own pushes, so they are written after the refs. Until then, an interim record reserves
-the protected refs for admins. If the restore is interrupted, the next run recognizes the interim record by its ``transfer``
-field, and replaces it.
+These settings may forbid the restore's own pushes, so they are written after the refs. Until then,
+an interim record reserves the protected refs for admins. If the restore is interrupted, the next
+run recognizes the interim record by its ``transfer`` field, and replaces it.
 """
 
 from collections.abc import Collection, Mapping
@@ -19,11 +19,15 @@ from node.client.records import Patch, change
 from node.protocol.features import Feature
 
 IN_PROGRESS = "Restore in progress"
-"""The description that users see meanwhile. Without ``Feature.TRANSFERS``, it is also the marker."""
+"""The description that users see meanwhile.
+Without ``Feature.TRANSFERS``, it is also the marker."""
 
 
-def unfinished_restore(digest: str, rest: Remainder, folder: Folder, record: ShownRecord) -> Transfer | None:
-    """Returns the state of a repository's restore from the position ``digest``, unless it has ended."""
+def unfinished_restore(
+    digest: str, rest: Remainder, folder: Folder, record: ShownRecord
+) -> Transfer | None:
+    """Returns the state of a repository's restore from the position ``digest``, unless it has
+    ended."""
     if rest.can_be_written(folder):
         return Transfer("restore", digest, "content")
     if _is_interim(record):
@@ -36,16 +40,23 @@ def _is_interim(record: ShownRecord) -> bool:
 
 
 class Protections:
-    """Restores branch protection and related settings. Restored rules may refer only to roles and ``trusted`` names."""
+    """Restores branch protection and related settings.
+    Restored rules may refer only to roles and ``trusted`` names."""
 
     def __init__(
-        self, source: Source, saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord], trusted: Collection[str]
+        self,
+        source: Source,
+        saved: Mapping[str, ShownRecord],
+        present: Mapping[str, ShownRecord],
+        trusted: Collection[str],
     ) -> None:
         self._source = source
         self._present = dict(present)
         self._unfinished = {name for name, record in present.items() if _is_interim(record)}
         names = {*ROLES, *trusted}
-        self._final = as_stored({name: _restrictions(record, names) for name, record in saved.items() if "/" in name})
+        self._final = as_stored(
+            {name: _restrictions(record, names) for name, record in saved.items() if "/" in name}
+        )
 
     def record(self, name: str) -> ShownRecord:
         return self._present.get(name, {})
@@ -58,8 +69,9 @@ class Protections:
         return bool(self._final.get(name)) and record in (self._interim(name), self._final[name])
 
     def begin(self, name: str, digest: str, rest: Remainder, *, created: bool) -> None:
-        """Must be called before the first push. The settings follow the refs, so they are due as long
-        as refs remain. After that, a record without a marker is an admin's, and stays as it is."""
+        """Must be called before the first push. The settings follow the refs, so they are due as
+        long as refs remain. After that, a record without a marker is an admin's, and stays as it
+        is."""
         if created:
             self._present.pop(name, None)
             self._unfinished.discard(name)
@@ -78,7 +90,8 @@ class Protections:
         self._unfinished.add(name)
 
     def inherits(self, name: str) -> bool:
-        """Whether the repository's owner has rules. They spare a restore only while its repository is marked as incomplete."""
+        """Whether the repository's owner has rules.
+        They spare a restore only while its repository is marked as incomplete."""
         owner = self._present.get(name.partition("/")[0], {})
         return bool(self._present.get(owner.get("renamed_to", ""), owner).get("protect"))
 
@@ -97,7 +110,9 @@ class Protections:
         self._unfinished.remove(name)
 
     def _interim(self, name: str) -> ShownRecord:
-        rules = {pattern: ShownRule(push=["admin"]) for pattern in self._final[name].get("protect", ())}
+        rules = {
+            pattern: ShownRule(push=["admin"]) for pattern in self._final[name].get("protect", ())
+        }
         return {"about": IN_PROGRESS, "protect": rules} if rules else {"about": IN_PROGRESS}
 
     def _write(self, name: str, patch: Patch) -> None:

@@ -1,14 +1,16 @@
-"""Restores the repositories of one backup: creates those that the cluster lacks, pushes their refs, and uploads their large
-files. Branch protection is restored after each repository.
+"""Restores the repositories of one backup: creates those that the cluster lacks, pushes their refs,
+and uploads their large files. Branch protection is restored after each repository.
 
-Each repository starts a new history. It is created with an ``Idempotency-Key`` that names the snapshot, so a retry recognizes
-it. A retry adds only refs that have not been modified in the meantime. It never moves a ref or recreates a deleted ref.
+Each repository starts a new history. It is created with an ``Idempotency-Key`` that names the
+snapshot, so a retry recognizes it. A retry adds only refs that have not been modified in the
+meantime. It never moves a ref or recreates a deleted ref.
 
-A repository that needs several requests has temporary refs until the last one (``client/sending/pieces.py``). While they exist,
-the nodes refuse to let clients fetch it.
+A repository that needs several requests has temporary refs until the last one
+(``client/sending/pieces.py``). While they exist, the nodes refuse to let clients fetch it.
 
-An existing repository is compared with the saved one (``identity.py``). If it lacks saved changes, or is another repository, it
-is left alone and counts as failed, until the saved one has been restored under another name.
+An existing repository is compared with the saved one (``identity.py``). If it lacks saved changes,
+or is another repository, it is left alone and counts as failed, until the saved one has been
+restored under another name.
 """
 
 import secrets
@@ -51,11 +53,18 @@ from node.service.read.incomplete import unfinished_command
 
 SUGGESTED_SUFFIX = "-restored"
 LARGE_BYTES = 16 * 1024**2
-"""A repository of at least this size is slow to pack and send, so it is marked as incomplete before the transfer starts."""
+"""A repository of at least this size is slow to pack and send, so it is marked as incomplete before
+the transfer starts."""
 
 _MISMATCHES: Mapping[Relation, str] = {
-    "behind": "it is behind backup {}, which has changes that the cluster lacks; restore those under another name",
-    "diverged": "it has diverged from backup {}, so each has changes that the other lacks; restore those under another name",
+    "behind": (
+        "it is behind backup {}, which has changes that the cluster lacks; "
+        "restore those under another name"
+    ),
+    "diverged": (
+        "it has diverged from backup {}, so each has changes that the other lacks; "
+        "restore those under another name"
+    ),
     "other": "another repository now has this name; restore it under another name",
 }
 
@@ -65,7 +74,8 @@ def is_system(name: str) -> bool:
 
 
 class Rebuild:
-    """``finish`` restores from another backup. Without it, a repository that needs another backup fails with the command."""
+    """``finish`` restores from another backup.
+    Without it, a repository that needs another backup fails with the command."""
 
     def __init__(
         self,
@@ -79,13 +89,20 @@ class Rebuild:
         reporter: Reporter,
         finish: Callable[[Order], object] | None,
     ) -> None:
-        named = ((rights.name_of(each), each) for each in backup.repositories if each not in backup.outposts)
+        named = (
+            (rights.name_of(each), each)
+            for each in backup.repositories
+            if each not in backup.outposts
+        )
         self.ids: Mapping[RepoId, RepoId] = DiskMap(RepoId, named)
-        """Maps saved names with their present owners, in sorted order, to the IDs in the backup. A restore may change an ID."""
+        """Maps saved names with their present owners, in sorted order, to the IDs in the backup.
+        A restore may change an ID."""
         self.own: dict[RepoId, RepoId] = {}
-        """Maps the repositories that this run or an earlier attempt has completely restored to their IDs in the backup."""
+        """Maps the repositories that this run or an earlier attempt has completely restored to
+        their IDs in the backup."""
         self._begun: set[str] = set()
-        """Repositories that were created by this restore or by an earlier attempt, or that it has finished from elsewhere."""
+        """Repositories that were created by this restore or by an earlier attempt, or that it has
+        finished from elsewhere."""
         self._source = source
         self._folder = folder
         self._backup = backup
@@ -97,59 +114,101 @@ class Rebuild:
         self._finish = finish
 
     def all(self, names: Sequence[RepoId]) -> None:
-        """Restores the repositories with these saved names. Raises ``CommandError`` if the cluster is unavailable."""
+        """Restores the repositories with these saved names.
+        Raises ``CommandError`` if the cluster is unavailable."""
         progress = Progress(self._reporter)
         for done, saved_name in enumerate(names):
             progress.report(f"{done} of {len(names)} repositories")
             name = RepoId(self._order.new_name.lower() or saved_name)
             try:
-                (self._report.restored if self._one(self.ids[saved_name], name) else self._report.existing)[name] = None
+                (
+                    self._report.restored
+                    if self._one(self.ids[saved_name], name)
+                    else self._report.existing
+                )[name] = None
             except (CommandError, Damaged) as error:
                 if isinstance(error, CommandError) and error.code is Exit.UNAVAILABLE:
-                    raise CommandError(f"stopped at {name}: {error}; run the command again to continue", error.code) from error
+                    raise CommandError(
+                        f"stopped at {name}: {error}; run the command again to continue", error.code
+                    ) from error
                 self._report.failed[name] = str(error)
                 self._reporter.warning(f"{name} is not restored: {error}")
 
     def find_own(self) -> None:
-        """Adds the repositories that an earlier attempt has created to ``own``, without writing anything."""
+        """Adds the repositories that an earlier attempt has created to ``own``, without writing
+        anything."""
         for name, key in self.ids.items():
             is_wanted = not is_system(name) and (not self._order.only or name in self._order.only)
             found = self._source.named(name) if is_wanted else None
-            if found and self._source.creation(found).restored_from == self._backup.repositories[key].position.digest:
+            if (
+                found
+                and self._source.creation(found).restored_from
+                == self._backup.repositories[key].position.digest
+            ):
                 self.own[name] = key
 
     def other(self) -> str:
-        """Returns the name of the first repository that this restore did not create, or an empty string if there is none."""
-        names = ((name, each) for each, name in self._source.names().items() if name not in self._begun and not is_system(name))
+        """Returns the name of the first repository that this restore did not create, or an empty
+        string if there is none."""
+        names = (
+            (name, each)
+            for each, name in self._source.names().items()
+            if name not in self._begun and not is_system(name)
+        )
         existing = self._report.existing
         return next(
-            (name for name, each in DiskMap(RepoId, names).items() if name in existing or self._source.snapshot(each)), ""
+            (
+                name
+                for name, each in DiskMap(RepoId, names).items()
+                if name in existing or self._source.snapshot(each)
+            ),
+            "",
         )
 
     def relations(self) -> Iterator[str]:
         """Yields what the restored repositories were related to, and the trash if it is lost."""
         trash = not (self._order.only or self._rights.same_cluster)
         if self.own or trash:
-            yield from relations(self._backup, self._lists, {key: name for name, key in self.own.items()}, trash=trash)
+            yield from relations(
+                self._backup,
+                self._lists,
+                {key: name for name, key in self.own.items()},
+                trash=trash,
+            )
 
     def _one(self, key: RepoId, name: RepoId) -> bool:
-        """Restores the saved repository ``key`` as ``name``. Returns whether anything was written."""
+        """Restores the saved repository ``key`` as ``name``.
+        Returns whether anything was written."""
         if not self._order.only and self._was_renamed(key, name):
             return False
         found = self._source.named(name)
         digest = self._source.creation(found).restored_from if found else ""
-        if digest != self._backup.repositories[key].position.digest and (origin := self._unfinished(key, name, found, digest)):
+        if digest != self._backup.repositories[key].position.digest and (
+            origin := self._unfinished(key, name, found, digest)
+        ):
             new_name = name if name != self._rights.owners.repository(origin.name) else ""
-            self._finish_from(Order(origin.number, (origin.name,), new_name, self._order.trust_names or self._rights.is_new))
+            self._finish_from(
+                Order(
+                    origin.number,
+                    (origin.name,),
+                    new_name,
+                    self._order.trust_names or self._rights.is_new,
+                )
+            )
             self._begun.add(name)
             if name in self._report.failed or (found := self._source.named(name)) is None:
                 return False
         if found and digest != self._backup.repositories[key].position.digest:
             self._keep(key, name, found)
-            if name not in self._order.lacking_files or self._report.compared[name] not in CONTINUING:
+            if (
+                name not in self._order.lacking_files
+                or self._report.compared[name] not in CONTINUING
+            ):
                 return False
             saved = value_of(self._folder, self._backup, key).files
-            self._upload(name, [each.file for sha256, each in saved.items() if sha256 not in found.files])
+            self._upload(
+                name, [each.file for sha256, each in saved.items() if sha256 not in found.files]
+            )
             return True
         if found:
             self._begun.add(name)
@@ -166,37 +225,54 @@ class Rebuild:
             relation = self._identity.relation(self._backup, key, present)
             if relation in CONTINUING:
                 self._report.compared[name] = relation
-                self._report.left_out.append(f"{name}: it is now {new_name}; for a second copy, use --only {name} --as NAME")
+                self._report.left_out.append(
+                    f"{name}: it is now {new_name}; for a second copy, use --only {name} --as NAME"
+                )
                 return True
         return False
 
-    def _unfinished(self, key: RepoId, name: RepoId, found: Register | None, digest: str) -> Origin | None:
-        """Returns the snapshot that an unfinished restore is copying to this name. That restore may have been interrupted in
-        this cluster, or in the one that was backed up."""
+    def _unfinished(
+        self, key: RepoId, name: RepoId, found: Register | None, digest: str
+    ) -> Origin | None:
+        """Returns the snapshot that an unfinished restore is copying to this name. That restore may
+        have been interrupted in this cluster, or in the one that was backed up."""
         if found is None:
             return self._unfinished_at_backup(key) if self._finish else None
         origin = self._identity.origin(digest)
         if origin is None:
             return None
-        rest = remainder(self._source, wanted_of(self._folder, self._folder.backup(origin.number), origin.repository), found)
+        rest = remainder(
+            self._source,
+            wanted_of(self._folder, self._folder.backup(origin.number), origin.repository),
+            found,
+        )
         record = self._rights.protections.record(name)
         return origin if unfinished_restore(digest, rest, self._folder, record) else None
 
     def _unfinished_at_backup(self, key: RepoId) -> Origin | None:
-        """Returns the snapshot that a restore was still copying to the saved repository. It may have had no marker yet."""
+        """Returns the snapshot that a restore was still copying to the saved repository.
+        It may have had no marker yet."""
         creation = self._backup.repositories[key].creation
         copies = self._backup.only_copies or ()
         unfinished = {copy.position.digest for copy in copies if copy.reason == "unfinished"}
-        return self._identity.origin(creation.restored_from) if creation and creation.restored_from in unfinished else None
+        return (
+            self._identity.origin(creation.restored_from)
+            if creation and creation.restored_from in unfinished
+            else None
+        )
 
     def _finish_from(self, order: Order) -> None:
         if self._finish is None:
             advice = self._suggest(order)
-            raise CommandError(f"it is incomplete, because its restore from backup {order.number} has not finished; {advice}")
+            raise CommandError(
+                f"it is incomplete, because its restore from backup {order.number} has not "
+                f"finished; {advice}"
+            )
         self._finish(order)
 
     def _keep(self, key: RepoId, name: RepoId, found: Register) -> None:
-        """Leaves an existing repository unchanged. Raises ``CommandError`` unless the cluster has all that was saved."""
+        """Leaves an existing repository unchanged.
+        Raises ``CommandError`` unless the cluster has all that was saved."""
         relation = self._identity.relation(self._backup, key, found)
         if self._order.new_name and name not in self._begun:
             raise CommandError("the name given to --as is in use: choose another name")
@@ -204,13 +280,22 @@ class Rebuild:
         if relation not in CONTINUING:
             self._need_copy(key, name, relation)
         elif command := unfinished_command(found):
-            advice = f"run that command again with its own source or --number, or first run: gitquorum repo delete {name}"
-            raise CommandError(f"it is incomplete, because another run of '{command}' has not finished writing it; {advice}")
+            advice = (
+                "run that command again with its own source or --number, or first run: "
+                f"gitquorum repo delete {name}"
+            )
+            raise CommandError(
+                f"it is incomplete, because another run of '{command}' has not finished "
+                f"writing it; {advice}"
+            )
         elif relation == "ahead" and name not in self._report.restored:
-            self._report.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
+            self._report.left_out.append(
+                f"{name}: it exists, and keeps its current refs and settings"
+            )
 
     def _need_copy(self, key: RepoId, name: RepoId, relation: Relation) -> None:
-        """Raises ``CommandError`` with the command that restores a copy, unless the operator has already run that command."""
+        """Raises ``CommandError`` with the command that restores a copy, unless the operator has
+        already run that command."""
         digest = self._backup.repositories[key].position.digest
         for other, copy in self._other_names(name):
             if copy is None:
@@ -220,11 +305,19 @@ class Rebuild:
                 record = self._rights.protections.record(other)
                 if unfinished_restore(digest, rest, self._folder, record):
                     break
-                self._report.left_out.append(f"{name}: it stays as it is; what backup {self._order.number} has is in {other}")
+                self._report.left_out.append(
+                    f"{name}: it stays as it is; what backup {self._order.number} has is in {other}"
+                )
                 return
-        advice = self._suggest(Order(self._order.number, (self._backup.key_of(key),), other, self._order.trust_names), "")
+        advice = self._suggest(
+            Order(self._order.number, (self._backup.key_of(key),), other, self._order.trust_names),
+            "",
+        )
         if self._identity.state(key) == "trash":
-            advice += f"; or bring it back from the trash: gitquorum repo undelete --id {key} --as {other}"
+            advice += (
+                "; or bring it back from the trash: "
+                f"gitquorum repo undelete --id {key} --as {other}"
+            )
         raise CommandError(f"{_MISMATCHES[relation].format(self._order.number)}{advice}")
 
     def _other_names(self, name: RepoId) -> Iterator[tuple[RepoId, Register | None]]:
@@ -240,21 +333,35 @@ class Rebuild:
     def _suggest(self, order: Order, verb: str = "run") -> str:
         """Records a command that completes the restore, and returns it as the end of a sentence."""
         stranger = self._rights.stranger(order.new_name or order.only[0])
-        command = replace(order, trust_names=order.trust_names or bool(stranger)).command(self._folder)
+        command = replace(order, trust_names=order.trust_names or bool(stranger)).command(
+            self._folder
+        )
         self._report.commands.append(command)
         self._report.reserved.add(order.new_name)
-        return f"{verb} if the existing {stranger} may have access: {command}" if stranger else f"{verb}: {command}"
+        return (
+            f"{verb} if the existing {stranger} may have access: {command}"
+            if stranger
+            else f"{verb}: {command}"
+        )
 
-    # ------------------------------------------------------------ repositories that are missing or half restored
+    # ----------------------------------------------- repositories that are missing or half restored
 
     def _write(self, key: RepoId, name: RepoId, found: Register | None) -> bool:
         wanted = wanted_of(self._folder, self._backup, key)
         saved_name = self._backup.names.get(key, wanted.name)
         wanted = replace(wanted, name=self._order.new_name or self._rights.owners.moved(saved_name))
         if wanted.name.lower() != name:
-            other = next(other for other, holder in self._other_names(RepoId(wanted.name.lower())) if holder is None)
-            advice = self._suggest(Order(self._order.number, (name,), other, self._order.trust_names))
-            raise CommandError(f"its owner was renamed, and the backup has another {wanted.name}; {advice}")
+            other = next(
+                other
+                for other, holder in self._other_names(RepoId(wanted.name.lower()))
+                if holder is None
+            )
+            advice = self._suggest(
+                Order(self._order.number, (name,), other, self._order.trust_names)
+            )
+            raise CommandError(
+                f"its owner was renamed, and the backup has another {wanted.name}; {advice}"
+            )
         self._report.left_out += self._not_copied(key, name, wanted)
         rest = remainder(self._source, wanted, found)
         if found and not (rest.refs or rest.files or rest.temporary):
@@ -262,10 +369,18 @@ class Rebuild:
             return False
         stranger = self._rights.stranger(name)
         if stranger:
-            advice = self._suggest(replace(self._order, only=(self._backup.key_of(key),)), "run this")
-            raise CommandError(f"this cluster's existing {stranger} would gain access to the repository; {advice}")
+            advice = self._suggest(
+                replace(self._order, only=(self._backup.key_of(key),)), "run this"
+            )
+            raise CommandError(
+                f"this cluster's existing {stranger} would gain access to the repository; {advice}"
+            )
         metadata = list(filter(is_metadata, wanted.refs))
-        if metadata and (refusal := feature_of(metadata).refusal("restoring its statuses and releases", self._source.level())):
+        if metadata and (
+            refusal := feature_of(metadata).refusal(
+                "restoring its statuses and releases", self._source.level()
+            )
+        ):
             raise CommandError(refusal)
         if not (found or self._order.new_name):
             self._announce_renames(key, name)
@@ -273,35 +388,66 @@ class Rebuild:
         return True
 
     def _announce_renames(self, key: RepoId, name: RepoId) -> None:
-        """Says why a repository returns under another name than the saved one, or than its last one."""
+        """Says why a repository returns under another name than the saved one, or than its last
+        one."""
         owners = self._rights.owners
         saved = self._backup.key_of(key)
         if name != saved:
             self._reporter.warning(f"{saved} is restored as {name}, because its owner was renamed")
         last = self._identity.last_name(key) if self._rights.same_cluster else ""
         if last and owners.moved(last) != name:
-            self._reporter.warning(f"{name} is restored under that name, although it was renamed to {last} after the backup")
+            self._reporter.warning(
+                f"{name} is restored under that name, "
+                f"although it was renamed to {last} after the backup"
+            )
 
     def _not_copied(self, key: RepoId, name: RepoId, wanted: Register) -> Iterator[str]:
-        yield from (f"{name}: its outpost in {region}" for home, region in self._backup.outposts.values() if home == key)
+        yield from (
+            f"{name}: its outpost in {region}"
+            for home, region in self._backup.outposts.values()
+            if home == key
+        )
         recovered = len(wanted.refs.keys() - value_of(self._folder, self._backup, key).refs.keys())
         if recovered:
-            yield f"{name}: conflicts and pushes that were not home; merge {counted(recovered, 'ref')} in {RECOVERED_PREFIX}"
-        yield from (f"{name}: lock on {lock.path} ({lock.holder})" for lock in wanted.locks.values())
+            yield (
+                f"{name}: conflicts and pushes that were not home; "
+                f"merge {counted(recovered, 'ref')} in {RECOVERED_PREFIX}"
+            )
+        yield from (
+            f"{name}: lock on {lock.path} ({lock.holder})" for lock in wanted.locks.values()
+        )
         command = unfinished_command(wanted)
         if command:
             self._report.incomplete.append(name)
-            yield f"{name}: all that '{command}' had not yet written at the backup; it stays incomplete"
+            yield (
+                f"{name}: all that '{command}' had not yet written at the backup; "
+                "it stays incomplete"
+            )
             saved_name = self._backup.key_of(key)
             earlier = self._folder.newest_first(self._order.number)
-            number = next((number for number, each in earlier if complete_copy(self._folder, each, saved_name)), 0)
+            number = next(
+                (
+                    number
+                    for number, each in earlier
+                    if complete_copy(self._folder, each, saved_name)
+                ),
+                0,
+            )
             if number:
                 other = next(other for other, holder in self._other_names(name) if holder is None)
-                yield f"{name}: for the complete copy in backup {number}, {self._suggest(Order(number, (saved_name,), other))}"
+                yield (
+                    f"{name}: for the complete copy in backup {number}, "
+                    f"{self._suggest(Order(number, (saved_name,), other))}"
+                )
         elif origin := self._unfinished_at_backup(key):
-            yield f"{name}: all that its restore from backup {origin.number} had not yet written at this backup"
+            yield (
+                f"{name}: all that its restore from backup {origin.number} had not yet "
+                "written at this backup"
+            )
 
-    def _send(self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, *, created: bool) -> None:
+    def _send(
+        self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, *, created: bool
+    ) -> None:
         if (size := wanted.pack_bytes) >= LARGE_BYTES:
             self._reporter.progress(f"{name}: checking and sending {megabytes(size)}")
         metadata = {ref: oid for ref, oid in rest.refs.items() if is_metadata(ref)}
@@ -310,13 +456,20 @@ class Rebuild:
                 self._create(key, wanted)
             digest = self._backup.repositories[key].position.digest
             self._rights.protections.begin(name, digest, rest, created=created)
-            sender = Sender(self._source.url, wanted.name, objects.path, self._reporter, purpose="restore")
+            sender = Sender(
+                self._source.url, wanted.name, objects.path, self._reporter, purpose="restore"
+            )
             sender.missing_files = True  # the large files are uploaded after the refs
             if rest.refs and (size >= LARGE_BYTES or self._rights.protections.inherits(name)):
                 sender.mark_incomplete()
-            # Restore statuses and releases first. Otherwise a client could write a new status before the saved one is restored.
+            # Restore statuses and releases first. Otherwise a client could write a new status
+            # before the saved one is restored.
             sender.write(metadata, None)
-            refs = {ref: oid for ref, oid in rest.refs.items() if ref not in metadata and ref not in sender.refs}
+            refs = {
+                ref: oid
+                for ref, oid in rest.refs.items()
+                if ref not in metadata and ref not in sender.refs
+            }
             sender.write(refs, wanted.head, unfinished=bool(rest.files))
         self._upload(name, rest.files)
         sender.delete(temporary(sender.refs, wanted))
@@ -324,7 +477,11 @@ class Rebuild:
 
     def _upload(self, name: RepoId, files: Sequence[LargeFile]) -> None:
         paths = {str(each.sha256): file_of(each.sha256, "lfs") for each in files}
-        whole = {sha256: self._folder.path / file for sha256, file in paths.items() if self._is_intact(name, sha256, file)}
+        whole = {
+            sha256: self._folder.path / file
+            for sha256, file in paths.items()
+            if self._is_intact(name, sha256, file)
+        }
         upload_all(self._source.url, name, whole, self._reporter)
 
     def _is_intact(self, name: RepoId, sha256: str, file: str) -> bool:
@@ -341,10 +498,17 @@ class Rebuild:
         """Creates the repository in its saved home region, if this cluster has that region."""
 
         def post(**more: str) -> NodeAnswer:
-            body = {"repo_id": wanted.name, "head": wanted.head, **format_field(wanted.chosen_format), **more}
+            body = {
+                "repo_id": wanted.name,
+                "head": wanted.head,
+                **format_field(wanted.chosen_format),
+                **more,
+            }
             creation_key = f"{RESTORE_KEY_PREFIX}{self._backup.repositories[key].position.digest}-{secrets.token_hex(8)}"
             check_with = f"gitquorum repo show {wanted.name}"
-            return write(self._source.url, "POST", "/repos", body, check_with=check_with, key=creation_key)
+            return write(
+                self._source.url, "POST", "/repos", body, check_with=check_with, key=creation_key
+            )
 
         listing = self._lists.get(key)
         home = listing.home if listing else ""
@@ -359,4 +523,6 @@ class Rebuild:
     def _lists(self) -> Lists:
         if (saved := self._backup.repositories.get(ACCESS_REPOSITORY.key)) is None:
             return Lists()
-        return lists_in(self._folder, saved, value_of(self._folder, self._backup, ACCESS_REPOSITORY.key))
+        return lists_in(
+            self._folder, saved, value_of(self._folder, self._backup, ACCESS_REPOSITORY.key)
+        )

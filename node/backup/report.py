@@ -1,4 +1,5 @@
-"""The result of a restore, which may have read several backups, and the commands that it suggests."""
+"""The result of a restore, which may have read several backups, and the commands that it
+suggests."""
 
 import shlex
 from dataclasses import dataclass, field, replace
@@ -21,25 +22,40 @@ class Order:
     trust_names: bool = False
     accounts: bool = False
     lacking_files: frozenset[str] = frozenset()
-    """The repositories that are known to lack saved large files. This is not an argument of the command."""
+    """The repositories that are known to lack saved large files.
+    This is not an argument of the command."""
 
     def translated(self, owners: Owners) -> "Order":
         """Returns the same order with the owners' present names."""
         only = dict.fromkeys(map(owners.repository, self.only))
         lacking = map(owners.repository, self.lacking_files)
-        return replace(self, only=tuple(only), new_name=owners.chosen(self.new_name), lacking_files=frozenset(lacking))
+        return replace(
+            self,
+            only=tuple(only),
+            new_name=owners.chosen(self.new_name),
+            lacking_files=frozenset(lacking),
+        )
 
     def command(self, folder: Folder) -> str:
-        words = ["--number", str(self.number), *(word for name in self.only for word in ("--only", name))]
+        words = [
+            "--number",
+            str(self.number),
+            *(word for name in self.only for word in ("--only", name)),
+        ]
         if self.new_name:
             words += ["--as", self.new_name]
-        words += [flag for flag, is_set in (("--trust-names", self.trust_names), ("--accounts", self.accounts)) if is_set]
+        words += [
+            flag
+            for flag, is_set in (("--trust-names", self.trust_names), ("--accounts", self.accounts))
+            if is_set
+        ]
         return f"gitquorum restore {folder.quoted} {shlex.join(words)}"
 
 
 @dataclass(slots=True)
 class Report:
-    """Repositories are listed under their names in lower case. The dictionaries without values are ordered sets."""
+    """Repositories are listed under their names in lower case.
+    The dictionaries without values are ordered sets."""
 
     number: int
     """The backup that was asked for."""
@@ -50,7 +66,8 @@ class Report:
     commands: list[str] = field(default_factory=list)
     """The commands that restore what has failed."""
     reserved: set[str] = field(default_factory=set)
-    """The names that must not be suggested: the new names in these commands, and those that earlier backups will restore."""
+    """The names that must not be suggested: the new names in these commands, and those that earlier
+    backups will restore."""
     rights: str = ""
     left_out: list[str] = field(default_factory=list)
     lacking: int = 0
@@ -72,28 +89,56 @@ class Report:
 
     @property
     def _existing(self) -> list[str]:
-        return [name for name in self.existing if name not in self.restored and name not in self.failed]
+        return [
+            name for name in self.existing if name not in self.restored and name not in self.failed
+        ]
 
     def text(self) -> str:
-        summary = f"restored {counted(len(self.restored), 'repository', 'repositories')}; {len(self._existing)} already existed"
+        summary = (
+            f"restored {counted(len(self.restored), 'repository', 'repositories')}; "
+            f"{len(self._existing)} already existed"
+        )
         relations = [self.compared.get(name) for name in (*self._existing, *self.failed)]
-        counts = [f"{count} {each}" for each in ("same", "ahead", "behind", "diverged") if (count := relations.count(each))]
+        counts = [
+            f"{count} {each}"
+            for each in ("same", "ahead", "behind", "diverged")
+            if (count := relations.count(each))
+        ]
         compared = [f"compared with the backup: {', '.join(counts)}"] if counts else []
         commands = (
-            ["to restore the rest, run:", *(f"  {each}" for each in dict.fromkeys(self.commands))] if self.commands else []
+            ["to restore the rest, run:", *(f"  {each}" for each in dict.fromkeys(self.commands))]
+            if self.commands
+            else []
         )
-        return "\n".join([summary, *compared, self.rights, *listed(list(dict.fromkeys(self.left_out))), *commands])
+        return "\n".join(
+            [
+                summary,
+                *compared,
+                self.rights,
+                *listed(list(dict.fromkeys(self.left_out))),
+                *commands,
+            ]
+        )
 
     def check(self) -> None:
         """Raises ``CommandError`` unless everything was restored."""
         if self.failed:
             failed = counted(len(self.failed), "repository is", "repositories are")
-            advice = "run the commands above" if len(self.commands) >= len(self.failed) else "fix the errors above"
-            raise CommandError(f"{failed} not restored; {advice}, then run the same command to continue")
+            advice = (
+                "run the commands above"
+                if len(self.commands) >= len(self.failed)
+                else "fix the errors above"
+            )
+            raise CommandError(
+                f"{failed} not restored; {advice}, then run the same command to continue"
+            )
         if self.lacking:
             raise CommandError(
-                f"the backup lacks {counted(self.lacking, 'large file')}: see 'Lost files' in docs/use/large-files.md"
+                f"the backup lacks {counted(self.lacking, 'large file')}: "
+                "see 'Lost files' in docs/use/large-files.md"
             )
         if self.incomplete:
             advice = "to use what has arrived, see 'Large repositories' in docs/run/backup.md"
-            raise CommandError(f"{self.incomplete[0]} was incomplete at the backup, and cannot be cloned; {advice}")
+            raise CommandError(
+                f"{self.incomplete[0]} was incomplete at the backup, and cannot be cloned; {advice}"
+            )

@@ -1,8 +1,10 @@
-"""Creates the repositories that a cluster lacks (``rebuild.py``), and then restores the accounts. The
-result lists everything that was left out, and the command fails if the backup has changes that the cluster still lacks.
+"""Creates the repositories that a cluster lacks (``rebuild.py``), and then restores the accounts.
+The result lists everything that was left out, and the command fails if the backup has changes that
+the cluster still lacks.
 
-Without ``--number``, the last backup is not the only one that counts. A nightly backup may have run since a loss, or since an
-interrupted restore, so the command also finishes such a restore, and restores the only copies that the last backup lists.
+Without ``--number``, the last backup is not the only one that counts. A nightly backup may have run
+since a loss, or since an interrupted restore, so the command also finishes such a restore, and
+restores the only copies that the last backup lists.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -41,7 +43,8 @@ def restoring(
     trust_names: bool = False,
     accounts: bool = False,
 ) -> Iterator[Report]:
-    """Restores a backup, and yields the report. Everything is restored only if its ``check`` passes.
+    """Restores a backup, and yields the report. Everything is restored only if its ``check``
+    passes.
 
     The restore counts as interrupted until the block ends normally. Deliver the report there, so
     that a rerun repeats it if it was lost.
@@ -49,14 +52,19 @@ def restoring(
     if new_name is not None and len(only) != 1:
         raise CommandError("--as needs exactly one repository: add --only OWNER/REPO", Exit.USAGE)
     if new_name is not None and repository_name(new_name).key == ACCESS_REPOSITORY.key:
-        raise CommandError(f"{ACCESS_REPOSITORY} is reserved: choose another name for --as", Exit.USAGE)
+        raise CommandError(
+            f"{ACCESS_REPOSITORY} is reserved: choose another name for --as", Exit.USAGE
+        )
     if accounts and only:
         raise CommandError("--accounts restores no repository: omit --only", Exit.USAGE)
     names = tuple(sorted(set(map(repository_key, only))))
     with linearizable_reads(), reading(path) as folder, closing(Source(url)) as source:
         order = Order(number or folder.numbers()[-1], names, new_name or "", trust_names, accounts)
         if order.number not in folder.numbers():
-            raise CommandError(f"{path} has no backup {number}; see: gitquorum backup verify {folder.quoted}", Exit.NOT_FOUND)
+            raise CommandError(
+                f"{path} has no backup {number}; see: gitquorum backup verify {folder.quoted}",
+                Exit.NOT_FOUND,
+            )
         run = Run(source, folder, Report(order.number), reporter, any_backup=number is None)
         with run.unreported:
             if accounts:
@@ -67,12 +75,22 @@ def restoring(
 
 
 class Run:
-    """One restore in progress. With ``any_backup``, it may also restore from earlier backups than the ordered one."""
+    """One restore in progress.
+    With ``any_backup``, it may also restore from earlier backups than the ordered one."""
 
-    def __init__(self, source: Source, folder: Folder, report: Report, reporter: Reporter, *, any_backup: bool) -> None:
+    def __init__(
+        self,
+        source: Source,
+        folder: Folder,
+        report: Report,
+        reporter: Reporter,
+        *,
+        any_backup: bool,
+    ) -> None:
         self.report = report
         self.unreported = ExitStack()
-        """Holds the notes that mark this restore as interrupted. It counts as such until it has reported what it left out."""
+        """Holds the notes that mark this restore as interrupted.
+        It counts as such until it has reported what it left out."""
         self._source = source
         self._folder = folder
         self._reporter = reporter
@@ -91,25 +109,38 @@ class Run:
         order = order.translated(rights.owners)
         now = rights.owners.repository
         copies = self._folder.only_copies(backup) if self._any_backup and not order.new_name else ()
-        wanted = [each for each in copies if each.reason != "unverified" and (not order.only or now(each.name) in order.only)]
+        wanted = [
+            each
+            for each in copies
+            if each.reason != "unverified" and (not order.only or now(each.name) in order.only)
+        ]
         self.report.reserved.update(now(each.name) for each in wanted)
-        absent = set(order.only).difference(rights.name_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key)
+        absent = set(order.only).difference(
+            rights.name_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key
+        )
         elsewhere = {now(each.name) for each in wanted} - {ACCESS_REPOSITORY.key}
         if not resumed and (nowhere := absent - elsewhere):
             raise self._absent(order, min(nowhere), rights.owners)
         self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
-        self._restore_only_copies(replace(order, trust_names=order.trust_names or rights.is_new), wanted)
+        self._restore_only_copies(
+            replace(order, trust_names=order.trust_names or rights.is_new), wanted
+        )
         for number in resumed:
             self._list_omissions(replace(order, number=number))
         if not order.only:
             self._compare_accounts(order.number, rights)
-            self.report.left_out += self._only_in_earlier(order, backup, rights.owners) if self._any_backup else ()
+            self.report.left_out += (
+                self._only_in_earlier(order, backup, rights.owners) if self._any_backup else ()
+            )
 
     def _resume(self, order: Order, request: Sequence[str]) -> list[int]:
-        """Finishes the same request from the earlier backups that it began with. Returns their numbers. On the cluster
-        that was backed up, the repositories of the last backup are left to that one, because it is newer."""
-        numbers = sorted((self._notes.interrupted(request).keys() & self._folder.numbers()) - {order.number})
+        """Finishes the same request from the earlier backups that it began with. Returns their
+        numbers. On the cluster that was backed up, the repositories of the last backup are left to
+        that one, because it is newer."""
+        numbers = sorted(
+            (self._notes.interrupted(request).keys() & self._folder.numbers()) - {order.number}
+        )
         for number in numbers:
             self._reporter.progress(f"finishing the interrupted restore of backup {number}")
             last, rights = self._open(order)
@@ -120,14 +151,27 @@ class Run:
         return numbers
 
     def _note(self, order: Order, request: Sequence[str]) -> None:
-        note = self._notes.restoring(order.number, request, order.command(self._folder), chosen=not self._any_backup)
+        note = self._notes.restoring(
+            order.number, request, order.command(self._folder), chosen=not self._any_backup
+        )
         self.unreported.enter_context(note)
 
     def _list_omissions(self, order: Order) -> None:
-        """Lists what an interrupted restore has left out of the repositories that it had already restored."""
+        """Lists what an interrupted restore has left out of the repositories that it had already
+        restored."""
         backup, rights = self._open(order)
         order = order.translated(rights.owners)
-        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, self.report, self._reporter, None)
+        rebuild = Rebuild(
+            self._source,
+            self._folder,
+            backup,
+            order,
+            self._identity,
+            rights,
+            self.report,
+            self._reporter,
+            None,
+        )
         rebuild.find_own()
         self.report.left_out += rebuild.relations()
         self.report.left_out += rights.left_out(rebuild.own.keys(), accounts=False)
@@ -136,22 +180,29 @@ class Run:
         for number in sorted({each.number for each in copies}, reverse=True):
             own = [each for each in copies if each.number == number]
             lacking = frozenset(each.name for each in own if each.reason == "large files")
-            earlier = replace(order, number=number, only=tuple(each.name for each in own), lacking_files=lacking)
+            earlier = replace(
+                order, number=number, only=tuple(each.name for each in own), lacking_files=lacking
+            )
             rights = self._from(earlier, skip=[ACCESS_REPOSITORY.key])
             if not order.only:
                 self._compare_accounts(number, rights)
                 if ACCESS_REPOSITORY.key in earlier.only and rights.relation(number) == "other":
                     command = Order(number, trust_names=True, accounts=True).command(self._folder)
                     self.report.left_out.append(
-                        f"the accounts and rights that a rollback had lost, so revoked access may work again; to overwrite "
-                        f"this cluster's with those of backup {number}, run: {command}"
+                        "the accounts and rights that a rollback had lost, so revoked access may "
+                        f"work again; to overwrite this cluster's with those of backup {number}, "
+                        f"run: {command}"
                     )
 
     def write_back(self, order: Order) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""
         backup, rights = self._open(order)
         if not (order.trust_names or is_from(self._folder, backup, self._source)):
-            raise CommandError("the backup is from another cluster, whose names may mean others: add --trust-names", Exit.USAGE)
+            raise CommandError(
+                "the backup is from another cluster, whose names may mean others: "
+                "add --trust-names",
+                Exit.USAGE,
+            )
         self.report.rights = rights.write_back()
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
         if found:
@@ -163,9 +214,13 @@ class Run:
         try:
             backup = self._folder.backup(order.number)
             parts = self._source, self._folder, backup, self._identity
-            return backup, Rights(*parts, trust_names=order.trust_names, moved=moved, writes_back=order.accounts)
+            return backup, Rights(
+                *parts, trust_names=order.trust_names, moved=moved, writes_back=order.accounts
+            )
         except (Damaged, RecordRefused) as error:
-            raise CommandError(f"backup {order.number} is not restored: {error}; choose another one with --number") from error
+            raise CommandError(
+                f"backup {order.number} is not restored: {error}; choose another one with --number"
+            ) from error
 
     def _from(self, order: Order, skip: Iterable[str] = ()) -> Rights:
         backup, rights = self._open(order)
@@ -177,12 +232,25 @@ class Run:
         finish = self._from if self._any_backup else None
         order = order.translated(rights.owners)
         skip = set(map(rights.owners.repository, skip))
-        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, report, self._reporter, finish)
+        rebuild = Rebuild(
+            self._source,
+            self._folder,
+            backup,
+            order,
+            self._identity,
+            rights,
+            report,
+            self._reporter,
+            finish,
+        )
         if order.number not in self._announced:
             self._announced.add(order.number)
             self._reporter.progress(f"restoring backup {order.number} of {backup.at}")
             for name in map(backup.key_of, backup.missed):
-                self._reporter.warning(f"this backup missed {name}: it holds an older state of that repository, or none")
+                self._reporter.warning(
+                    f"this backup missed {name}: it holds an older state of that repository, "
+                    "or none"
+                )
         names: Sequence[str] = order.only or [name for name in rebuild.ids if not is_system(name)]
         rebuild.all([RepoId(name) for name in names if name not in skip and name in rebuild.ids])
         if order.only:
@@ -193,51 +261,87 @@ class Run:
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:
             skipped = [
-                name for name in rebuild.ids if is_system(name) and name not in (ACCESS_REPOSITORY.key, SELFCHECK_REPOSITORY)
+                name
+                for name in rebuild.ids
+                if is_system(name) and name not in (ACCESS_REPOSITORY.key, SELFCHECK_REPOSITORY)
             ]
-            report.left_out += (f"{name}: its owner's name is reserved; restore it with --only {name}" for name in skipped)
+            report.left_out += (
+                f"{name}: its owner's name is reserved; restore it with --only {name}"
+                for name in skipped
+            )
             unread = (backup.key_of(key) for key in backup.missed if key not in backup.repositories)
             report.left_out += (f"{name}: the backup could not read it" for name in unread)
         if report.restored:
-            report.left_out.append("the push history and the reflog: a restored repository starts new ones")
+            report.left_out.append(
+                "the push history and the reflog: a restored repository starts new ones"
+            )
         for old, new in rights.follow_renames(rebuild.own):
             self._reporter.warning(
-                f"{old} was renamed to {new} during the restore, and the restored repositories have followed"
+                f"{old} was renamed to {new} during the restore, "
+                "and the restored repositories have followed"
             )
 
     def _compare_accounts(self, number: int, rights: Rights) -> None:
         """Reports the accounts and rights that this cluster has lost in a rollback."""
-        if ACCESS_REPOSITORY.key in self.report.failed or (relation := rights.relation(number)) in (*CONTINUING, "other"):
+        if ACCESS_REPOSITORY.key in self.report.failed or (relation := rights.relation(number)) in (
+            *CONTINUING,
+            "other",
+        ):
             return
         command = Order(number, accounts=True).command(self._folder)
         self.report.compared[ACCESS_REPOSITORY.key] = relation
         self.report.commands.append(command)
         self.report.failed[ACCESS_REPOSITORY.key] = (
-            f"{'it is behind' if relation == 'behind' else 'it has diverged from'} backup {number}, so revoked access may work "
-            f"again; overwrite the accounts and rights with the saved ones: {command}"
+            f"{'it is behind' if relation == 'behind' else 'it has diverged from'} backup "
+            f"{number}, so revoked access may work again; "
+            f"overwrite the accounts and rights with the saved ones: {command}"
         )
-        self._reporter.warning(f"{ACCESS_REPOSITORY} is not restored: {self.report.failed[ACCESS_REPOSITORY.key]}")
+        self._reporter.warning(
+            f"{ACCESS_REPOSITORY} is not restored: {self.report.failed[ACCESS_REPOSITORY.key]}"
+        )
 
     def _absent(self, order: Order, name: str, owners: Owners) -> CommandError:
-        """Suggests the newest backup that has the name, or else the repository that the name leads to."""
+        """Suggests the newest backup that has the name, or else the repository that the name leads
+        to."""
         advice = "check the name and --number"
         ids = [each.id for each in listing.copies(self._source.url, name=name) or ()]
         for number, backup in self._folder.newest_first() if name != ACCESS_REPOSITORY.key else ():
             if any(owners.repository(backup.key_of(key)) == name for key in backup.repositories):
-                advice = f"to use backup {number}, run: {replace(order, number=number, only=(name,)).command(self._folder)}"
+                advice = (
+                    f"to use backup {number}, run: "
+                    f"{replace(order, number=number, only=(name,)).command(self._folder)}"
+                )
                 break
-            if ids and ids[0] in backup.repositories and is_from(self._folder, backup, self._source):
+            if (
+                ids
+                and ids[0] in backup.repositories
+                and is_from(self._folder, backup, self._source)
+            ):
                 saved = backup.key_of(ids[0])
                 ids = []
-                command = replace(order, number=number, only=(saved,), new_name=order.new_name or name).command(self._folder)
+                command = replace(
+                    order, number=number, only=(saved,), new_name=order.new_name or name
+                ).command(self._folder)
                 advice = f"it was renamed, and is {saved} in backup {number}; run: {command}"
-        return CommandError(f"backup {order.number} has no {name} to restore: {advice}", Exit.NOT_FOUND)
+        return CommandError(
+            f"backup {order.number} has no {name} to restore: {advice}", Exit.NOT_FOUND
+        )
 
     def _only_in_earlier(self, order: Order, latest: Backup, owners: Owners) -> Iterator[str]:
-        """Names the repositories that the backup before the last one has, but neither the last one nor the cluster."""
+        """Names the repositories that the backup before the last one has, but neither the last one
+        nor the cluster."""
         for number, backup in islice(self._folder.newest_first(order.number), 1):
-            for key in (key for key in backup.repositories if key not in latest.repositories and key not in backup.outposts):
+            for key in (
+                key
+                for key in backup.repositories
+                if key not in latest.repositories and key not in backup.outposts
+            ):
                 name = owners.repository(backup.key_of(key))
                 if not is_system(name) and self._source.named(name) is None:
-                    command = Order(number, (name,), trust_names=order.trust_names).command(self._folder)
-                    yield f"{name}: it is not in the last backup; to use backup {number}, run: {command}"
+                    command = Order(number, (name,), trust_names=order.trust_names).command(
+                        self._folder
+                    )
+                    yield (
+                        f"{name}: it is not in the last backup; to use backup {number}, run: "
+                        f"{command}"
+                    )

@@ -1,4 +1,5 @@
-"""The one rule for which backups stay: the last N, and those that are protected because they have the only copy of something.
+"""The one rule for which backups stay: the last N, and those that are protected because they have
+the only copy of something.
 
 It reads only the folder, and orders backups by number, never by time.
 """
@@ -32,7 +33,8 @@ _SENTENCES: dict[Why, str] = {
 
 @dataclass(frozen=True, slots=True)
 class Protected:
-    """One reason to keep a backup. ``repository`` is empty if the reason concerns the whole backup."""
+    """One reason to keep a backup.
+    ``repository`` is empty if the reason concerns the whole backup."""
 
     number: int
     repository: str
@@ -46,11 +48,14 @@ class Protected:
         return {"number": self.number, "repository": self.repository, "reason": self.reason}
 
     def __str__(self) -> str:
-        return f"backup {self.number} is protected: {_SENTENCES[self.reason].format(self.repository)}"
+        return (
+            f"backup {self.number} is protected: {_SENTENCES[self.reason].format(self.repository)}"
+        )
 
 
 def protected(folder: Folder, numbers: Sequence[int], keep: int) -> list[Protected]:
-    """Returns the reasons to keep more of these backups than the last ``keep``. Raises ``Damaged``."""
+    """Returns the reasons to keep more of these backups than the last ``keep``.
+    Raises ``Damaged``."""
     old = numbers[:-keep]
     if not old:
         return []
@@ -59,17 +64,23 @@ def protected(folder: Folder, numbers: Sequence[int], keep: int) -> list[Protect
     found += (Protected(number, "", "interrupted") for number in Notes(folder).interrupted())
     found += (Protected(number, "", "newer format") for number in old if _is_newer(folder, number))
     found += _last_complete(folder, newest, numbers[:-1])
-    return sorted({each for each in found if each.number in old}, key=lambda each: (each.number, each.repository, each.reason))
+    return sorted(
+        {each for each in found if each.number in old},
+        key=lambda each: (each.number, each.repository, each.reason),
+    )
 
 
 def complete_copy(folder: Folder, backup: Backup, name: RepoId) -> bool:
     """Whether the backup has a repository of this name that can be restored."""
-    return any(backup.key_of(key) == name and _is_complete(folder, backup, key) for key in backup.repositories)
+    return any(
+        backup.key_of(key) == name and _is_complete(folder, backup, key)
+        for key in backup.repositories
+    )
 
 
 def _only_copies(folder: Folder) -> Iterator[Protected]:
-    """Follows the newest list of only copies. An older program may have added backups without a list since, so the backup that
-    has the list must stay too."""
+    """Follows the newest list of only copies. An older program may have added backups without a
+    list since, so the backup that has the list must stay too."""
     for number, backup in folder.newest_first():
         if backup.only_copies is not None:
             for copy in folder.only_copies(backup):
@@ -86,9 +97,13 @@ def _is_newer(folder: Folder, number: int) -> bool:
 
 
 def _last_complete(folder: Folder, newest: Backup, earlier: Sequence[int]) -> Iterator[Protected]:
-    """Finds the last complete copy of each repository that the newest backup has only in part. A restore or a recovery may
-    have changed its ID, and a rename its name, so either identifies it."""
-    keys = {*newest.missed, *(key for key in newest.repositories if not _is_complete(folder, newest, key))}
+    """Finds the last complete copy of each repository that the newest backup has only in part. A
+    restore or a recovery may have changed its ID, and a rename its name, so either identifies
+    it."""
+    keys = {
+        *newest.missed,
+        *(key for key in newest.repositories if not _is_complete(folder, newest, key)),
+    }
     wanted = {key: newest.key_of(key) for key in keys}
     for number, backup in folder.newest_first() if wanted else ():
         if number in earlier and wanted:
@@ -100,8 +115,8 @@ def _last_complete(folder: Folder, newest: Backup, earlier: Sequence[int]) -> It
 
 
 def _is_complete(folder: Folder, backup: Backup, key: RepoId) -> bool:
-    """Whether a restore would return the repository with its rights. Large files do not count, because all backups share them:
-    a file that one backup lists and lacks is in no other."""
+    """Whether a restore would return the repository with its rights. Large files do not count,
+    because all backups share them: a file that one backup lists and lacks is in no other."""
     with suppress(Damaged):
         value = value_of(folder, backup, key)
         whole = all(folder.has(each.pack) for each in value.packs.values())

@@ -1,11 +1,15 @@
-"""Restores accounts and rights. Rights refer to names, and on another cluster a name may belong to another person.
+"""Restores accounts and rights. Rights refer to names, and on another cluster a name may belong to
+another person.
 
-- **The cluster that was backed up** keeps its records, which are newer. It never reassigns a name to another person.
-- **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who is kept.
-- **Any other cluster** keeps its records too. A repository is skipped if an account or group of that cluster would own it.
+- **The cluster that was backed up** keeps its records, which are newer. It never reassigns a name
+  to another person.
+- **A new cluster** gets the saved records. It has no repositories of its own, and at most one
+  account: an admin, who is kept.
+- **Any other cluster** keeps its records too. A repository is skipped if an account or group of
+  that cluster would own it.
 
-After a rollback, the cluster that was backed up counts as any other, because it may have given a name to someone else since.
-``write_back`` replaces its records on request.
+After a rollback, the cluster that was backed up counts as any other, because it may have given a
+name to someone else since. ``write_back`` replaces its records on request.
 
 Branch protection is restored on all three (``protection.py``).
 """
@@ -44,7 +48,8 @@ from node.protocol.model.ids import RepoId
 
 
 class Rights:
-    """Compares the saved access records with the cluster's, and restores them. Raises ``Damaged`` and ``CommandError``."""
+    """Compares the saved access records with the cluster's, and restores them.
+    Raises ``Damaged`` and ``CommandError``."""
 
     def __init__(
         self,
@@ -57,8 +62,9 @@ class Rights:
         moved: tuple[str, str] | None = None,
         writes_back: bool = False,
     ) -> None:
-        """``moved`` is the pair (saved name, new name) when a single repository is restored under a new name. Set
-        ``writes_back`` before ``write_back``, which repeats the renames that a rollback has undone."""
+        """``moved`` is the pair (saved name, new name) when a single repository is restored under a
+        new name. Set ``writes_back`` before ``write_back``, which repeats the renames that a
+        rollback has undone."""
         self._trust_names = trust_names
         self._source = source
         self._folder = folder
@@ -70,31 +76,57 @@ class Rights:
         closed = self._caller.get("access") == "tokens"
         if self._saved and not closed:
             raise CommandError(
-                "the backup is from a cluster with access control, but this cluster has no access control", Exit.USAGE
+                "the backup is from a cluster with access control, "
+                "but this cluster has no access control",
+                Exit.USAGE,
             )
         self._same = _is_same(source, backup)
         self._present = records(source.url) if closed else {}
-        if writes_back and not self._same:  # after a rollback, the backup has the later of two opposite renames
+        # After a rollback, the backup has the later of two opposite renames.
+        if writes_back and not self._same:
             self._present = renames.without_reversed(self._present, self._saved)
         names = map(backup.key_of, backup.repositories)
-        self.owners = Owners(self._saved, self._present, names, lambda: not writes_back and is_from(folder, backup, source))
+        self.owners = Owners(
+            self._saved,
+            self._present,
+            names,
+            lambda: not writes_back and is_from(folder, backup, source),
+        )
         self._saved = renames.in_present_names(self.owners.records(self._saved), self._present)
         self._unsure = set(map(self.name_of, backup.unsure))
         self._ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
         if moved is not None:
             old = self.owners.repository(moved[0])
             new = self.owners.chosen(moved[1])
-            others = {name: record for name, record in self._saved.items() if name not in (old, new)}
+            others = {
+                name: record for name, record in self._saved.items() if name not in (old, new)
+            }
             self._saved = others | ({new: self._saved[old]} if old in self._saved else {})
             self._unsure = {RepoId(new)} if old in self._unsure else set()
-        self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
+        self._removed = {
+            name for name, record in self._saved.items() if record.get("kind") == "removed"
+        }
         possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
-        self._wanted = {name: self._saved[name] for name in self._removed} | as_migrated(as_stored(possible), self._present)
+        self._wanted = {name: self._saved[name] for name in self._removed} | as_migrated(
+            as_stored(possible), self._present
+        )
         self._keys_left_out = self._leave_out_taken_keys()
-        living = [name for name, record in self._present.items() if record.get("kind") in ("user", "group")]
-        certain = {name: record for name, record in self._wanted.items() if name not in self._unsure}
-        self.protections = Protections(source, certain, self._present, living if self._same or trust_names else ())
-        self._begun = {name for name, record in self._present.items() if is_begun(record, self._wanted.get(name, {}))}
+        living = [
+            name
+            for name, record in self._present.items()
+            if record.get("kind") in ("user", "group")
+        ]
+        certain = {
+            name: record for name, record in self._wanted.items() if name not in self._unsure
+        }
+        self.protections = Protections(
+            source, certain, self._present, living if self._same or trust_names else ()
+        )
+        self._begun = {
+            name
+            for name, record in self._present.items()
+            if is_begun(record, self._wanted.get(name, {}))
+        }
         """The long records of which an earlier restore attempt wrote only the first pieces."""
         written = hooks.for_new_cluster(self._wanted)
         self._own = {
@@ -109,7 +141,11 @@ class Rights:
     @property
     def is_new(self) -> bool:
         """Whether this is a new cluster, which gets the saved records."""
-        return not self._same and len(self._own) <= 1 and all(record.get("admin") for record in self._own.values())
+        return (
+            not self._same
+            and len(self._own) <= 1
+            and all(record.get("admin") for record in self._own.values())
+        )
 
     @property
     def same_cluster(self) -> bool:
@@ -117,19 +153,28 @@ class Rights:
         return self._same
 
     def name_of(self, key: RepoId) -> RepoId:
-        """Returns the lower-case name of a saved repository, with the name that its owner has on this cluster."""
+        """Returns the lower-case name of a saved repository, with the name that its owner has on
+        this cluster."""
         return self.owners.repository(self._backup.key_of(key))
 
     def stranger(self, repository: str) -> str:
-        """Returns the repository's owner on this cluster, if that account or group might not be the original owner."""
+        """Returns the repository's owner on this cluster, if that account or group might not be the
+        original owner."""
         owner = repository.partition("/")[0]
         owner = self._present.get(owner, {}).get("renamed_to", owner)
         record = self._present.get(owner)
-        harmless = self._same or self.is_new or record is None or record.get("admin") or record["kind"] == "removed"
+        harmless = (
+            self._same
+            or self.is_new
+            or record is None
+            or record.get("admin")
+            or record["kind"] == "removed"
+        )
         return "" if harmless or self._trust_names else owner
 
     def restore(self, restored: AbstractSet[str], other: str) -> str:
-        """Restores the records, unless the cluster has accounts or a repository (``other``) of its own. Returns a summary."""
+        """Restores the records, unless the cluster has accounts or a repository (``other``) of its
+        own. Returns a summary."""
         if not self._saved:
             return "the backup has no accounts"
         if not self.is_new or other:
@@ -145,9 +190,15 @@ class Rights:
         }
         for step in steps_of(patch, {}):
             self._write(step)
-        said = [f"{len(patch)} records of accounts, groups, settings and hooks restored", *self._keys_left_out]
+        said = [
+            f"{len(patch)} records of accounts, groups, settings and hooks restored",
+            *self._keys_left_out,
+        ]
         for name in self._own.keys() & self._saved.keys():
-            said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
+            said.append(
+                f"{name} exists here, so its old tokens do not work; run: "
+                f"gitquorum token create NAME --user {name}"
+            )
         return "; ".join(said)
 
     def _write(self, step: Patch, basis: str = "") -> None:
@@ -161,10 +212,12 @@ class Rights:
         )
 
     def follow_renames(self, restored: Iterable[str]) -> Iterator[tuple[str, str]]:
-        """Repeats the renames of owners that were made during the restore, because it has gone on using their former names.
-        Yields each former name with the present one."""
+        """Repeats the renames of owners that were made during the restore, because it has gone on
+        using their former names. Yields each former name with the present one."""
         owners = {name.partition("/")[0] for name in restored}
-        owners = {name for name in owners if self._present.get(name, {}).get("kind") in ("user", "group")}
+        owners = {
+            name for name in owners if self._present.get(name, {}).get("kind") in ("user", "group")
+        }
         present = records(self._source.url, entries=False) if owners else {}
         for old, new in sorted(renames_in(present).items()):
             if old in owners and (kind := present.get(new, {}).get("kind")) in ("user", "group"):
@@ -172,23 +225,28 @@ class Rights:
                 yield old, new
 
     def relation(self, number: int) -> Relation:
-        """Compares the cluster's accounts and rights with those of the backup, whose number is ``number``."""
+        """Compares the cluster's accounts and rights with those of the backup, whose number is
+        ``number``."""
         if self._same or not self._saved:
             return "ahead"
         if not is_from(self._folder, self._backup, self._source):
             return "other"
         written_at = Notes(self._folder).accounts_written_at(number)
-        if (written_at and self._source.has_committed(ACCESS_REPOSITORY.key, written_at)) or not self._lost(
-            records(self._source.url)
-        ):
+        if (
+            written_at and self._source.has_committed(ACCESS_REPOSITORY.key, written_at)
+        ) or not self._lost(records(self._source.url)):
             return "ahead"
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
-        is_behind = found is None or self._identity.relation(self._backup, ACCESS_REPOSITORY.key, found[0]) == "behind"
+        is_behind = (
+            found is None
+            or self._identity.relation(self._backup, ACCESS_REPOSITORY.key, found[0]) == "behind"
+        )
         return "behind" if is_behind else "diverged"
 
     def write_back(self) -> str:
-        """Replaces the cluster's accounts, groups, hooks and repository settings with the saved ones. Accounts, groups and
-        hooks that only the cluster has stay, and so does the caller's access. Returns a summary."""
+        """Replaces the cluster's accounts, groups, hooks and repository settings with the saved
+        ones. Accounts, groups and hooks that only the cluster has stay, and so does the caller's
+        access. Returns a summary."""
         for rename in renames.renames_missing_from(self._present, self._saved):
             deque(renames.steps(self._source.url, *rename), maxlen=0)
             self._caller = get(self._source.url, "/whoami").body_as(WhoAmI)
@@ -196,81 +254,149 @@ class Rights:
         patch = {
             name: wish
             for name, wish in self._lost(present).items()
-            if not name.startswith(PREFIX) or hooks.fits(self._wanted[name], present.get(name, {}), self._is_same_repository)
+            if not name.startswith(PREFIX)
+            or hooks.fits(self._wanted[name], present.get(name, {}), self._is_same_repository)
         }
         if (account := self._caller.get("account")) in patch:
             own = patch.pop(account) or {}
             label = self._caller["name"].rpartition("/")[2]
-            tokens = (own["tokens"] or dict.fromkeys(present[account]["tokens"])) if "tokens" in own else {}
-            patch[account] = {field: value for field, value in own.items() if field not in ("kind", "admin", "disabled")}
-            patch[account]["tokens"] = {each: token for each, token in tokens.items() if each != label}
+            tokens = (
+                (own["tokens"] or dict.fromkeys(present[account]["tokens"]))
+                if "tokens" in own
+                else {}
+            )
+            patch[account] = {
+                field: value
+                for field, value in own.items()
+                if field not in ("kind", "admin", "disabled")
+            }
+            patch[account]["tokens"] = {
+                each: token for each, token in tokens.items() if each != label
+            }
         for step, basis in with_bases(steps_of(patch, present), present):
             self._write(step, basis)
         said = [f"{len(patch)} records of accounts, groups, settings and hooks overwritten"]
         if patch:
-            said[0] += f": {some(sorted(patch))}; access that was revoked there after {self._backup.at} may work again"
+            said[0] += (
+                f": {some(sorted(patch))}; access that was revoked there after "
+                f"{self._backup.at} may work again"
+            )
         if account in patch:
-            said.append(f"{account} keeps its admin flag and the token in use, and is neither disabled nor removed")
+            said.append(
+                f"{account} keeps its admin flag and the token in use, "
+                "and is neither disabled nor removed"
+            )
         living = (name for name, record in present.items() if record.get("kind") != "removed")
-        newer = sorted(name for name in living if name not in self._saved and ("/" not in name or name.startswith(PREFIX)))
+        newer = sorted(
+            name
+            for name in living
+            if name not in self._saved and ("/" not in name or name.startswith(PREFIX))
+        )
         if newer:
             said.append(f"not in the backup, and unchanged: {some(newer)}")
         return "; ".join([*said, *self._keys_left_out])
 
     def _lost(self, present: Mapping[str, ShownRecord]) -> Patch:
-        """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""
+        """Returns the merge patch that gives the cluster the saved records.
+        It skips repositories that only share a name."""
         renamed = list(self._renamed())
         moved = {new: self._wanted_as(old, present.get(new, {})) for old, new in renamed}
-        # A copy may have been restored under the saved name. A credential has one holder, so it stays with the original.
-        copies = {old: _without_credentials(self._wanted[old]) for old, _ in renamed if old in self._wanted}
+        # A copy may have been restored under the saved name. A credential has one holder, so it
+        # stays with the original.
+        copies = {
+            old: _without_credentials(self._wanted[old])
+            for old, _ in renamed
+            if old in self._wanted
+        }
         placed = self._wanted | copies | moved
         changed = (name for name in self._ids if placed.get(name, {}) != present.get(name, {}))
         there = {*moved, *filter(self._is_same_repository, changed)}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
-        wanted, _ = possible_of({name: ShownRecord() for name in there} | placed, there, removed | self._removed)
+        wanted, _ = possible_of(
+            {name: ShownRecord() for name in there} | placed, there, removed | self._removed
+        )
         stored = as_migrated(as_stored(wanted), present)
-        differing = {name: record for name, record in stored.items() if record != present.get(name, {})}
-        patch = {name: difference(present.get(name, {}), record) if record else None for name, record in differing.items()}
+        differing = {
+            name: record for name, record in stored.items() if record != present.get(name, {})
+        }
+        patch = {
+            name: difference(present.get(name, {}), record) if record else None
+            for name, record in differing.items()
+        }
         return patch | dict.fromkeys((self._removed & present.keys()) - removed)
 
     def _renamed(self) -> Iterator[tuple[str, str]]:
-        """Yields the saved and the present name of each repository that has another name here than in the backup."""
+        """Yields the saved and the present name of each repository that has another name here than
+        in the backup."""
         for name, key in self._ids.items():
-            for new, found in self._identity.renamed(key, RepoId(name)) if name not in self._unsure else ():
+            for new, found in (
+                self._identity.renamed(key, RepoId(name)) if name not in self._unsure else ()
+            ):
                 if self._identity.relation(self._backup, key, found) != "other":
                     yield name, new
 
     def _wanted_as(self, name: str, present: ShownRecord) -> ShownRecord:
-        """Returns the saved record for a repository that has another name here. The SSH keys that it has are not taken."""
+        """Returns the saved record for a repository that has another name here.
+        The SSH keys that it has are not taken."""
         record = self._wanted.get(name, {})
         saved = {each["key"] for each in self._saved.get(name, {}).get("keys", {}).values()}
-        own = {label: each for label, each in present.get("keys", {}).items() if each["key"] in saved}
+        own = {
+            label: each for label, each in present.get("keys", {}).items() if each["key"] in saved
+        }
         return record | {"keys": record.get("keys", {}) | own} if own else record
 
     def _is_same_repository(self, name: str) -> bool:
         """Whether the repository that has this name here is the one that had it in the backup."""
-        found = self._source.named(RepoId(name)) if name in self._ids and name not in self._unsure else None
-        return bool(found and self._identity.relation(self._backup, self._ids[name], found) != "other")
+        found = (
+            self._source.named(RepoId(name))
+            if name in self._ids and name not in self._unsure
+            else None
+        )
+        return bool(
+            found and self._identity.relation(self._backup, self._ids[name], found) != "other"
+        )
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
-        """Yields the items that were not restored. Call this method last. Set ``accounts`` when restoring a whole backup."""
+        """Yields the items that were not restored. Call this method last.
+        Set ``accounts`` when restoring a whole backup."""
         if accounts and self._listed and not self._same:
-            yield "the nodes, the regions, and the settings for replicas, read replicas and trash days"
+            yield (
+                "the nodes, the regions, and the settings for replicas, "
+                "read replicas and trash days"
+            )
         if not self._saved:
             return
         present = records(self._source.url)
-        yield from omissions(as_migrated(self._saved, present), present, restored, accounts=accounts)
+        yield from omissions(
+            as_migrated(self._saved, present), present, restored, accounts=accounts
+        )
         if accounts and not self._same and (self._folder.path / KEYS).exists():
-            yield "the SSH host key and the webhook secrets, unless setup --restore has founded this cluster"
+            yield (
+                "the SSH host key and the webhook secrets, "
+                "unless setup --restore has founded this cluster"
+            )
         elif accounts and not self._same:
-            yield "the SSH host key is not in a backup: clients report a changed key unless every node has the old ssh.key"
+            yield (
+                "the SSH host key is not in a backup: "
+                "clients report a changed key unless every node has the old ssh.key"
+            )
             if any(name.startswith(PREFIX) for name in self._saved):
-                yield "webhook secrets are not in a backup: signatures change unless every node has the old hook.key"
-            if any(name.startswith(PREFIX) and record.get("secret") for name, record in self._saved.items()):
-                yield "the key for chosen webhook secrets: those hooks send nothing unless every node has the old hook.key"
+                yield (
+                    "webhook secrets are not in a backup: "
+                    "signatures change unless every node has the old hook.key"
+                )
+            if any(
+                name.startswith(PREFIX) and record.get("secret")
+                for name, record in self._saved.items()
+            ):
+                yield (
+                    "the key for chosen webhook secrets: "
+                    "those hooks send nothing unless every node has the old hook.key"
+                )
 
     def _leave_out_taken_keys(self) -> list[str]:
-        """Skips SSH keys that already have another owner. The new cluster's admin may have reused an old account's key (S3)."""
+        """Skips SSH keys that already have another owner.
+        The new cluster's admin may have reused an old account's key (S3)."""
         holders = {
             fingerprint_of_line(key["key"]): name
             for name, each in self._present.items()
@@ -288,17 +414,30 @@ class Rights:
         return said
 
     def _named(self) -> set[str]:
-        """Returns the names of records to leave untouched, because an admin may have changed or removed them meanwhile.
+        """Returns the names of records to leave untouched, because an admin may have changed or
+        removed them meanwhile.
 
-        All records in the cluster's history are included, except those that only ``Protections`` wrote (once or twice).
+        All records in the cluster's history are included, except those that only ``Protections``
+        wrote (once or twice).
         """
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
         changes = (
-            self._source.changes(ACCESS_REPOSITORY.key, found[0].deleted_at_version, found[0].position.version) if found else ()
+            self._source.changes(
+                ACCESS_REPOSITORY.key, found[0].deleted_at_version, found[0].position.version
+            )
+            if found
+            else ()
         )
-        tags = (update.ref for each in changes for request in each.requests for update in request.updates)
+        tags = (
+            update.ref
+            for each in changes
+            for request in each.requests
+            for update in request.updates
+        )
         writes = Counter(name_of(tag) for tag in tags if is_right(tag))
-        return {name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)}
+        return {
+            name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)
+        }
 
 
 def saved_records(folder: Folder, backup: Backup) -> dict[str, ShownRecord]:
@@ -312,7 +451,13 @@ def saved_records(folder: Folder, backup: Backup) -> dict[str, ShownRecord]:
         for record in saved.values():
             for field, part in record.pop("parts", {}).items():
                 keys = entries.get(part["id"], {})
-                record[field] = dict(zip(keys, map(json.loads, objects.blobs([*map(str, keys.values())])), strict=True))
+                record[field] = dict(
+                    zip(
+                        keys,
+                        map(json.loads, objects.blobs([*map(str, keys.values())])),
+                        strict=True,
+                    )
+                )
     return saved
 
 
@@ -324,7 +469,8 @@ def _without_credentials(record: ShownRecord) -> ShownRecord:
 
 
 def _is_same(source: Source, backup: Backup) -> bool:
-    """Whether the cluster's history contains the saved access records. Names and keys can match even after a disk loss."""
+    """Whether the cluster's history contains the saved access records.
+    Names and keys can match even after a disk loss."""
     saved = backup.repositories.get(ACCESS_REPOSITORY.key)
     found = source.snapshot(ACCESS_REPOSITORY.key)
     return bool(saved and found and source.has_committed(ACCESS_REPOSITORY.key, saved.position))

@@ -1,4 +1,5 @@
-"""Reads ``/snapshots`` from one node over one connection, with a few retries if the node is busy or unresponsive."""
+"""Reads ``/snapshots`` from one node over one connection, with a few retries if the node is busy or
+unresponsive."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -16,7 +17,16 @@ from node.client.copies import all_copies, copies
 from node.client.disk_map import DiskMap, temporary_writes
 from node.client.errors import CommandError, Exit
 from node.client.repeats import Repeats
-from node.client.rest import BLOCK_BYTES, LOCAL, Connection, NodeSilent, Response, authorization, get, refuse
+from node.client.rest import (
+    BLOCK_BYTES,
+    LOCAL,
+    Connection,
+    NodeSilent,
+    Response,
+    authorization,
+    get,
+    refuse,
+)
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, ChangeKind, PackRef
@@ -36,11 +46,13 @@ Got = TypeVar("Got")
 
 
 class Source:
-    """Talks to one node in a backup or restore. A refusal raises ``CommandError``; a missing answer raises ``NodeSilent``."""
+    """Talks to one node in a backup or restore.
+    A refusal raises ``CommandError``; a missing answer raises ``NodeSilent``."""
 
     def __init__(self, url: str, *, local: bool = False, with_list: bool = False) -> None:
-        """With ``local``, reads use the node's own copies, which may be stale. With ``with_list``, the ``gitquorum/access``
-        register includes the repository list, which is otherwise omitted (see ``proof.py``)."""
+        """With ``local``, reads use the node's own copies, which may be stale. With ``with_list``,
+        the ``gitquorum/access`` register includes the repository list, which is otherwise omitted
+        (see ``proof.py``)."""
         self._with_list = with_list
         self._received = SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
         self.url = url
@@ -54,7 +66,9 @@ class Source:
         self._listed = False
 
     def _signers(self) -> Signers:
-        return msgspec.json.decode(self._get("", "backups cannot be made or restored", Response.read), type=Signers)
+        return msgspec.json.decode(
+            self._get("", "backups cannot be made or restored", Response.read), type=Signers
+        )
 
     def close(self) -> None:
         self._connection.close()
@@ -62,17 +76,23 @@ class Source:
             self._received.close()
 
     def level(self) -> int:
-        """Asks the node for its cluster level. Nothing that the node has served so far needs a higher level."""
-        return int(msgspec.json.decode(self._get("", "cannot read the cluster level", Response.read)).get("level", LOWEST))
+        """Asks the node for its cluster level.
+        Nothing that the node has served so far needs a higher level."""
+        return int(
+            msgspec.json.decode(self._get("", "cannot read the cluster level", Response.read)).get(
+                "level", LOWEST
+            )
+        )
 
     @cached_property
     def cluster_id(self) -> str:
-        """Identifies the founding of the cluster. A rollback keeps it. It is empty if the node is older than 0.3.0."""
+        """Identifies the founding of the cluster. A rollback keeps it.
+        It is empty if the node is older than 0.3.0."""
         return get(self.url, "/health").body_as(Health).get("cluster_id", "")
 
     def repositories(self) -> Iterator[RepoId]:
-        """Yields the id of every repository, even a deleted one. An id may repeat. If the cluster has no list of
-        repositories, queries a majority of the nodes."""
+        """Yields the id of every repository, even a deleted one. An id may repeat. If the cluster
+        has no list of repositories, queries a majority of the nodes."""
         needed = len(self.signers.keys) // 2 + 1
         refusals = dict[str, str]()
         for member in self.signers.keys:
@@ -83,16 +103,23 @@ class Source:
                 continue
             if self._listed or not (needed := needed - 1):
                 return
-        said = f"a backup needs a majority of the nodes, and has no list from {', '.join(refusals)}; see: gitquorum status"
+        said = (
+            f"a backup needs a majority of the nodes, and has no list from {', '.join(refusals)}; "
+            "see: gitquorum status"
+        )
         raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
 
     def _known(self, member: NodeId) -> Iterator[RepoId]:
-        """Yields a member's repositories. Paging skips none, because a repository that changes moves to the last page."""
+        """Yields a member's repositories.
+        Paging skips none, because a repository that changes moves to the last page."""
         since = 0
         more = True
         while more:
-            page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, Response.read), type=SummaryPage)
-            if since and self._listed != (page.journal == LISTED):  # repository lists were enabled during paging: restart
+            page = msgspec.json.decode(
+                self._get(f"/{member}?since={since}", member, Response.read), type=SummaryPage
+            )
+            # Repository lists were enabled during paging: restart.
+            if since and self._listed != (page.journal == LISTED):
                 since = 0
                 continue
             self._listed = page.journal == LISTED
@@ -105,18 +132,28 @@ class Source:
         listed = all_copies(self.url, fresh=True)
         if listed is None:
             return {each: each for each in self.repositories()}
-        return DiskMap(RepoId, ((each.id, RepoId(each.name.lower())) for each in listed if each.state == "live"))
+        return DiskMap(
+            RepoId,
+            ((each.id, RepoId(each.name.lower())) for each in listed if each.state == "live"),
+        )
 
     def named(self, name: RepoId) -> Register | None:
         """Returns the repository that currently has this name."""
         listed = copies(self.url, name=name, fresh=True)
-        ids = [name] if listed is None else [each.id for each in listed if each.state == "live" and each.name.lower() == name]
+        ids = (
+            [name]
+            if listed is None
+            else [each.id for each in listed if each.state == "live" and each.name.lower() == name]
+        )
         found = self.snapshot(ids[0]) if ids else None
         return found[0] if found else None
 
-    def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, Iterable[bytes]] | None:
-        """Returns the verified register and the snapshot's lines, or ``None`` if the repository does not exist. The lines are
-        valid only until the next call. They are empty if the register equals the ``unless`` argument."""
+    def snapshot(
+        self, repository: RepoId, unless: Register | None = None
+    ) -> tuple[Register, Iterable[bytes]] | None:
+        """Returns the verified register and the snapshot's lines, or ``None`` if the repository
+        does not exist. The lines are valid only until the next call. They are empty if the register
+        equals the ``unless`` argument."""
         query = f"?unless={unless.position.digest}" if unless else ""
         size = self._find(f"/{repository}{query}", repository, self._receive)
         if size is None:
@@ -129,7 +166,9 @@ class Source:
         try:
             return self._verified(repository), self._lines()
         except HistoryRefused as error:
-            raise CommandError(f"{repository}: {error}; check the node with: gitquorum verify --id {repository}") from error
+            raise CommandError(
+                f"{repository}: {error}; check the node with: gitquorum verify --id {repository}"
+            ) from error
 
     def _receive(self, answer: Response) -> int:
         """Replaces the received snapshot with the body of ``answer``, and returns its size."""
@@ -149,19 +188,30 @@ class Source:
         return value_in(self._lines(), repository, self.signers, with_list=self._with_list)
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
-        """Yields the changes after version ``since``, up to version ``until``. The node must have reported that version."""
+        """Yields the changes after version ``since``, up to version ``until``.
+        The node must have reported that version."""
         while since < until:
-            lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, Response.read)
+            lines = self._get(
+                f"/{repository}/changes?since={since}&limit={min(16, until - since)}",
+                repository,
+                Response.read,
+            )
             if not lines:
-                raise CommandError(f"{repository}: this node lacks version {since + 1}; try another node", Exit.UNAVAILABLE)
+                raise CommandError(
+                    f"{repository}: this node lacks version {since + 1}; try another node",
+                    Exit.UNAVAILABLE,
+                )
             for line in lines.splitlines():
                 yield msgspec.json.decode(line, type=Change)
                 since += 1
 
     def has_committed(self, repository: RepoId, position: Position) -> bool:
-        """Whether the repository's history has this position, even if the repository was deleted later. The node must have
-        served a snapshot of the repository first, because only that makes it catch up."""
-        line = self._find(f"/{repository}/changes?since={position.version - 1}&limit=1", repository, Response.read)
+        """Whether the repository's history has this position, even if the repository was deleted
+        later. The node must have served a snapshot of the repository first, because only that makes
+        it catch up."""
+        line = self._find(
+            f"/{repository}/changes?since={position.version - 1}&limit=1", repository, Response.read
+        )
         return msgspec.json.decode(line, type=Change).position == position if line else False
 
     def creation(self, register: Register) -> Creation:
@@ -171,15 +221,28 @@ class Source:
         changes = (change for since in versions for change in self.changes(name, since, since + 1))
         change = next(change for change in changes if change.kind is ChangeKind.CREATE)
         key = change.requests[0].key or ""
-        restored_from = key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0] if key.startswith(RESTORE_KEY_PREFIX) else ""
-        return Creation(change.position.digest[:CREATION_DIGITS], restored_from, change.requests[0].parent)
+        restored_from = (
+            key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
+            if key.startswith(RESTORE_KEY_PREFIX)
+            else ""
+        )
+        return Creation(
+            change.position.digest[:CREATION_DIGITS], restored_from, change.requests[0].parent
+        )
 
     def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
-        """Copies a pack and its index. Returns False if the node has replaced the pack, or if the node's copy is damaged."""
+        """Copies a pack and its index.
+        Returns False if the node has replaced the pack, or if the node's copy is damaged."""
 
         def store(answer: Response) -> bool:
-            parts = (pack.size_bytes, "pack", pack.sha256), (pack.index_size_bytes, "idx", pack.index_sha256)
-            whole = all(folder.put(_pieces(answer, size), kind, digest) == digest for size, kind, digest in parts)
+            parts = (
+                (pack.size_bytes, "pack", pack.sha256),
+                (pack.index_size_bytes, "idx", pack.index_sha256),
+            )
+            whole = all(
+                folder.put(_pieces(answer, size), kind, digest) == digest
+                for size, kind, digest in parts
+            )
             return whole and not answer.read()
 
         return bool(self._find(f"/{repository}/packs/{pack.name}", repository, store))
@@ -188,7 +251,10 @@ class Source:
         """Copies a large file. Returns whether it arrived intact."""
 
         def store(answer: Response) -> bool:
-            return folder.put(_pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256 and not answer.read()
+            return (
+                folder.put(_pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256
+                and not answer.read()
+            )
 
         return bool(self._find(f"/{repository}/files/{file.sha256}", repository, store))
 
@@ -207,11 +273,15 @@ class Source:
             try:
                 return self._once(path, what, read)
             except (CommandError, NodeSilent) as error:
-                if (isinstance(error, CommandError) and error.code is not Exit.UNAVAILABLE) or not repeats.again(str(error)):
+                if (
+                    isinstance(error, CommandError) and error.code is not Exit.UNAVAILABLE
+                ) or not repeats.again(str(error)):
                     raise
 
     def _once(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
-        with self._connection.request("GET", f"/snapshots{path}", authorization(self.url) | self._headers) as answer:
+        with self._connection.request(
+            "GET", f"/snapshots{path}", authorization(self.url) | self._headers
+        ) as answer:
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
                 raise refuse(answer.answer(), what)
             return read(answer)

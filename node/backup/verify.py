@@ -1,7 +1,7 @@
 """Reads every byte of the folder, and verifies every snapshot. It needs no cluster.
 
-The public keys also come from the folder, so this detects only accidental damage. To detect forgery, compare ``keys`` with the
-cluster's keys.
+The public keys also come from the folder, so this detects only accidental damage. To detect
+forgery, compare ``keys`` with the cluster's keys.
 """
 
 from collections.abc import Mapping, Sequence
@@ -67,7 +67,8 @@ class _Verification:
         """Caches the list of damaged files for each (repository, snapshot) pair."""
 
     def all_files(self) -> None:
-        """Checks all files. Unreferenced files are included, because the next backup may reuse them."""
+        """Checks all files.
+        Unreferenced files are included, because the next backup may reuse them."""
         for done, file in enumerate(self._folder.files()):
             self._progress.report(f"{done} files read, {megabytes(self.size_bytes)}")
             try:
@@ -106,7 +107,11 @@ class _Verification:
             register = saved_value(self._folder, name, backup.repositories[name], backup.signers)
         except Damaged as error:
             return [self._note(error)]
-        return [self._note(Damaged(file, "is missing")) for file in needed_by(register) if file not in self.good]
+        return [
+            self._note(Damaged(file, "is missing"))
+            for file in needed_by(register)
+            if file not in self.good
+        ]
 
     def _note(self, error: Damaged) -> str:
         self.damages.setdefault(error.file, Damage(error.flaw))

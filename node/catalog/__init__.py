@@ -1,1 +1,2 @@
-"""The lists of repositories and nodes in ``gitquorum/access``, and the pure functions that change them."""
+"""The lists of repositories and nodes in ``gitquorum/access``, and the pure functions that change
+them."""

@@ -1,7 +1,9 @@
-"""Finds the parts (``access/parts.py``) that a write leaves without a record, and removes their entries bit by bit.
+"""Finds the parts (``access/parts.py``) that a write leaves without a record, and removes their
+entries bit by bit.
 
-The write itself adds a tag for each such part. Entries are removed only if that tag exists, so neither an unreadable record nor
-a damaged index can cause their loss. The settings of a repository in the trash still name their parts, and so keep them.
+The write itself adds a tag for each such part. Entries are removed only if that tag exists, so
+neither an unreadable record nor a damaged index can cause their loss. The settings of a repository
+in the trash still name their parts, and so keep them.
 """
 
 from itertools import chain, islice
@@ -15,22 +17,39 @@ from node.catalog.repository_edits import Tags
 from node.protocol.model.ids import RefName
 
 REMOVED_MAX = 100
-"""How many entries one write removes. A larger write could be refused while other nodes keep writing."""
+"""How many entries one write removes.
+A larger write could be refused while other nodes keep writing."""
 
 
 def dropped_by(access: AccessState, tags: Tags) -> Tags:
     """Returns the tags to add to a write, so that the parts that it drops are removed later."""
-    parts = {part.id: field for tag in tags for field, part in parts_of(_before(access, tag)).items()}
-    kept = {part.id for tag, blob in tags.items() if parts and blob for part in parts_of(_after(tag, blob)).values()}
-    return {dropped_tag(part): f'"{field}"'.encode() for part, field in parts.items() if part not in kept}
+    parts = {
+        part.id: field for tag in tags for field, part in parts_of(_before(access, tag)).items()
+    }
+    kept = {
+        part.id
+        for tag, blob in tags.items()
+        if parts and blob
+        for part in parts_of(_after(tag, blob)).values()
+    }
+    return {
+        dropped_tag(part): f'"{field}"'.encode()
+        for part, field in parts.items()
+        if part not in kept
+    }
 
 
 def next_removal(access: AccessState) -> Tags:
-    """Returns the next write that removes entries of a dropped part. It is empty if there is nothing left to remove."""
+    """Returns the next write that removes entries of a dropped part.
+    It is empty if there is nothing left to remove."""
     for part, marker, _ in access.find(Term.DROPPED):
         if access.holder_of(part) is None:
             entries = (found.tag for found in access.find(Term.ENTRY, part))
-            damaged = (tag for tag in access.unreadable if tag.startswith(PART_PREFIX) and f"/{part}/" in tag)
+            damaged = (
+                tag
+                for tag in access.unreadable
+                if tag.startswith(PART_PREFIX) and f"/{part}/" in tag
+            )
             return dict.fromkeys(islice(chain(entries, damaged, [marker]), REMOVED_MAX))
     return {}
 

@@ -1,10 +1,13 @@
-"""Pure functions that keep webhooks with their repositories and owners, in the style of ``repository_edits.py`` (N4).
+"""Pure functions that keep webhooks with their repositories and owners, in the style of
+``repository_edits.py`` (N4).
 
-A deleted repository moves from a hook's ``repos`` to its ``deleted``, so a new repository of that name does not get the hook.
-A transfer to another owner drops the repository from its hooks, as it drops grants and tokens. The exceptions are a transfer
-that keeps access, and a hook whose creator could add it again under the new name.
+A deleted repository moves from a hook's ``repos`` to its ``deleted``, so a new repository of that
+name does not get the hook. A transfer to another owner drops the repository from its hooks, as it
+drops grants and tokens. The exceptions are a transfer that keeps access, and a hook whose creator
+could add it again under the new name.
 
-Until a hook of an earlier release is ``migrated``, its record gets no new fields, and it only follows renames.
+Until a hook of an earlier release is ``migrated``, its record gets no new fields, and it only
+follows renames.
 """
 
 from collections.abc import Iterable
@@ -29,11 +32,14 @@ _ANY_TIME = datetime.fromtimestamp(0, UTC)
 
 
 def renamed(after: AccessState, old: RepoId, new: RepoId, *, keep_access: bool) -> Hooks:
-    """Moves a repository's hooks to its new name. ``after`` must already have the repository's settings under that name."""
+    """Moves a repository's hooks to its new name.
+    ``after`` must already have the repository's settings under that name."""
     changed: Hooks = {}
     for name, hook in of_pattern(after, old):
         if _follows(after, hook, old, new, keep_access=keep_access):
-            changed[name] = replace(hook, repos=_unique(new if each == old else each for each in hook.repos))
+            changed[name] = replace(
+                hook, repos=_unique(new if each == old else each for each in hook.repos)
+            )
         elif hook.owned is not None:
             changed[name] = without(hook, [old])
     return changed
@@ -47,11 +53,15 @@ def deleted(access: AccessState, before: Listing, step: Transition) -> Hooks:
     if before.state != "trash":  # an outpost has no hooks
         return {}
     key = _trash_key(before)
-    return {name: _with(hook, hook.repos, [*_others(hook, key), gone]) for name, hook in of_pattern(access, key)}
+    return {
+        name: _with(hook, hook.repos, [*_others(hook, key), gone])
+        for name, hook in of_pattern(access, key)
+    }
 
 
 def retired(access: AccessState, gone: Deleted) -> Hooks:
-    """Moves a deleted repository out of ``repos``. It skips the hooks that were added for its name after this deletion."""
+    """Moves a deleted repository out of ``repos``.
+    It skips the hooks that were added for its name after this deletion."""
     return {
         name: _retired(hook, gone)
         for name, hook in of_pattern(access, gone.name)
@@ -65,7 +75,9 @@ def undeleted(after: AccessState, before: Listing, new: RepoId) -> Hooks:
     changed = Hooks()
     for name, hook in of_pattern(after, key):
         follows = _follows(after, hook, before.key, new, keep_access=False)
-        changed[name] = _with(hook, _unique((*hook.repos, new)) if follows else hook.repos, _others(hook, key))
+        changed[name] = _with(
+            hook, _unique((*hook.repos, new)) if follows else hook.repos, _others(hook, key)
+        )
     return changed
 
 
@@ -77,14 +89,22 @@ def owner_renamed(access: AccessState, old: str, new: str) -> dict[RefName, byte
             hooks[found.name] = replace(found.value, by=new)
     patterns = {f"{old}/*": f"{new}/*"}
     return tags_of(
-        {name: replace(hook, repos=_unique(patterns.get(each, each) for each in hook.repos)) for name, hook in hooks.items()}
+        {
+            name: replace(hook, repos=_unique(patterns.get(each, each) for each in hook.repos))
+            for name, hook in hooks.items()
+        }
     )
 
 
 def with_present_owners(access: AccessState, hook: Hook) -> Hook:
-    """Replaces the former owners in a hook's patterns. The name of an existing repository changes only when that moves."""
+    """Replaces the former owners in a hook's patterns.
+    The name of an existing repository changes only when that moves."""
     return replace(
-        hook, repos=_unique(each if access.lists.holder(each) else present_pattern(access, each) for each in hook.repos)
+        hook,
+        repos=_unique(
+            each if access.lists.holder(each) else present_pattern(access, each)
+            for each in hook.repos
+        ),
     )
 
 
@@ -94,22 +114,42 @@ def present_pattern(access: AccessState, pattern: str) -> str:
 
 
 def migrated(access: AccessState, hook: Hook) -> Hook | None:
-    """Gives a hook of an earlier release to its repositories and owners, if its creator could add it again today. Otherwise it
-    stays with its creator. In both cases it loses the names that its repositories have given up since it was added."""
+    """Gives a hook of an earlier release to its repositories and owners, if its creator could add
+    it again today. Otherwise it stays with its creator. In both cases it loses the names that its
+    repositories have given up since it was added."""
     result: Hook | None = replace(hook, owned=False)
     for pattern in hook.repos:
         listing = access.lists.get(access.lists.id_of(pattern))
-        if result and listing and (step := listing.last) and step.at_ms > hook.since and not access.lists.holder(pattern):
+        if (
+            result
+            and listing
+            and (step := listing.last)
+            and step.at_ms > hook.since
+            and not access.lists.holder(pattern)
+        ):
             if listing.state == "live" or listing.key != pattern:
                 result = without(result, [pattern])
             else:
-                result = _retired(result, Deleted(listing.key, step.version, 0 if listing.state == "trash" else step.at_ms))
-    return result and replace(result, owned=all(creator_administers(access, hook, each, _ANY_TIME) for each in result.scopes))
+                result = _retired(
+                    result,
+                    Deleted(
+                        listing.key, step.version, 0 if listing.state == "trash" else step.at_ms
+                    ),
+                )
+    return result and replace(
+        result,
+        owned=all(creator_administers(access, hook, each, _ANY_TIME) for each in result.scopes),
+    )
 
 
 def expired(hook: Hook, until_ms: int) -> Hook | None:
-    """Forgets the repositories that were erased before this time, unless the hook was added for their name afterwards."""
-    kept = [each for each in hook.deleted if each.name in hook.repos or not 0 < each.erased_ms < until_ms]
+    """Forgets the repositories that were erased before this time, unless the hook was added for
+    their name afterwards."""
+    kept = [
+        each
+        for each in hook.deleted
+        if each.name in hook.repos or not 0 < each.erased_ms < until_ms
+    ]
     return _with(hook, hook.repos, kept)
 
 
@@ -123,7 +163,9 @@ def tags_of(hooks: Hooks) -> dict[RefName, bytes | None]:
     return {tag_of(name): None if hook is None else encode(hook) for name, hook in hooks.items()}
 
 
-def _follows(after: AccessState, hook: Hook, old: RepoId, new: RepoId, *, keep_access: bool) -> bool:
+def _follows(
+    after: AccessState, hook: Hook, old: RepoId, new: RepoId, *, keep_access: bool
+) -> bool:
     if not hook.owned:  # without a right on the repository, the creator must not learn its new name
         return hook.by == OPERATOR or any(rights(after, hook.by, new))
     owners = {after.present_owner(name.partition("/")[0]) for name in (old, new)}
@@ -131,7 +173,9 @@ def _follows(after: AccessState, hook: Hook, old: RepoId, new: RepoId, *, keep_a
 
 
 def _retired(hook: Hook, gone: Deleted) -> Hook | None:
-    return _with(hook, tuple(each for each in hook.repos if each != gone.name), [*hook.deleted, gone])
+    return _with(
+        hook, tuple(each for each in hook.repos if each != gone.name), [*hook.deleted, gone]
+    )
 
 
 def _with(hook: Hook, repos: tuple[str, ...], gone: Iterable[Deleted]) -> Hook | None:

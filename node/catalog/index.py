@@ -1,11 +1,13 @@
-"""A secondary index of the list of repositories, for finding entries by live name, by state, and so on.
+"""A secondary index of the list of repositories, for finding entries by live name, by state, and so
+on.
 
-An index is a sorted set of *terms*. Each entry contributes a few terms, which depend on that entry alone. A term consists of a
-letter for its kind, a sort text, and the entry's key (omitted if it equals the text). A space separates the text from the key,
-because a space sorts before every character allowed in a name.
+An index is a sorted set of *terms*. Each entry contributes a few terms, which depend on that entry
+alone. A term consists of a letter for its kind, a sort text, and the entry's key (omitted if it
+equals the text). A space separates the text from the key, because a space sorts before every
+character allowed in a name.
 
-If the list is on disk, the terms are in a file (N7), together with those of ``access/terms.py``, and only recent changes are in
-memory.
+If the list is on disk, the terms are in a file (N7), together with those of ``access/terms.py``,
+and only recent changes are in memory.
 """
 
 import re
@@ -22,32 +24,38 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.table import SMALL_MAX
 
 INSERTS_MAX = 100
-"""If more terms than this change at once, the terms in memory are sorted again instead of being inserted one by one."""
+"""If more terms than this change at once, the terms in memory are sorted again instead of being
+inserted one by one."""
 
 _ACCOUNT = re.compile(r"[!-~]{1,64}")
-"""What a term needs of an account's name. An import may give a credential any text as its creator."""
+"""What a term needs of an account's name.
+An import may give a credential any text as its creator."""
 
 Changes = dict[str, bool]
 """Maps each changed term to true if it was added to the index, or to false if it was removed."""
 
 
 class Kind(StrEnum):
-    """The kinds of index terms. Each kind selects some of the entries and sorts them in its own order."""
+    """The kinds of index terms.
+    Each kind selects some of the entries and sorts them in its own order."""
 
     ID = "i"
     """Every repository, by its id."""
     NAME = "n"
     """Live repositories, by their name in lower case."""
     ALIAS = "a"
-    """Each repository's current and former names, sorted by its id. A name that equals the id is omitted."""
+    """Each repository's current and former names, sorted by its id.
+    A name that equals the id is omitted."""
     TRASH = "t"
     """Repositories in the trash, by their id."""
     TRASH_OWNER = "w"
     """Repositories in the trash, by their owner."""
     TRASH_MAKER = "m"
-    """Repositories in the trash, by the accounts that have created the tokens, keys and CI jobs in their saved settings."""
+    """Repositories in the trash, by the accounts that have created the tokens, keys and CI jobs in
+    their saved settings."""
     TRASH_PART = "q"
-    """Repositories in the trash, by the ID of the part that holds their tokens (``access/parts.py``)."""
+    """Repositories in the trash, by the ID of the part that holds their tokens
+    (``access/parts.py``)."""
     EXPIRY = "x"
     """Repositories in the trash, by ``Listing.until_ms`` with leading zeros."""
     PENDING = "p"
@@ -80,7 +88,8 @@ class Index:
         return self._between(f"{kind}{after.partition(' ')[0]}!", chr(ord(kind) + 1), limit)
 
     def having(self, kind: Kind, text: str, after: str, limit: int) -> list[RepoId]:
-        """Returns one page of the keys that are indexed under ``text``. A key that equals ``text`` is not found."""
+        """Returns one page of the keys that are indexed under ``text``.
+        A key that equals ``text`` is not found."""
         return [key for _, key in self._between(f"{kind}{text} {after}", f"{kind}{text}!", limit)]
 
     def update(self, changes: Changes) -> None:
@@ -93,8 +102,11 @@ class Index:
             self._added[at : at + (self._added[at : at + 1] == [term])] = [term] * present
 
     def mark_saved(self, changes: Changes) -> None:
-        """Removes the saved changes from ``unsaved``, except for terms that have changed again since the save."""
-        self.unsaved = {term: present for term, present in self.unsaved.items() if changes.get(term) != present}
+        """Removes the saved changes from ``unsaved``, except for terms that have changed again
+        since the save."""
+        self.unsaved = {
+            term: present for term, present in self.unsaved.items() if changes.get(term) != present
+        }
         self._sort()
 
     def _sort(self) -> None:
@@ -111,7 +123,8 @@ class Index:
             if len(page) < limit:
                 break
             after = page[-1]
-        return sorted({*added, *saved})[:limit]  # a thread may see a term in both layers while it is being saved
+        # A thread may see a term in both layers while it is being saved.
+        return sorted({*added, *saved})[:limit]
 
     def _between(self, after: str, before: str, limit: int) -> list[tuple[str, RepoId]]:
         parts = (term[1:].partition(" ") for term in self.terms(after, before, limit))
@@ -128,22 +141,33 @@ class FrozenIndex:
         self.terms = self._index.terms if changes or saved is None else saved.terms
 
     def changed(self, changes: Changes) -> "FrozenIndex":
-        """Returns a copy with these changes. Terms in memory are merged into one layer once there are many changes. A copy
-        costs as much as all changes, and a merge as much as all terms, so the limit grows with the root of their number."""
+        """Returns a copy with these changes. Terms in memory are merged into one layer once there
+        are many changes. A copy costs as much as all changes, and a merge as much as all terms, so
+        the limit grows with the root of their number."""
         saved = self._saved
         added = len(changes)
         changes = self._index.unsaved | changes
-        most = max(SMALL_MAX, isqrt(added * len(saved.unsaved))) if isinstance(saved, Index) else SMALL_MAX
+        most = (
+            max(SMALL_MAX, isqrt(added * len(saved.unsaved)))
+            if isinstance(saved, Index)
+            else SMALL_MAX
+        )
         if len(changes) <= most or not isinstance(saved, Index | None):
             return FrozenIndex(saved, changes)
         merged = Index()
-        merged.update({term: True for term, present in ((saved.unsaved if saved else {}) | changes).items() if present})
+        merged.update(
+            {
+                term: True
+                for term, present in ((saved.unsaved if saved else {}) | changes).items()
+                if present
+            }
+        )
         return FrozenIndex(merged)
 
 
 class IndexVersion:
-    """The terms that a changing ``Index`` had at one version. It refers only to later versions, so it is freed with the last
-    state that needs it. Any thread may read it."""
+    """The terms that a changing ``Index`` had at one version. It refers only to later versions, so
+    it is freed with the last state that needs it. Any thread may read it."""
 
     def __init__(self, index: Index) -> None:
         self._index = index
@@ -151,7 +175,8 @@ class IndexVersion:
         """The changes that lead back from the next version to this one, and that version."""
 
     def updated(self, changes: Changes) -> "IndexVersion":
-        """Changes the index, and returns its new version. Each change must reverse the present state of its term."""
+        """Changes the index, and returns its new version.
+        Each change must reverse the present state of its term."""
         if not changes:
             return self
         later = IndexVersion(self._index)
@@ -165,15 +190,25 @@ class IndexVersion:
             undone = Changes()
             while newest._later is not None:
                 back, newest = newest._later
-                undone = {term: present for term, present in back.items() if after < term < before} | undone
-            found = (FrozenIndex(self._index, undone) if undone else self._index).terms(after, before, limit)
-            if newest._later is None:  # otherwise the index has changed while this thread was reading it
+                undone = {
+                    term: present for term, present in back.items() if after < term < before
+                } | undone
+            found = (FrozenIndex(self._index, undone) if undone else self._index).terms(
+                after, before, limit
+            )
+            # Otherwise the index has changed while this thread was reading it.
+            if newest._later is None:
                 return found
 
 
-def changes_between(before: Mapping[RepoId, Entry | None], after: Mapping[RepoId, Entry | None]) -> Changes:
+def changes_between(
+    before: Mapping[RepoId, Entry | None], after: Mapping[RepoId, Entry | None]
+) -> Changes:
     """Returns the terms to add and remove when the entries change from ``before`` to ``after``."""
-    old, new = ({term for key, entry in each.items() if entry for term in terms_of(key, entry)} for each in (before, after))
+    old, new = (
+        {term for key, entry in each.items() if entry for term in terms_of(key, entry)}
+        for each in (before, after)
+    )
     return dict.fromkeys(old - new, False) | dict.fromkeys(new - old, True)
 
 
@@ -188,7 +223,11 @@ def terms_of(key: str, entry: Entry) -> list[str]:
     elif listing.state == "trash":
         owner = name.partition("/")[0]
         until = f"{listing.until_ms:020}"
-        terms += [Kind.TRASH + key, f"{Kind.TRASH_OWNER}{owner} {key}", f"{Kind.EXPIRY}{until} {key}"]
+        terms += [
+            Kind.TRASH + key,
+            f"{Kind.TRASH_OWNER}{owner} {key}",
+            f"{Kind.EXPIRY}{until} {key}",
+        ]
         terms += _credential_terms(key, listing.settings) if listing.settings else []
     if listing.pending:
         terms.append(Kind.PENDING + key)
@@ -198,6 +237,14 @@ def terms_of(key: str, entry: Entry) -> list[str]:
 
 
 def _credential_terms(key: str, saved: RepositoryRecord) -> list[str]:
-    makers = {maker_of(each) for held in (saved.tokens, saved.keys, saved.jobs) for each in held.values()}
-    terms = [f"{Kind.TRASH_MAKER}{maker} {key}" for maker in sorted(makers) if _ACCOUNT.fullmatch(maker)]
-    return terms + [f"{Kind.TRASH_PART}{part.id} {key}" for field, part in saved.parts.items() if field == "tokens"]
+    makers = {
+        maker_of(each) for held in (saved.tokens, saved.keys, saved.jobs) for each in held.values()
+    }
+    terms = [
+        f"{Kind.TRASH_MAKER}{maker} {key}" for maker in sorted(makers) if _ACCOUNT.fullmatch(maker)
+    ]
+    return terms + [
+        f"{Kind.TRASH_PART}{part.id} {key}"
+        for field, part in saved.parts.items()
+        if field == "tokens"
+    ]

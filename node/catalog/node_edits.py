@@ -1,4 +1,5 @@
-"""Pure functions that change the list of nodes. Each returns the new list, or raises an error that suggests what to do."""
+"""Pure functions that change the list of nodes.
+Each returns the new list, or raises an error that suggests what to do."""
 
 import re
 from collections.abc import Mapping
@@ -39,7 +40,8 @@ def member(nodes: NodeList, node: NodeId) -> NodeRecord:
 
 
 def add(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
-    """Adds a node in the joining state. Adding it again with the same address and key changes nothing."""
+    """Adds a node in the joining state.
+    Adding it again with the same address and key changes nothing."""
     known = nodes.nodes.get(node)
     if known is not None and (known.url, known.public_keys) == (record.url, record.public_keys):
         return nodes
@@ -48,65 +50,85 @@ def add(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
 
 
 def invite(nodes: NodeList, node: NodeId, invitation: Invitation, now_s: int) -> NodeList:
-    """Adds an invitation, replacing any earlier one for the same name, and drops expired invitations."""
+    """Adds an invitation, replacing any earlier one for the same name, and drops expired
+    invitations."""
     _check_new(nodes, node, invitation.record)
     valid = {name: each for name, each in nodes.invitations.items() if each.expires_at_s >= now_s}
     return replace(nodes, invitations={**valid, node: invitation})
 
 
 def activate(nodes: NodeList, node: NodeId) -> NodeList:
-    """Marks a ``joining`` or ``gone`` node as active. Called once the other nodes can reach the node."""
+    """Marks a ``joining`` or ``gone`` node as active.
+    Called once the other nodes can reach the node."""
     if node not in nodes.having("joining", "gone"):
         return nodes
     return replace(_in_state(nodes, node, "active"), invitations=_without(nodes.invitations, node))
 
 
 def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
-    """Marks a node as gone, provided that other nodes in its region can store its copies. Only one node per region can be gone
-    at a time. Otherwise a failed network switch could trigger so much copying that the remaining disks fill up."""
+    """Marks a node as gone, provided that other nodes in its region can store its copies. Only one
+    node per region can be gone at a time. Otherwise a failed network switch could trigger so much
+    copying that the remaining disks fill up."""
     region = nodes.region_of(node)
     active = nodes.within(region, "active")
     needed = nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
-    if node not in active or nodes.within(region, "gone") or needed is None or len(active) <= needed:
+    if (
+        node not in active
+        or nodes.within(region, "gone")
+        or needed is None
+        or len(active) <= needed
+    ):
         return nodes
     return _in_state(nodes, node, "gone")
 
 
 def drain(nodes: NodeList, node: NodeId) -> NodeList:
     if member(nodes, node).state == "joining":
-        raise NodeChangeRefused(f"{node} is still joining and stores nothing; to cancel the join: gitquorum node remove {node}")
+        raise NodeChangeRefused(
+            f"{node} is still joining and stores nothing; to cancel the join: "
+            f"gitquorum node remove {node}"
+        )
     _check_home_can_spare(nodes, node, f"draining {node}")
     return _in_state(nodes, node, "draining")
 
 
 def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
-    """Checks that enough nodes remain in the home region. Other regions need none, as the home region takes over for them."""
+    """Checks that enough nodes remain in the home region.
+    Other regions need none, as the home region takes over for them."""
     active = nodes.within(nodes.home, "active")
     needed = nodes.replicas or ACTIVE_MIN
     if node in active and len(active) <= needed:
         raise NodeChangeRefused(
-            f"{change} would leave too few active nodes ({len(active) - 1}) for {needed} replicas: add a node first, or lower "
-            "the number with: gitquorum node replicas N"
+            f"{change} would leave too few active nodes ({len(active) - 1}) for {needed} replicas: "
+            "add a node first, or lower the number with: gitquorum node replicas N"
         )
 
 
 def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
     state = member(nodes, node).state
     if state not in ("active", "draining"):
-        raise NodeChangeRefused(f"{node} is {state}, not draining; it will become active once the other nodes can reach it")
+        raise NodeChangeRefused(
+            f"{node} is {state}, not draining; "
+            "it will become active once the other nodes can reach it"
+        )
     return _in_state(nodes, node, "active")
 
 
 def remove(nodes: NodeList, node: NodeId) -> NodeList:
-    """Removes a node. The caller must check that it is not a voter. A node that was never active is dropped from the list."""
+    """Removes a node. The caller must check that it is not a voter.
+    A node that was never active is dropped from the list."""
     if node in nodes.invitations or node in nodes.having("joining"):
-        return replace(nodes, nodes=_without(nodes.nodes, node), invitations=_without(nodes.invitations, node))
+        return replace(
+            nodes, nodes=_without(nodes.nodes, node), invitations=_without(nodes.invitations, node)
+        )
     if node in nodes.having("removed"):
         return nodes
     record = member(nodes, node)
     if record.state == "active":
         raise NodeChangeRefused(f"{node} is active; first run: gitquorum node drain {node} --watch")
-    return _with(nodes, node, NodeRecord("", (), (*record.retired_keys, *record.public_keys), "removed"))
+    return _with(
+        nodes, node, NodeRecord("", (), (*record.retired_keys, *record.public_keys), "removed")
+    )
 
 
 def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
@@ -118,7 +140,8 @@ def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
 
 
 def replace_keys(nodes: NodeList, node: NodeId, key: str, former: tuple[str, ...]) -> NodeList:
-    """Gives a member a new key, and retires its ``former`` keys. Refuses if it has got yet another key meanwhile."""
+    """Gives a member a new key, and retires its ``former`` keys.
+    Refuses if it has got yet another key meanwhile."""
     record = member(nodes, node)
     if record.public_keys == (key,):
         return nodes
@@ -131,15 +154,17 @@ def replace_keys(nodes: NodeList, node: NodeId, key: str, former: tuple[str, ...
 
 
 def move(nodes: NodeList, node: NodeId, url: str, *overridden: str) -> NodeList:
-    """Records that a node answers at ``url``, which from now on replaces its old and its ``overridden`` addresses in
-    ``members``. The list may still give ``url`` to another node, or two nodes could never swap their addresses."""
+    """Records that a node answers at ``url``, which from now on replaces its old and its
+    ``overridden`` addresses in ``members``. The list may still give ``url`` to another node, or two
+    nodes could never swap their addresses."""
     record = member(nodes, node)
     former = {*record.former_urls, record.url, *overridden} - {url}
     return _with(nodes, node, replace(record, url=url, former_urls=tuple(sorted(former))))
 
 
 def set_replicas(nodes: NodeList, replicas: int | None) -> NodeList:
-    """Sets the number of replicas. If that exceeds the number of nodes, every node stores a copy until the cluster grows."""
+    """Sets the number of replicas.
+    If that exceeds the number of nodes, every node stores a copy until the cluster grows."""
     if replicas is not None and not 1 <= replicas <= MEMBERS_MAX:
         raise RecordRefused(f"the number of replicas must be between 1 and {MEMBERS_MAX}, or all")
     return replace(nodes, replicas=replicas)
@@ -152,7 +177,8 @@ def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
 
 
 def set_home(nodes: NodeList, region: str) -> NodeList:
-    """Makes ``region`` the home region. If the cluster has only one region and the name is new, that region is renamed."""
+    """Makes ``region`` the home region.
+    If the cluster has only one region and the name is new, that region is renamed."""
     _check_region(region)
     if region == nodes.home:
         return nodes
@@ -162,29 +188,41 @@ def set_home(nodes: NodeList, region: str) -> NodeList:
     active = len(nodes.within(region, "active"))
     needed = nodes.replicas or ACTIVE_MIN
     if moves and active < needed:
-        raise NodeChangeRefused(f"{region} has too few active nodes ({active}) for {needed} replicas: add a node there first")
-    labeled = {node: replace(nodes.nodes[node], region=nodes.home if moves else "") for node in members}
+        raise NodeChangeRefused(
+            f"{region} has too few active nodes ({active}) for {needed} replicas: "
+            "add a node there first"
+        )
+    labeled = {
+        node: replace(nodes.nodes[node], region=nodes.home if moves else "") for node in members
+    }
     return replace(nodes, nodes={**nodes.nodes, **labeled}, home=region)
 
 
 def check_known(nodes: NodeList, region: str, advice: str) -> None:
-    """Refuses an unknown region name as a likely typo. The check applies only if the cluster has several regions."""
+    """Refuses an unknown region name as a likely typo.
+    The check applies only if the cluster has several regions."""
     records = (*nodes.nodes.values(), *(each.record for each in nodes.invitations.values()))
     known = {record.region or nodes.home for record in records}
     if region and len(known) > 1 and region not in known:
-        raise RecordRefused(f"there is no region {region[:40]!r}; this cluster has: {', '.join(sorted(known))}{advice}")
+        raise RecordRefused(
+            f"there is no region {region[:40]!r}; this cluster has: "
+            f"{', '.join(sorted(known))}{advice}"
+        )
 
 
 def _check_region(region: str) -> None:
     if not re.fullmatch(REGION_PATTERN, region):
         raise RecordRefused(
-            "invalid region name: must be at most 32 lower-case letters, digits or '-', and begin with a letter"
+            "invalid region name: must be at most 32 lower-case letters, digits or '-', "
+            "and begin with a letter"
         )
 
 
 def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     if node in nodes.having("removed"):
-        raise NodeChangeRefused(f"{node} was removed, and its name cannot be reused: choose another name")
+        raise NodeChangeRefused(
+            f"{node} was removed, and its name cannot be reused: choose another name"
+        )
     if node in nodes.nodes:
         raise NodeChangeRefused(f"the name {node} is in use: choose another")
     if len(nodes.nodes) - len(nodes.having("removed")) >= MEMBERS_MAX:
@@ -194,7 +232,9 @@ def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
 
 def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     if not re.fullmatch(ZONE_PATTERN, record.zone):
-        raise RecordRefused("invalid zone name: must be at most 63 letters, digits, '.', '_' or '-'")
+        raise RecordRefused(
+            "invalid zone name: must be at most 63 letters, digits, '.', '_' or '-'"
+        )
     if record.region:
         _check_region(record.region)
     if not WEIGHT_MIN <= record.weight <= WEIGHT_MAX:
@@ -206,11 +246,14 @@ def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     for name, other in _without(nodes.nodes, node).items():
         if new_url and other.url == record.url:
             raise NodeChangeRefused(
-                f"{record.url} is already the address of {name}: use another host name or port. If {name} is lost, "
-                f"a new machine can take its place: gitquorum node replace {name}"
+                f"{record.url} is already the address of {name}: use another host name or port. "
+                f"If {name} is lost, a new machine can take its place: "
+                f"gitquorum node replace {name}"
             )
         if keys.intersection((*other.public_keys, *other.retired_keys)):
-            raise NodeChangeRefused(f"this key belongs to {name}; make a new one with: gitquorum node-key FILE")
+            raise NodeChangeRefused(
+                f"this key belongs to {name}; make a new one with: gitquorum node-key FILE"
+            )
 
 
 def _in_state(nodes: NodeList, node: NodeId, state: NodeRecordState) -> NodeList:

@@ -1,4 +1,5 @@
-"""The list of nodes: one record in ``gitquorum/access``, so that every change is checked against the whole list."""
+"""The list of nodes: one record in ``gitquorum/access``, so that every change is checked against
+the whole list."""
 
 from collections.abc import Mapping
 from typing import Literal
@@ -17,7 +18,8 @@ LIST_BYTES_MAX = 60 * 1024
 UNNAMED_HOME = "home"
 
 NodeRecordState = Literal["joining", "active", "draining", "gone", "removed"]
-"""Repositories are placed on active nodes only. A removed node stays listed, because old certificates need its keys."""
+"""Repositories are placed on active nodes only.
+A removed node stays listed, because old certificates need its keys."""
 
 
 class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -30,7 +32,8 @@ class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     region: str = ""
     """The node's region. Empty means the cluster's home region."""
     former_urls: tuple[str, ...] = ()
-    """The node's previous addresses. If the ``members`` setting contains one of them, ``url`` overrides the setting."""
+    """The node's previous addresses.
+    If the ``members`` setting contains one of them, ``url`` overrides the setting."""
 
     def address(self, configured: str | None) -> str:
         return self.url if configured is None or configured in self.former_urls else configured
@@ -42,7 +45,8 @@ class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     record: NodeRecord
     """The future node's record. It has no key, because the machine generates its own."""
     public_key: str
-    """The invitation's public key. The private key is part of the invitation text printed by ``node add``."""
+    """The invitation's public key.
+    The private key is part of the invitation text printed by ``node add``."""
     expires_at_s: int
 
 
@@ -50,15 +54,18 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     """The nodes of a cluster, and how many of them store each repository."""
 
     version: int
-    """Increases with each change. Version 0 is never stored: it is built from the ``members`` setting."""
+    """Increases with each change.
+    Version 0 is never stored: it is built from the ``members`` setting."""
     nodes: Mapping[NodeId, NodeRecord]
     founders: tuple[NodeId, ...]
-    """The first voters of ``gitquorum/access``, and of every repository that is older than the list."""
+    """The first voters of ``gitquorum/access``, and of every repository that is older than the
+    list."""
     replicas: int | None = None
     """The number of voters per repository. ``None`` means all active nodes."""
     invitations: Mapping[NodeId, Invitation] = {}
     home: str = UNNAMED_HOME
-    """The region whose nodes vote on ``gitquorum/access``, and on every repository that has no home region of its own."""
+    """The region whose nodes vote on ``gitquorum/access``, and on every repository that has no home
+    region of its own."""
     read_replicas: int = 1
     """How many nodes of each other region keep a copy of a repository."""
 
@@ -75,26 +82,38 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def supersedes(self, other: "NodeList") -> bool:
         """Whether this node list is newer than ``other`` (I5).
 
-        The higher version wins unless it lacks an admitted node, because a rolled-back founder may have edited an old list.
+        The higher version wins unless it lacks an admitted node, because a rolled-back founder may
+        have edited an old list.
         """
-        return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
+        return not other.has_admitted_more(self) and (
+            self.version > other.version or self.has_admitted_more(other)
+        )
 
     def with_new_keys_of(self, other: "NodeList") -> "NodeList":
-        """Takes over the replaced keys and the removals of ``other``, so that no list brings a retired key back (I8). The
-        version grows in that case, so that heartbeats spread the result."""
+        """Takes over the replaced keys and the removals of ``other``, so that no list brings a
+        retired key back (I8). The version grows in that case, so that heartbeats spread the
+        result."""
         replaced = {
             node: replace(record, public_keys=newer.public_keys, retired_keys=newer.retired_keys)
             for node, record in self.nodes.items()
             if (newer := other.nodes.get(node)) and newer.public_keys and record.public_keys
-            if set(record.public_keys) <= set(newer.retired_keys) and set(newer.public_keys).isdisjoint(record.retired_keys)
+            if set(record.public_keys) <= set(newer.retired_keys)
+            and set(newer.public_keys).isdisjoint(record.retired_keys)
         }
         replaced |= {
-            node: other.nodes[node] for node in other.having("removed") if node in self.admitted - {*self.having("removed")}
+            node: other.nodes[node]
+            for node in other.having("removed")
+            if node in self.admitted - {*self.having("removed")}
         }
-        return replace(self, version=self.version + 1, nodes={**self.nodes, **replaced}) if replaced else self
+        return (
+            replace(self, version=self.version + 1, nodes={**self.nodes, **replaced})
+            if replaced
+            else self
+        )
 
     def has_admitted_more(self, other: "NodeList") -> bool:
-        """Whether this list has an admitted node that ``other`` lacks. Admitted nodes are never dropped from a list."""
+        """Whether this list has an admitted node that ``other`` lacks.
+        Admitted nodes are never dropped from a list."""
         return not self.admitted <= other.nodes.keys()
 
     @property

@@ -1,8 +1,10 @@
-"""Pure functions that edit a repository's outposts in the list of repositories, in the style of ``repository_edits.py``.
+"""Pure functions that edit a repository's outposts in the list of repositories, in the style of
+``repository_edits.py``.
 
     starting ──▶ active ──▶ removing ──▶ erased, or abandoned if an operator accepts the loss
 
-An outpost's settings are stored in its home repository's listing. The outpost's own listing has an id and voters, but no name.
+An outpost's settings are stored in its home repository's listing. The outpost's own listing has an
+id and voters, but no name.
 """
 
 from hashlib import sha256
@@ -32,15 +34,19 @@ def changed(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
 
 
 def erased(access: AccessState, home: RepoId, outpost: Outpost, step: Transition) -> Tags:
-    """Marks an outpost for erasure. ``transitions.py`` then deletes the outpost like any other repository (N6)."""
+    """Marks an outpost for erasure.
+    ``transitions.py`` then deletes the outpost like any other repository (N6)."""
     return _with(access.lists, home, outpost.region) | naming.deleted(access, outpost.id, step)
 
 
 def abandoned(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
-    """Abandons an outpost, even if its voters are unreachable. A voter that returns later does not delete its copy."""
+    """Abandons an outpost, even if its voters are unreachable.
+    A voter that returns later does not delete its copy."""
     own = lists.get(outpost.id)
     assert own is not None, "both listings are written together"
-    return _with(lists, home, outpost.region) | naming.listed(lists, outpost.id, replace(own, state="abandoned"))
+    return _with(lists, home, outpost.region) | naming.listed(
+        lists, outpost.id, replace(own, state="abandoned")
+    )
 
 
 def _with(lists: Lists, home: RepoId, region: str, *outpost: Outpost) -> Tags:
@@ -48,4 +54,8 @@ def _with(lists: Lists, home: RepoId, region: str, *outpost: Outpost) -> Tags:
     assert listing is not None, "the caller has checked its state"
     others = (each for each in listing.outposts if each.region != region)
     outposts = tuple(sorted((*others, *outpost), key=lambda each: each.region))
-    return {} if outposts == listing.outposts else naming.listed(lists, home, replace(listing, outposts=outposts))
+    return (
+        {}
+        if outposts == listing.outposts
+        else naming.listed(lists, home, replace(listing, outposts=outposts))
+    )

@@ -1,8 +1,9 @@
 """Pure functions that rename an account or a group (N8), in the style of ``repository_edits.py``.
 
-One write moves the owner's record and its webhooks, and leaves a tombstone that leads to the new name. From then on, decisions
-treat both names as one, so no later step changes anybody's rights. Those steps only replace the former name where it remains:
-in the names of repositories, and in the records that mention the owner. The rename is unfinished as long as any is left.
+One write moves the owner's record and its webhooks, and leaves a tombstone that leads to the new
+name. From then on, decisions treat both names as one, so no later step changes anybody's rights.
+Those steps only replace the former name where it remains: in the names of repositories, and in the
+records that mention the owner. The rename is unfinished as long as any is left.
 """
 
 from collections.abc import Iterable, Iterator
@@ -41,8 +42,9 @@ _MENTIONS = (Term.MEMBER, Term.GRANTEE, Term.TEAM)
 
 
 def renamed(access: AccessState, old: str, new: str) -> Tags:
-    """Gives an owner a new name, or one of its former names. Returns no tags if that was done before. The caller must check
-    that no repository has the new name as its owner. Raises ``RecordRefused``."""
+    """Gives an owner a new name, or one of its former names. Returns no tags if that was done
+    before. The caller must check that no repository has the new name as its owner. Raises
+    ``RecordRefused``."""
     record = access.record(old)
     if access.present_owner(old) == new and isinstance(access.record(new), User | Group):
         return {}
@@ -56,16 +58,24 @@ def renamed(access: AccessState, old: str, new: str) -> Tags:
     if access.stored(tag_of(new)) and access.present_owner(new) != old:
         raise RecordRefused(f"the name {new} is in use, or was used before: choose another one")
     if new not in access.names_of(old) and (hook := next(access.names(Term.HOOK_OWNER, new), "")):
-        raise RecordRefused(f"the webhook {hook.removeprefix(PREFIX)} covers {new}: remove it first, or choose another name")
+        raise RecordRefused(
+            f"the webhook {hook.removeprefix(PREFIX)} covers {new}: remove it first, "
+            "or choose another name"
+        )
     if len(former) > FORMER_NAMES_MAX:
-        raise RecordRefused(f"an owner can have {FORMER_NAMES_MAX} former names: choose one of those, such as {former[-1]}")
+        raise RecordRefused(
+            f"an owner can have {FORMER_NAMES_MAX} former names: choose one of those, "
+            f"such as {former[-1]}"
+        )
     tombstones = {tag_of(name): encode(Removed(renamed_to=new)) for name in former}
     return {tag_of(new): encode(record), **tombstones, **hook_edits.owner_renamed(access, old, new)}
 
 
 def mentions(access: AccessState, former: str) -> Iterator[str]:
     """Yields the records that mention a former name. A record may occur more than once."""
-    yield from (found.name for found in chain.from_iterable(access.find(kind, former) for kind in _MENTIONS))
+    yield from (
+        found.name for found in chain.from_iterable(access.find(kind, former) for kind in _MENTIONS)
+    )
     for name, _, hook in access.find(Term.HOOK_OWNER, former):
         if isinstance(hook, Hook) and hook_edits.with_present_owners(access, hook) != hook:
             yield name
@@ -80,7 +90,9 @@ def mentions_replaced(access: AccessState, former: str) -> Tags:
     for name in islice(mentions(access, former), CHANGED_MAX):
         record = access.record(name)
         assert record is not None, "a search returns only readable records"
-        tags |= parts.tags_of({name: _with_present_name(access, name, record, former)}) | touched(access.lists, name)
+        tags |= parts.tags_of({name: _with_present_name(access, name, record, former)}) | touched(
+            access.lists, name
+        )
         size_bytes = size_bytes + len(tags[tag_of(name)] or b"")
         if size_bytes > CHANGED_BYTES_MAX:
             break
@@ -88,8 +100,8 @@ def mentions_replaced(access: AccessState, former: str) -> Tags:
 
 
 def trash_moved(access: AccessState, repositories: Iterable[RepoId]) -> Tags:
-    """Gives repositories in the trash their owner's present name. Their saved settings stay as they are. Raises
-    ``Unfinished``."""
+    """Gives repositories in the trash their owner's present name. Their saved settings stay as they
+    are. Raises ``Unfinished``."""
     tags: Tags = {}
     for repository in repositories:
         listing = access.lists.get(repository)
@@ -120,5 +132,7 @@ def _with_present_name(access: AccessState, name: str, record: Record, former: s
     after = decode(name, msgspec.json.encode(with_names(settings, access.present_owner)))
     for field in ROLE_FIELDS:
         if former in (roles := collections.get(field, {})):
-            collections[field] = parts.changed(roles, {former: None, present: access.role_among(roles, present)})
+            collections[field] = parts.changed(
+                roles, {former: None, present: access.role_among(roles, present)}
+            )
     return with_fields(after, collections)

@@ -1,7 +1,9 @@
-"""Pure functions that apply a recovery to the list of repositories, in the style of ``repository_edits.py``.
+"""Pure functions that apply a recovery to the list of repositories, in the style of
+``repository_edits.py``.
 
-A recovery abandons an ID. If a copy survives, it gets a new ID, called the *successor*. One atomic write moves the name, former
-names, state and outposts to the successor. ``quorum_loss/recoverer.py`` describes the steps before that write.
+A recovery abandons an ID. If a copy survives, it gets a new ID, called the *successor*. One atomic
+write moves the name, former names, state and outposts to the successor.
+``quorum_loss/recoverer.py`` describes the steps before that write.
 """
 
 import re
@@ -33,7 +35,11 @@ def may_succeed(later: str, earlier: str) -> bool:
     """Whether one or more recoveries could have turned the ID ``earlier`` into the ID ``later``."""
     suffix = f"-[0-9a-f]{{{SUFFIX_DIGITS}}}"
     shortened = "(-[0-9a-f]*)?" if len(later.partition("/")[2]) == SEGMENT_MAX else ""
-    return bool(re.fullmatch(f"{re.escape(successor_prefix(earlier)[:-1])}({suffix})*{shortened}{suffix}", later))
+    return bool(
+        re.fullmatch(
+            f"{re.escape(successor_prefix(earlier)[:-1])}({suffix})*{shortened}{suffix}", later
+        )
+    )
 
 
 def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
@@ -45,28 +51,42 @@ def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
         if outpost:
             tags |= outposts.abandoned(now, now.home_id(repository), outpost)
         else:
-            given_up = replace(_listing(now, repository), state="abandoned", pending=False, settings=None, outposts=())
+            given_up = replace(
+                _listing(now, repository),
+                state="abandoned",
+                pending=False,
+                settings=None,
+                outposts=(),
+            )
             tags |= listed(now, repository, given_up)
     return tags
 
 
 def succeeded(lists: Lists, old_id: RepoId, new_id: RepoId, names: Iterable[str]) -> Tags:
-    """Replaces ``old_id`` with ``new_id`` after a recovery. Settings and hooks are keyed by name, so they need no change."""
+    """Replaces ``old_id`` with ``new_id`` after a recovery.
+    Settings and hooks are keyed by name, so they need no change."""
     before = _listing(lists, old_id)
     new = _listing(lists, new_id)
     tags = abandoned(lists, [old_id])
-    tags |= listed(lists.updated(tags), new_id, replace(before, nodes=new.nodes, placed_by=new.placed_by, pending=False))
+    tags |= listed(
+        lists.updated(tags),
+        new_id,
+        replace(before, nodes=new.nodes, placed_by=new.placed_by, pending=False),
+    )
     for each in before.outposts:
         tags |= listed(lists, each.id, replace(_listing(lists, each.id), outpost_of=new_id))
     now = lists.updated(tags)
     for name in (name for name in names if now.id_of(name) == old_id):
         entry: Entry = now.entries[name]
-        tags[entry_tag(name)] = msgspec.json.encode(replace(entry, leads_to=new_id, revision=entry.revision + 1))
+        tags[entry_tag(name)] = msgspec.json.encode(
+            replace(entry, leads_to=new_id, revision=entry.revision + 1)
+        )
     return tags
 
 
 def detached(lists: Lists, outpost: RepoId, new_id: RepoId, name: str) -> Tags:
-    """Abandons an outpost, and lists its recovered copy as a separate private repository. ``name`` must be unused."""
+    """Abandons an outpost, and lists its recovered copy as a separate private repository.
+    ``name`` must be unused."""
     tags = abandoned(lists, [outpost])
     own = replace(_listing(lists, new_id), name=name, state="live", follows="")
     return tags | listed(lists.updated(tags), new_id, own) | {tag_of(name.lower()): None}

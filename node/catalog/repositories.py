@@ -1,8 +1,9 @@
 """The list of repositories and the cluster's own records, as stored in ``gitquorum/access``.
 
-A repository's id never changes. It is the original name in lower case, plus a random suffix if that id is already taken. Ids
-and names use the same tags, so one compare-and-set decides who gets a name. A repository that was never renamed has a single
-entry. Such entries share a blob if their repositories had the same first voters.
+A repository's id never changes. It is the original name in lower case, plus a random suffix if that
+id is already taken. Ids and names use the same tags, so one compare-and-set decides who gets a
+name. A repository that was never renamed has a single entry. Such entries share a blob if their
+repositories had the same first voters.
 
 This module treats cluster records, such as the list of nodes, as opaque blobs.
 """
@@ -31,19 +32,23 @@ ON_DISK_AFTER, ON_DISK_BEFORE = "refs/tags/cluster0", "refs/tags0"
 """The tags of names and rights sort between these bounds. In ASCII, "0" follows "/"."""
 
 IN_MEMORY_MAX = 5000
-"""At level 3, names and rights are kept on disk only if ``gitquorum/access`` has more refs than this (N7)."""
+"""At level 3, names and rights are kept on disk only if ``gitquorum/access`` has more refs than
+this (N7)."""
 
 ENABLED = "lists/enabled"
-"""A cluster record with the founding members' ids. Once it exists, each repository is listed before it is created (N1)."""
+"""A cluster record with the founding members' ids.
+Once it exists, each repository is listed before it is created (N1)."""
 COMPLETE = "lists/complete"
-"""A cluster record that marks the list as complete. From then on, an id without an entry does not name a repository."""
+"""A cluster record that marks the list as complete.
+From then on, an id without an entry does not name a repository."""
 TRASH_DAYS = "trash-days"
 
 ENABLED_TAG = RefName(CLUSTER_PREFIX + ENABLED)
 COMPLETE_TAG = RefName(CLUSTER_PREFIX + COMPLETE)
 
 State = Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"]
-"""A repository's state. Recovery sets "abandoned" and "recovering". Abandoned repositories are never moved or restored."""
+"""A repository's state.
+Recovery sets "abandoned" and "recovering". Abandoned repositories are never moved or restored."""
 Action = Literal["renamed", "trashed", "undeleted", "erased"]
 
 
@@ -60,14 +65,15 @@ class Transition(_Strict, frozen=True):
     by: str
     at_ms: int
     version: int
-    """The list version on which this transition is based. If the repository has a ``Label`` with a higher version, the
-    transition is already recorded there."""
+    """The list version on which this transition is based. If the repository has a ``Label`` with a
+    higher version, the transition is already recorded there."""
     key: str | None = None
     """The client's ``Idempotency-Key``."""
 
 
 class Event(msgspec.Struct, frozen=True):
-    """Describes a change of name or state for webhooks and history. It is stored as the text of a ``Label``."""
+    """Describes a change of name or state for webhooks and history.
+    It is stored as the text of a ``Label``."""
 
     action: Action
     name: str
@@ -80,9 +86,11 @@ class Event(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         if self.action == "renamed":
             return f"renamed from {self.previous} to {self.name}"
-        return {"trashed": "moved to the trash", "undeleted": f"undeleted as {self.name}", "erased": "erasure started"}[
-            self.action
-        ]
+        return {
+            "trashed": "moved to the trash",
+            "undeleted": f"undeleted as {self.name}",
+            "erased": "erasure started",
+        }[self.action]
 
     @staticmethod
     def of(text: str) -> "Event":
@@ -93,14 +101,16 @@ Writes = Literal["cut-off", "always"]
 
 
 class Outpost(_Strict, frozen=True):
-    """An unnamed repository that accepts one region's pushes on behalf of another repository, which is called its home."""
+    """An unnamed repository that accepts one region's pushes on behalf of another repository, which
+    is called its home."""
 
     region: str
     id: RepoId
     writes: Writes = "cut-off"
     policy: Policy = "keep-both"
     state: Literal["starting", "active", "removing"] = "starting"
-    """Clients use only active outposts. An outpost becomes active once it has copied the home repository's refs (H11)."""
+    """Clients use only active outposts.
+    An outpost becomes active once it has copied the home repository's refs (H11)."""
 
 
 class Listing(_Strict, frozen=True):
@@ -112,14 +122,17 @@ class Listing(_Strict, frozen=True):
     """The repository's name in its original case. It is not stored if it equals the id."""
     state: State = "live"
     placed_by: str = ""
-    """The id that is used to place the repository on nodes. Set only if it differs from the repository's own id."""
+    """The id that is used to place the repository on nodes.
+    Set only if it differs from the repository's own id."""
     home: str = ""
-    """The region whose nodes vote on the repository. Set only if it differs from the cluster's home region."""
+    """The region whose nodes vote on the repository.
+    Set only if it differs from the cluster's home region."""
     follows: str = ""
     """If this repository reuses a name, the id of the repository that had the name before."""
     last: Transition | None = None
     pending: bool = False
-    """True until a ``Label`` is known to record the last transition. The previous name stays reserved until then (N5)."""
+    """True until a ``Label`` is known to record the last transition.
+    The previous name stays reserved until then (N5)."""
     settings: RepositoryRecord | None = None
     """The repository's settings. They are stored here only while the repository is in the trash."""
     until_ms: int = 0
@@ -142,24 +155,29 @@ class Listing(_Strict, frozen=True):
 
 
 class Entry(_Strict, frozen=True):
-    """The list entry for one ``owner/name`` key. The key can serve as a repository's id, as a name, or as both."""
+    """The list entry for one ``owner/name`` key.
+    The key can serve as a repository's id, as a name, or as both."""
 
     listing: Listing | None = None
     leads_to: str = ""
     """The id that this name resolves to, if it differs from the name."""
     revision: int = 0
-    """Increases with each write, so that a compare-and-set never mistakes a later value for an earlier one."""
+    """Increases with each write, so that a compare-and-set never mistakes a later value for an
+    earlier one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resolved(RepositoryName):
-    """The result of a name lookup. It contains the repository's current name, and its ``key`` is the repository's id."""
+    """The result of a name lookup.
+    It contains the repository's current name, and its ``key`` is the repository's id."""
 
     id: RepoId
     asked: RepositoryName
-    """The name used in the request. Error messages mention only this name, because the current name may be private."""
+    """The name used in the request.
+    Error messages mention only this name, because the current name may be private."""
     unconfirmed: bool = False
-    """True if no majority was reachable to confirm the lookup. The name may then belong to another repository by now."""
+    """True if no majority was reachable to confirm the lookup.
+    The name may then belong to another repository by now."""
     has_outposts: bool = False
     outpost: Outpost | None = None
     """The outpost that serves this request, if any. If it is set, ``id`` is the outpost's id."""
@@ -171,7 +189,8 @@ class Resolved(RepositoryName):
 
 
 class Entries(Protocol):
-    """An immutable mapping from keys to entries: either a ``Table`` in memory, or ``StoredEntries``."""
+    """An immutable mapping from keys to entries: either a ``Table`` in memory, or
+    ``StoredEntries``."""
 
     def get(self, key: str, default: Any = None) -> Any: ...
 
@@ -194,7 +213,8 @@ class Lists:
     complete: bool = False
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Lists":
-        """Returns a copy with these tags updated; ``None`` deletes a tag. Raises ``ValueError`` for an unreadable entry."""
+        """Returns a copy with these tags updated; ``None`` deletes a tag.
+        Raises ``ValueError`` for an unreadable entry."""
         decode = cache(decode_entry)
         entries: dict[str, Entry | None] = {}
         records: dict[str, bytes | None] = {**self.cluster}
@@ -208,11 +228,14 @@ class Lists:
             else:
                 records[tag.removeprefix(CLUSTER_PREFIX)] = blob
         cluster = {key: blob for key, blob in records.items() if blob is not None}
-        return Lists(self.entries.changed(entries), cluster, ENABLED in cluster, COMPLETE in cluster)
+        return Lists(
+            self.entries.changed(entries), cluster, ENABLED in cluster, COMPLETE in cluster
+        )
 
     @property
     def founders(self) -> VoterSet:
-        """The cluster's founding members. They are known only once the list of repositories is enabled."""
+        """The cluster's founding members.
+        They are known only once the list of repositories is enabled."""
         return VoterSet.of(msgspec.json.decode(self.cluster[ENABLED]))
 
     @property
@@ -225,17 +248,20 @@ class Lists:
         return listing if listing is None or listing.name else replace(listing, name=repository)
 
     def id_of(self, name: str) -> RepoId:
-        """Returns the repository id for a current or former name. An unknown name is returned in lower case."""
+        """Returns the repository id for a current or former name.
+        An unknown name is returned in lower case."""
         key = name.lower()
         return RepoId(self.entries.get(key, NO_ENTRY).leads_to or key)
 
     def name_of(self, repository: str, default: str = "") -> str:
-        """Returns the current name of the repository with this id, or its last name if it was deleted."""
+        """Returns the current name of the repository with this id, or its last name if it was
+        deleted."""
         listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
         return (listing.name or repository) if listing else (default or repository)
 
     def shown(self, register: Register) -> str:
-        """Returns the repository's display name. By contrast, ``Register.name`` is the name of its folder."""
+        """Returns the repository's display name.
+        By contrast, ``Register.name`` is the name of its folder."""
         return self.name_of(self.home_id(register.repository), register.name)
 
     def home_id(self, repository: str) -> RepoId:
@@ -244,9 +270,12 @@ class Lists:
         return RepoId((listing and listing.outpost_of) or repository)
 
     def outpost(self, repository: str) -> Outpost | None:
-        """Returns the settings of the outpost with this id, or ``None`` once the outpost has been removed."""
+        """Returns the settings of the outpost with this id, or ``None`` once the outpost has been
+        removed."""
         home = self.get(self.home_id(repository))
-        return next((each for each in home.outposts if each.id == repository), None) if home else None
+        return (
+            next((each for each in home.outposts if each.id == repository), None) if home else None
+        )
 
     def named(self, register: Register) -> RepositoryName:
         """Returns what ``resolve`` would return for the repository's current name."""
@@ -257,37 +286,57 @@ class Lists:
         """Returns the live repository that currently has this name."""
         repository = self.id_of(name)
         listing = self.get(repository)
-        return repository if listing and listing.state == "live" and listing.key == name.lower() else None
+        return (
+            repository
+            if listing and listing.state == "live" and listing.key == name.lower()
+            else None
+        )
 
     def is_live(self, repository: str) -> bool:
         """Whether clients may use this id."""
         listing = self.entries.get(repository, NO_ENTRY).listing
-        return listing.state == "live" if listing else not self.complete or repository == ACCESS_REPOSITORY.key
+        return (
+            listing.state == "live"
+            if listing
+            else not self.complete or repository == ACCESS_REPOSITORY.key
+        )
 
     def subject(self, repository: str) -> RepoId:
-        """Returns the name used to look up a repository's rights (N4). A deleted repository's name may be reused, so only the
-        owner prefix is returned for a deleted repository."""
+        """Returns the name used to look up a repository's rights (N4). A deleted repository's name
+        may be reused, so only the owner prefix is returned for a deleted repository."""
         listing = self.entries.get(repository, NO_ENTRY).listing
         if listing and listing.outpost_of:
             return self.subject(listing.outpost_of)
         name = RepoId((listing and listing.name.lower()) or repository)
-        return name if listing is None or listing.state == "live" else RepoId(f"{name.partition('/')[0]}/")
+        return (
+            name
+            if listing is None or listing.state == "live"
+            else RepoId(f"{name.partition('/')[0]}/")
+        )
 
     def resolve(self, name: RepositoryName, via: str = "") -> RepositoryName:
-        """Resolves a name at this version only. Requests use ``Access.resolve``, which fetches a newer version if needed."""
+        """Resolves a name at this version only.
+        Requests use ``Access.resolve``, which fetches a newer version if needed."""
         if not self.enabled:
             return name
         asked = requested_name(name)
         via = via or (name.via if isinstance(name, Resolved) else "")
         repository = self.id_of(via or asked.key)
         listing = self.get(repository)
-        present = RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
+        present = (
+            RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
+        )
         has_outposts = bool(listing and listing.outposts)
-        return Resolved(present.owner, present.name, repository, asked, has_outposts=has_outposts, via=via)
+        return Resolved(
+            present.owner, present.name, repository, asked, has_outposts=has_outposts, via=via
+        )
 
     def id_now(self, name: RepositoryName) -> RepoId:
-        """Returns the id that a request's name leads to at this version. It may have been resolved at an earlier one."""
-        return self.id_of((name.via if isinstance(name, Resolved) else "") or requested_name(name).key)
+        """Returns the id that a request's name leads to at this version.
+        It may have been resolved at an earlier one."""
+        return self.id_of(
+            (name.via if isinstance(name, Resolved) else "") or requested_name(name).key
+        )
 
 
 NO_ENTRY = Entry()
@@ -295,7 +344,8 @@ decode_entry = msgspec.json.Decoder(Entry).decode
 
 
 def belongs_on_disk(level: int, refs: int) -> bool:
-    """Whether names and rights belong on disk, given the active level and the number of refs in ``gitquorum/access``."""
+    """Whether names and rights belong on disk, given the active level and the number of refs in
+    ``gitquorum/access``."""
     return Feature.RECORDS_ON_DISK.allowed_at(level) or is_long_list(level, refs)
 
 
@@ -304,12 +354,14 @@ def is_long_list(level: int, length: int) -> bool:
 
 
 def stays_on_disk(tag: str) -> bool:
-    """Whether a node that keeps names and rights on disk reads this tag of ``gitquorum/access`` on demand."""
+    """Whether a node that keeps names and rights on disk reads this tag of ``gitquorum/access`` on
+    demand."""
     return ON_DISK_AFTER < tag < ON_DISK_BEFORE
 
 
 def has_other_end(name: RepositoryName) -> bool:
-    """Whether an outpost or its home serves the same name, with other voters and another history."""
+    """Whether an outpost or its home serves the same name, with other voters and another
+    history."""
     return isinstance(name, Resolved) and (name.has_outposts or name.outpost is not None)
 
 
@@ -319,29 +371,38 @@ def requested_name(name: RepositoryName) -> RepositoryName:
 
 
 def folder_of(name: RepositoryName) -> str:
-    """Returns a new repository's folder name. This is the id, but in the name's letter case if the id and the name match."""
+    """Returns a new repository's folder name.
+    This is the id, but in the name's letter case if the id and the name match."""
     return str(name) if str(name).lower() == name.key else name.key
 
 
 def is_right(tag: str) -> bool:
-    """Whether a tag in ``gitquorum/access`` stores an access record: an account, a group, a hook or repository settings."""
+    """Whether a tag in ``gitquorum/access`` stores an access record: an account, a group, a hook or
+    repository settings."""
     return tag != KEYS_TAG and not tag.startswith((*LIST_PREFIXES, PART_PREFIX))
 
 
 def is_access_tag(tag: str) -> bool:
-    """Whether a tag is among the blobs of an ``AccessState``: an access record, or an entry of one of its parts."""
+    """Whether a tag is among the blobs of an ``AccessState``: an access record, or an entry of one
+    of its parts."""
     return is_right(tag) or tag.startswith(PART_PREFIX)
 
 
 def entry_tag(key: str) -> RefName:
-    """Returns the tag of an entry. Dots are escaped, because git forbids them at the start of a component or end of a ref."""
+    """Returns the tag of an entry.
+    Dots are escaped, because git forbids them at the start of a component or end of a ref."""
     escaped = key.replace("/.", "/%2E")
     return RefName(ENTRY_PREFIX + (escaped[:-1] + "%2E" if escaped.endswith(".") else escaped))
 
 
 def key_of(tag: str) -> RepoId | None:
-    """Extracts the repository's id or name from a tag. Returns ``None`` if the tag does not start with ``ENTRY_PREFIX``."""
-    return RepoId(tag.removeprefix(ENTRY_PREFIX).replace("%2E", ".")) if tag.startswith(ENTRY_PREFIX) else None
+    """Extracts the repository's id or name from a tag.
+    Returns ``None`` if the tag does not start with ``ENTRY_PREFIX``."""
+    return (
+        RepoId(tag.removeprefix(ENTRY_PREFIX).replace("%2E", "."))
+        if tag.startswith(ENTRY_PREFIX)
+        else None
+    )
 
 
 def cluster_tag(key: str) -> RefName:

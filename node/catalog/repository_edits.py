@@ -1,11 +1,12 @@
-"""Pure functions that edit the list of repositories. Each takes an ``AccessState`` and returns the tags to write atomically.
+"""Pure functions that edit the list of repositories. Each takes an ``AccessState`` and returns the
+tags to write atomically.
 
     live ──trashed──▶ trash ──erased──▶ erasing ──▶ erased
       ▲ ◀─undeleted───┘                    ▲
       └──────────────erased────────────────┘
 
-A name, its settings and the hooks that refer to it move in one write (N4). Each transition leaves the listing ``pending`` until
-its label is written and ``finished`` is applied (N5).
+A name, its settings and the hooks that refer to it move in one write (N4). Each transition leaves
+the listing ``pending`` until its label is written and ``finished`` is applied (N5).
 """
 
 from collections.abc import Iterable, Iterator
@@ -17,7 +18,15 @@ from node.access import parts
 from node.access.changes import SettingChange, between
 from node.access.entries import inline
 from node.access.hooks import PREFIX
-from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, name_of, stored, tag_of
+from node.access.records import (
+    KEYS_TAG,
+    RecordRefused,
+    RepositoryRecord,
+    encode,
+    name_of,
+    stored,
+    tag_of,
+)
 from node.access.rules import Right, Who, client_of, right_to_record
 from node.access.state import AccessState
 from node.catalog import hook_edits
@@ -47,77 +56,125 @@ class Unfinished(Exception):
 
 
 def created(
-    access: AccessState, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True, creator: str = ""
+    access: AccessState,
+    name: RepositoryName,
+    listing: Listing,
+    suffix: str,
+    *,
+    reuse: bool = True,
+    creator: str = "",
 ) -> Tags:
-    """Adds a new repository with default settings to the list (N1). If an erased repository had the same name and ``reuse``
-    is set, the new repository reuses its id, voters and version. The account ``creator``, if given, becomes its admin.
-    Raises ``NameTaken`` and ``Unfinished``."""
+    """Adds a new repository with default settings to the list (N1). If an erased repository had the
+    same name and ``reuse`` is set, the new repository reuses its id, voters and version. The
+    account ``creator``, if given, becomes its admin. Raises ``NameTaken`` and ``Unfinished``."""
     lists = access.lists
     repository = name.key
     _check_free(access, name)
     reuse &= lists.home_id(name.key) == name.key
-    if reuse and (erased := lists.get(lists.id_of(name.key))) and (erased.state, erased.key) == ("erased", name.key):
+    if (
+        reuse
+        and (erased := lists.get(lists.id_of(name.key)))
+        and (erased.state, erased.key) == ("erased", name.key)
+    ):
         repository = lists.id_of(name.key)
         listing = replace(erased, state="live", last=None, home=listing.home)
     elif name.key in lists.entries:
-        repository = RepoId(f"{name.owner}/{name.name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}".lower())
+        repository = RepoId(
+            f"{name.owner}/{name.name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}".lower()
+        )
         if repository in lists.entries:
             raise NameTaken(name)
         listing = replace(listing, follows=lists.id_of(name.key))
     settings = encode(RepositoryRecord(grants={creator: "admin"})) if creator else None
-    return listed(lists, repository, replace(listing, name=str(name))) | {tag_of(name.key): settings}
+    return listed(lists, repository, replace(listing, name=str(name))) | {
+        tag_of(name.key): settings
+    }
 
 
 def check_present_owner(access: AccessState, name: RepositoryName) -> None:
     """Raises ``RecordRefused`` if the name begins with a former name of an account or a group."""
     present = access.present_owner(name.owner_id)
     if present != name.owner_id:
-        raise RecordRefused(f"the owner {name.owner_id} was renamed to {present}: use the name {present}/{name.name}")
+        raise RecordRefused(
+            f"the owner {name.owner_id} was renamed to {present}: "
+            f"use the name {present}/{name.name}"
+        )
 
 
 def is_free_for(access: AccessState, name: RepositoryName, account: str) -> bool:
-    """Whether a group's writer may take a name. Old clones still push to a name that was used before, so it must be new, unless
-    that account has itself deleted the last repository of this name. The owner's former names count too."""
+    """Whether a group's writer may take a name. Old clones still push to a name that was used
+    before, so it must be new, unless that account has itself deleted the last repository of this
+    name. The owner's former names count too."""
     lists = access.lists
     names = access.spellings(name.key)
 
     def has_deleted(before: Listing | None) -> bool:
-        deleted = before is not None and before.key in names and before.state in ("trash", "erasing", "erased")
-        return bool(deleted and before and before.last and client_of(before.last.by) in access.names_of(account))
+        deleted = (
+            before is not None
+            and before.key in names
+            and before.state in ("trash", "erasing", "erased")
+        )
+        return bool(
+            deleted
+            and before
+            and before.last
+            and client_of(before.last.by) in access.names_of(account)
+        )
 
     return all(has_deleted(lists.get(lists.id_of(each))) for each in names if each in lists.entries)
 
 
-def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Tags:
+def renamed(
+    access: AccessState,
+    repository: RepoId,
+    name: RepositoryName,
+    step: Transition,
+    *,
+    keep_access: bool,
+) -> Tags:
     """Renames a repository. Raises ``NameTaken`` and ``Unfinished``."""
     before = _settled(access.lists, repository)
     if before.name == str(name):
         return {}
-    tags = listed(access.lists, repository, replace(before, name=str(name), last=step, pending=True))
+    tags = listed(
+        access.lists, repository, replace(before, name=str(name), last=step, pending=True)
+    )
     if before.key == name.key:
         return tags
     _check_free(access, name, repository)
     keep_access |= _has_same_owner(access, before, name)
     settings = _carried(_settings(access, before), keep_access=keep_access)
     after = access.updated({tag_of(name.key): encode(settings or RepositoryRecord())})
-    tags |= hook_edits.tags_of(hook_edits.renamed(after, before.key, name.key, keep_access=keep_access))
-    return tags | {tag_of(before.key): None, tag_of(name.key): None if settings is None else encode(settings)}
+    tags |= hook_edits.tags_of(
+        hook_edits.renamed(after, before.key, name.key, keep_access=keep_access)
+    )
+    return tags | {
+        tag_of(before.key): None,
+        tag_of(name.key): None if settings is None else encode(settings),
+    }
 
 
 def deleted(access: AccessState, repository: RepoId, step: Transition) -> Tags:
-    """Erases a repository, or trashes it and removes its outposts (N6). Raises ``Unfinished`` and ``RecordRefused``."""
+    """Erases a repository, or trashes it and removes its outposts (N6).
+    Raises ``Unfinished`` and ``RecordRefused``."""
     before = _settled(access.lists, repository)
-    if before.outposts and step.action == "erased":  # outposts must first sync their pushes to this repository (H11)
+    # Outposts must first sync their pushes to this repository (H11).
+    if before.outposts and step.action == "erased":
         regions = ", ".join(each.region for each in before.outposts)
         undelete = "undelete it, and " * (before.state == "trash")
         raise RecordRefused(
-            f"the repository's outposts ({regions}) may have unsynced pushes: {undelete}remove the outposts first"
+            f"the repository's outposts ({regions}) may have unsynced pushes: "
+            f"{undelete}remove the outposts first"
         )
-    before = replace(before, outposts=tuple(replace(each, state="removing") for each in before.outposts))
+    before = replace(
+        before, outposts=tuple(replace(each, state="removing") for each in before.outposts)
+    )
     if step.action == "trashed":
         until_ms = step.at_ms + access.lists.trash_days * DAY_MS
         settings = _settings(access, before)
-        after = replace(before, state="trash", settings=settings and stored(settings), until_ms=until_ms)
+        after = replace(
+            before, state="trash", settings=settings and stored(settings), until_ms=until_ms
+        )
     else:
         after = replace(before, state="erasing", settings=None)
     tags = listed(access.lists, repository, replace(after, last=step, pending=True))
@@ -126,41 +183,71 @@ def deleted(access: AccessState, repository: RepoId, step: Transition) -> Tags:
 
 
 def redated(lists: Lists, repository: RepoId, at_ms: int) -> Tags:
-    """Moves a deletion that is dated after ``at_ms`` back to that time. Its time in the trash keeps its length."""
+    """Moves a deletion that is dated after ``at_ms`` back to that time.
+    Its time in the trash keeps its length."""
     before = lists.get(repository)
-    if before is None or before.state != "trash" or before.pending or before.last is None or before.last.at_ms <= at_ms:
+    if (
+        before is None
+        or before.state != "trash"
+        or before.pending
+        or before.last is None
+        or before.last.at_ms <= at_ms
+    ):
         return {}
     until_ms = before.until_ms - before.last.at_ms + at_ms
-    return listed(lists, repository, replace(before, last=replace(before.last, at_ms=at_ms), until_ms=until_ms))
+    return listed(
+        lists,
+        repository,
+        replace(before, last=replace(before.last, at_ms=at_ms), until_ms=until_ms),
+    )
 
 
-def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition) -> Tags:
-    """Restores a repository from the trash. Its keys and tokens are dropped if another holder has them by now.
-    Raises ``NameTaken`` and ``Unfinished``."""
+def undeleted(
+    access: AccessState, repository: RepoId, name: RepositoryName, step: Transition
+) -> Tags:
+    """Restores a repository from the trash. Its keys and tokens are dropped if another holder has
+    them by now. Raises ``NameTaken`` and ``Unfinished``."""
     before = _settled(access.lists, repository)
     _check_free(access, name)
-    after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
+    after = replace(
+        before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True
+    )
     tags = listed(access.lists, repository, after) | {tag_of(name.key): None}
     saved = before.settings and access.bound(before.settings)
     settings = _carried(saved, keep_access=_has_same_owner(access, before, name))
     if settings:
-        keys = {label: key for label, key in settings.keys.items() if not access.key_holders(key.fingerprint)}
-        taken = [label for label, token in inline(settings.tokens).items() if access.token(token.sha256)]
-        tokens = parts.changed(settings.tokens, dict.fromkeys(taken))  # the secrets in a part stay reserved in the trash
+        keys = {
+            label: key
+            for label, key in settings.keys.items()
+            if not access.key_holders(key.fingerprint)
+        }
+        taken = [
+            label for label, token in inline(settings.tokens).items() if access.token(token.sha256)
+        ]
+        # The secrets in a part stay reserved in the trash.
+        tokens = parts.changed(settings.tokens, dict.fromkeys(taken))
         tags[tag_of(name.key)] = encode(replace(settings, keys=keys, tokens=tokens))
         if keys:
-            tags[KEYS_TAG] = f"{repository} {step.version}".encode()  # serializes key additions (S3)
-    resumed = hook_edits.undeleted(access.updated({tag_of(name.key): tags[tag_of(name.key)]}), before, name.key)
+            # Serializes key additions (S3).
+            tags[KEYS_TAG] = f"{repository} {step.version}".encode()
+    resumed = hook_edits.undeleted(
+        access.updated({tag_of(name.key): tags[tag_of(name.key)]}), before, name.key
+    )
     return tags | hook_edits.tags_of(resumed)
 
 
 def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
-    """Marks a transition as finished, unless it already is. The caller must first write the ``Label`` and erase any data."""
+    """Marks a transition as finished, unless it already is.
+    The caller must first write the ``Label`` and erase any data."""
     listing = lists.get(repository)
     if listing is None or not listing.pending or listing.last != step:
         return {}
     return listed(
-        lists, repository, replace(listing, pending=False, state="erased" if step.action == "erased" else listing.state)
+        lists,
+        repository,
+        replace(
+            listing, pending=False, state="erased" if step.action == "erased" else listing.state
+        ),
     )
 
 
@@ -170,18 +257,27 @@ def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
     entries = {repository: replace(_next(lists, repository), listing=short)}
     if listing.state == "live":
         named = entries.get(listing.key) or _next(lists, listing.key)
-        entries[listing.key] = replace(named, leads_to="" if listing.key == repository else repository)
+        entries[listing.key] = replace(
+            named, leads_to="" if listing.key == repository else repository
+        )
     return {entry_tag(key): msgspec.json.encode(entry) for key, entry in entries.items()}
 
 
 def touched(lists: Lists, name: str) -> Tags:
-    """Bumps a repository's revision, so that a settings change conflicts with a concurrent rename or deletion (N4)."""
+    """Bumps a repository's revision, so that a settings change conflicts with a concurrent rename
+    or deletion (N4)."""
     repository = lists.holder(name)
-    return {entry_tag(repository): msgspec.json.encode(_next(lists, repository))} if repository else {}
+    return (
+        {entry_tag(repository): msgspec.json.encode(_next(lists, repository))} if repository else {}
+    )
 
 
 def _next(lists: Lists, key: str) -> Entry:
-    return replace(lists.entries[key], revision=lists.entries[key].revision + 1) if key in lists.entries else NO_ENTRY
+    return (
+        replace(lists.entries[key], revision=lists.entries[key].revision + 1)
+        if key in lists.entries
+        else NO_ENTRY
+    )
 
 
 def _settled(lists: Lists, repository: RepoId) -> Listing:
@@ -193,7 +289,8 @@ def _settled(lists: Lists, repository: RepoId) -> Listing:
 
 
 def _check_free(access: AccessState, name: RepositoryName, repository: str = "") -> None:
-    """A name is also taken if another repository is about to get it, because its owner is being renamed (N8)."""
+    """A name is also taken if another repository is about to get it, because its owner is being
+    renamed (N8)."""
     lists = access.lists
     owners = access.names_of(access.present_owner(name.owner_id))
     if any(lists.holder(f"{owner}/{name.name}") not in (None, repository) for owner in owners):
@@ -214,28 +311,40 @@ def _has_same_owner(access: AccessState, before: Listing, name: RepositoryName) 
 
 
 def _carried(settings: RepositoryRecord | None, *, keep_access: bool) -> RepositoryRecord | None:
-    """Returns the settings to store under the new name. If the owner changes, grants and credentials are dropped by default."""
+    """Returns the settings to store under the new name.
+    If the owner changes, grants and credentials are dropped by default."""
     if settings is None or keep_access:
         return settings
     return replace(settings, grants={}, tokens={}, keys={}, jobs={})
 
 
-def transfer_changes(access: AccessState, who: Who, tags: Tags, repositories: Iterable[RepoId]) -> Iterator[SettingChange]:
-    """Lists how these tags change the rights in the repositories that get another owner. The setting ``owner`` stands for
-    the roles and the rules that come with an owner. A hook is listed only if the caller may see it, because it can name
-    other owners' repositories."""
+def transfer_changes(
+    access: AccessState, who: Who, tags: Tags, repositories: Iterable[RepoId]
+) -> Iterator[SettingChange]:
+    """Lists how these tags change the rights in the repositories that get another owner. The
+    setting ``owner`` stands for the roles and the rules that come with an owner. A hook is listed
+    only if the caller may see it, because it can name other owners' repositories."""
     after = access.updated(tags)
     moved = False
     for repository in repositories:
         old = access.lists.get(repository)
         new = after.lists.get(repository)
-        if old is None or new is None or _has_same_owner(access, old, RepositoryName.parse(new.name)):
+        if (
+            old is None
+            or new is None
+            or _has_same_owner(access, old, RepositoryName.parse(new.name))
+        ):
             continue
         moved = True
         was, now = (access.present_owner(each.key.partition("/")[0]) for each in (old, new))
         yield SettingChange(new.key, "owner", "", was, now)
-        settings = _settings(access, old) if old.state == "live" else old.settings and access.bound(old.settings)
-        for each in between(new.key, settings, after.record(new.key)):  # the trash keeps the names that grantees had then
+        settings = (
+            _settings(access, old)
+            if old.state == "live"
+            else old.settings and access.bound(old.settings)
+        )
+        # The trash keeps the names that grantees had then.
+        for each in between(new.key, settings, after.record(new.key)):
             entry = access.present_owner(each.name) if each.setting == "grants" else each.name
             yield SettingChange(each.record, each.setting, entry, each.before, each.after)
     for name in (name_of(tag) for tag in tags if moved and tag.startswith(tag_of(PREFIX))):

@@ -1,7 +1,8 @@
 """The entries of a long list of repositories, read on demand (N7).
 
-A lookup first finds the entry's tag in the register's refs. It then reads the tagged blob from the index file. The refs and the
-blobs are immutable, so the entries never change, and their version always matches the version of the access records (N4).
+A lookup first finds the entry's tag in the register's refs. It then reads the tagged blob from the
+index file. The refs and the blobs are immutable, so the entries never change, and their version
+always matches the version of the access records (N4).
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -12,13 +13,17 @@ from node.protocol.model.ids import Oid
 from node.protocol.model.refs import RefTable
 
 CACHED_MAX = 10_000
-"""The maximum number of cached lookups per list version. A full cache takes about 1 MB, and is then emptied."""
+"""The maximum number of cached lookups per list version.
+A full cache takes about 1 MB, and is then emptied."""
 
 
 class StoredEntries(Mapping[str, Entry]):
-    """The entries at one version, by key. Any thread may read them. A lookup may raise ``ListUnreadable``."""
+    """The entries at one version, by key. Any thread may read them.
+    A lookup may raise ``ListUnreadable``."""
 
-    def __init__(self, refs: RefTable, entry_of: Callable[[Oid], Entry], edits: Mapping[str, Entry | None]) -> None:
+    def __init__(
+        self, refs: RefTable, entry_of: Callable[[Oid], Entry], edits: Mapping[str, Entry | None]
+    ) -> None:
         self._refs = refs
         self._entry_of = entry_of
         self._edits = edits
@@ -26,7 +31,9 @@ class StoredEntries(Mapping[str, Entry]):
 
     def changed(self, changes: Mapping[str, Entry | None]) -> Self:
         """Returns a copy with these edits, which stay in memory. ``None`` deletes a key."""
-        return type(self)(self._refs, self._entry_of, {**self._edits, **changes}) if changes else self
+        return (
+            type(self)(self._refs, self._entry_of, {**self._edits, **changes}) if changes else self
+        )
 
     def get(self, key: str, default: Any = None) -> Any:
         try:
@@ -40,7 +47,8 @@ class StoredEntries(Mapping[str, Entry]):
     def _read(self, key: str) -> Entry | None:
         if key in self._edits:
             return self._edits[key]
-        ref = None if "%" in key else self._refs.get(entry_tag(key))  # "%" is the escape character in tags, never in keys
+        # "%" is the escape character in tags, never in keys.
+        ref = None if "%" in key else self._refs.get(entry_tag(key))
         return None if ref is None else self._entry_of(ref.oid)
 
     def __getitem__(self, key: str) -> Entry:

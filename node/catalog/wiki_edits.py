@@ -1,13 +1,17 @@
-"""Extends a change of a repository to its wiki, which is the repository ``NAME.wiki`` of the same owner.
+"""Extends a change of a repository to its wiki, which is the repository ``NAME.wiki`` of the same
+owner.
 
-Only the name connects the two, so wikis from earlier releases need no conversion. Both change in one write, which a crash
-cannot split. But a name does not prove that the two belong together, and a wiki may be more restricted on purpose. Therefore:
+Only the name connects the two, so wikis from earlier releases need no conversion. Both change in
+one write, which a crash cannot split. But a name does not prove that the two belong together, and a
+wiki may be more restricted on purpose. Therefore:
 
 - Nothing that lets more people in follows: neither a wider visibility, nor a higher role.
 - Nothing is erased with the repository.
-- A narrower visibility always follows. Any other change follows only if the caller is an admin of the wiki.
+- A narrower visibility always follows. Any other change follows only if the caller is an admin of
+  the wiki.
 
-Each function also returns notes, which tell the caller what has happened to the wiki and what has not.
+Each function also returns notes, which tell the caller what has happened to the wiki and what has
+not.
 """
 
 from collections.abc import Iterator, Mapping
@@ -28,7 +32,8 @@ from node.protocol.model.names import NameRefused, RepositoryName
 
 WIKI_SUFFIX = ".wiki"
 NAMESAKES_MAX = 8
-"""How many earlier holders of a wiki's name are searched for the one that was deleted with its repository."""
+"""How many earlier holders of a wiki's name are searched for the one that was deleted with its
+repository."""
 SHOWN_MAX = 5
 
 _VISIBILITIES = ("private", "internal", "public")
@@ -48,11 +53,22 @@ class Followed(NamedTuple):
 
 
 def wiki_of(access: AccessState, name: str) -> RepoId | None:
-    """Returns the name of a repository's wiki, if it has one. While their owner is being renamed, the two may differ in it."""
+    """Returns the name of a repository's wiki, if it has one.
+    While their owner is being renamed, the two may differ in it."""
     owner, _, rest = name.lower().partition("/")
-    names = (RepoId(f"{each}/{rest}{WIKI_SUFFIX}") for each in access.names_of(access.present_owner(owner)))
+    names = (
+        RepoId(f"{each}/{rest}{WIKI_SUFFIX}")
+        for each in access.names_of(access.present_owner(owner))
+    )
     lists = access.lists
-    return next((each for each in names if lists.holder(each) or (not lists.complete and each in access.records)), None)
+    return next(
+        (
+            each
+            for each in names
+            if lists.holder(each) or (not lists.complete and each in access.records)
+        ),
+        None,
+    )
 
 
 def is_admin(access: AccessState, who: Who, wiki: RepoId) -> bool:
@@ -60,7 +76,8 @@ def is_admin(access: AccessState, who: Who, wiki: RepoId) -> bool:
 
 
 def why_reserved(access: AccessState, writer: Who, name: RepositoryName) -> str:
-    """Returns why a group's writer may not create a repository that would be paired with another's, or an empty string."""
+    """Returns why a group's writer may not create a repository that would be paired with another's,
+    or an empty string."""
     wiki = wiki_of(access, name.key)
     if wiki and not is_admin(access, writer, wiki):
         return f"the repository {wiki} would become the wiki of {name}"
@@ -69,12 +86,17 @@ def why_reserved(access: AccessState, writer: Who, name: RepositoryName) -> str:
     repository = RepositoryName(name.owner, name.name[: -len(WIKI_SUFFIX)])
     live = next(filter(access.lists.holder, access.spellings(repository.key)), None)
     # A deleted or renamed repository may get its name back.
-    is_own = is_admin(access, writer, RepoId(live)) if live else naming.is_free_for(access, repository, writer.holder)
+    is_own = (
+        is_admin(access, writer, RepoId(live))
+        if live
+        else naming.is_free_for(access, repository, writer.holder)
+    )
     return "" if is_own else f"the repository {name} would become the wiki of {repository}"
 
 
 def adopted(access: AccessState, name: RepositoryName) -> tuple[str, ...]:
-    """Returns the note for a repository that gets its name beside an existing wiki, which others may control."""
+    """Returns the note for a repository that gets its name beside an existing wiki, which others
+    may control."""
     wiki = wiki_of(access, str(name))
     if wiki is None:
         return ()
@@ -91,8 +113,9 @@ def adopted(access: AccessState, name: RepositoryName) -> tuple[str, ...]:
 def with_wikis(
     access: AccessState, who: Who, patch: Mapping[str, object], *, follow: bool
 ) -> tuple[Mapping[str, object], list[str]]:
-    """Adds to a patch what follows from it for wikis. What the patch itself says about a wiki takes precedence. Without
-    ``follow``, the patch stays as it is, and only a wiki that stays more visible is noted. Raises like ``edited``."""
+    """Adds to a patch what follows from it for wikis. What the patch itself says about a wiki takes
+    precedence. Without ``follow``, the patch stays as it is, and only a wiki that stays more
+    visible is noted. Raises like ``edited``."""
     pairs = {name: wiki for name in patch if "/" in name and (wiki := wiki_of(access, name))}
     if not pairs:
         return patch, []
@@ -103,8 +126,14 @@ def with_wikis(
         own = patch.get(wiki, {})
         if not isinstance(own, dict) or tag_of(wiki) in access.unreadable:
             continue
-        pair = _Pair(wiki, access.named(name), _after(access, changed, name), _after(access, changed, wiki))
-        wish = patch[name] if isinstance(patch[name], dict) else dict.fromkeys(("public", "archived", "grants"))
+        pair = _Pair(
+            wiki, access.named(name), _after(access, changed, name), _after(access, changed, wiki)
+        )
+        wish = (
+            patch[name]
+            if isinstance(patch[name], dict)
+            else dict.fromkeys(("public", "archived", "grants"))
+        )
         assert isinstance(wish, dict)
         found: list[Part] = []
         if {"public", "internal"} & wish.keys() and not {"public", "internal"} & own.keys():
@@ -140,7 +169,13 @@ def _visibility(pair: _Pair, *, follow: bool) -> Iterator[Part]:
     if follow and _VISIBILITIES.index(wanted) < _VISIBILITIES.index(own):
         yield patch_for(wanted), f"the wiki {pair.wiki} is now {wanted} too"
     elif wanted != own:
-        yield {}, f"the wiki {pair.wiki} stays {own}; an admin of it can run: gitquorum repo edit {pair.wiki} --{wanted}"
+        yield (
+            {},
+            (
+                f"the wiki {pair.wiki} stays {own}; an admin of it can run: "
+                f"gitquorum repo edit {pair.wiki} --{wanted}"
+            ),
+        )
 
 
 def _archived(pair: _Pair, *, allowed: bool) -> Iterator[Part]:
@@ -153,14 +188,19 @@ def _archived(pair: _Pair, *, allowed: bool) -> Iterator[Part]:
         yield {}, f"the wiki {pair.wiki} was not {state}, because you are not its admin"
 
 
-def _grants(access: AccessState, pair: _Pair, wish: Mapping[str, object] | None, *, allowed: bool) -> Iterator[Part]:
+def _grants(
+    access: AccessState, pair: _Pair, wish: Mapping[str, object] | None, *, allowed: bool
+) -> Iterator[Part]:
     if not allowed:
         yield {}, f"the roles on the wiki {pair.wiki} are unchanged, because you are not its admin"
         return
     lowered: dict[str, str | None] = {}
     lacking: dict[str, str | None] = {}
     for name in map(access.present_owner, pair.before.grants if wish is None else wish):
-        old, new, own = (_ROLES.index(access.role_among(each.grants, name)) for each in (pair.before, pair.after, pair.own))
+        old, new, own = (
+            _ROLES.index(access.role_among(each.grants, name))
+            for each in (pair.before, pair.after, pair.own)
+        )
         if new < own and (new < old or not new):
             lowered[name] = _ROLES[new]
         elif new > own:
@@ -169,20 +209,38 @@ def _grants(access: AccessState, pair: _Pair, wish: Mapping[str, object] | None,
         roles = _some([f"{name} {role or 'none'}" for name, role in lowered.items()])
         yield {"grants": lowered}, f"the grants on the wiki {pair.wiki} were lowered too: {roles}"
     if lacking:
-        commands = _some([f"gitquorum repo grant {pair.wiki} {name} {role}" for name, role in lacking.items()])
-        yield {}, f"the grant does not apply to the wiki {pair.wiki}; to give it there too, run: {commands}"
+        commands = _some(
+            [f"gitquorum repo grant {pair.wiki} {name} {role}" for name, role in lacking.items()]
+        )
+        yield (
+            {},
+            (
+                f"the grant does not apply to the wiki {pair.wiki}; to give it there too, run: "
+                f"{commands}"
+            ),
+        )
 
 
 def _some(items: list[str]) -> str:
-    return "; ".join(items[:SHOWN_MAX]) + (f"; and {len(items) - SHOWN_MAX} more" if len(items) > SHOWN_MAX else "")
+    return "; ".join(items[:SHOWN_MAX]) + (
+        f"; and {len(items) - SHOWN_MAX} more" if len(items) > SHOWN_MAX else ""
+    )
 
 
 # ---------------------------------------------------------------- names and the trash
 
 
-def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Followed:
-    """Like ``repository_edits.renamed``. The caller is an admin of both owners, and so of the wiki. The rename is refused if
-    the wiki cannot follow, because a wiki that stays behind would miss all later changes."""
+def renamed(
+    access: AccessState,
+    repository: RepoId,
+    name: RepositoryName,
+    step: Transition,
+    *,
+    keep_access: bool,
+) -> Followed:
+    """Like ``repository_edits.renamed``. The caller is an admin of both owners, and so of the wiki.
+    The rename is refused if the wiki cannot follow, because a wiki that stays behind would miss all
+    later changes."""
     tags = naming.renamed(access, repository, name, step, keep_access=keep_access)
     if not tags:
         return Followed(tags)
@@ -194,9 +252,13 @@ def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step:
     try:
         new = RepositoryName.new(f"{name}{WIKI_SUFFIX}")
     except NameRefused as error:
-        raise RecordRefused(f"the wiki {found} cannot be renamed too ({error}): choose a shorter name") from error
+        raise RecordRefused(
+            f"the wiki {found} cannot be renamed too ({error}): choose a shorter name"
+        ) from error
     tags |= naming.renamed(access.updated(tags), wiki, new, own_step, keep_access=keep_access)
-    return Followed(tags, (f"the wiki {own_step.previous} was renamed to {new} in the same way",), wiki)
+    return Followed(
+        tags, (f"the wiki {own_step.previous} was renamed to {new} in the same way",), wiki
+    )
 
 
 def deleted(access: AccessState, who: Who, repository: RepoId, step: Transition) -> Followed:
@@ -212,20 +274,31 @@ def deleted(access: AccessState, who: Who, repository: RepoId, step: Transition)
         return Followed(tags, (f"the wiki {found} was moved to the trash too",), wiki)
     patch, note = left_behind(access, step.previous, found)
     for name, record in edited(access, patch).items():
-        tags |= {tag_of(name): encode(record) if record else None} | naming.touched(access.lists, name)
+        tags |= {tag_of(name): encode(record) if record else None} | naming.touched(
+            access.lists, name
+        )
     return Followed(tags, (note,))
 
 
 def left_behind(access: AccessState, name: str, wiki: RepoId) -> tuple[dict[str, object], str]:
-    """Returns the patch and the note for a wiki that outlives its repository. The deletion of a private repository hides
-    nothing, so a failed import that removes its own new repository leaves an older namesake alone."""
-    hides = "private" not in (access.named(name.lower()).visibility, state := access.named(wiki).visibility)
+    """Returns the patch and the note for a wiki that outlives its repository. The deletion of a
+    private repository hides nothing, so a failed import that removes its own new repository leaves
+    an older namesake alone."""
+    hides = "private" not in (
+        access.named(name.lower()).visibility,
+        state := access.named(wiki).visibility,
+    )
     note = f"the wiki {wiki} was not deleted, and is {'now private' if hides else state}"
-    return {wiki: patch_for("private")} if hides else {}, f"{note}; an admin of it can run: gitquorum repo delete {wiki}"
+    return {
+        wiki: patch_for("private")
+    } if hides else {}, f"{note}; an admin of it can run: gitquorum repo delete {wiki}"
 
 
-def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition) -> Followed:
-    """Like ``repository_edits.undeleted``. The caller is an admin of the owner, and so of the wiki."""
+def undeleted(
+    access: AccessState, repository: RepoId, name: RepositoryName, step: Transition
+) -> Followed:
+    """Like ``repository_edits.undeleted``.
+    The caller is an admin of the owner, and so of the wiki."""
     tags = naming.undeleted(access, repository, name, step)
     wiki = trashed_with(access.lists, repository)
     if not wiki:
@@ -236,7 +309,15 @@ def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, ste
         tags |= naming.undeleted(access.updated(tags), wiki, new, own_step)
     except (NameRefused, NameTaken):
         command = f"gitquorum repo undelete --id {wiki} --as OWNER/NAME"
-        return Followed(tags, (f"the wiki stays in the trash, because it cannot be named {name}{WIKI_SUFFIX}; run: {command}",))
+        return Followed(
+            tags,
+            (
+                (
+                    f"the wiki stays in the trash, because it cannot be named {name}{WIKI_SUFFIX}; "
+                    f"run: {command}"
+                ),
+            ),
+        )
     return Followed(tags, (f"the wiki {new} was undeleted too",), wiki)
 
 
@@ -246,11 +327,15 @@ def purged(access: AccessState, repository: RepoId, step: Transition) -> Followe
     wiki = trashed_with(access.lists, repository)
     if not wiki:
         return Followed(tags)
-    return Followed(tags, (f"the wiki stays in the trash; to erase it too, run: gitquorum repo purge --id {wiki}",))
+    return Followed(
+        tags,
+        (f"the wiki stays in the trash; to erase it too, run: gitquorum repo purge --id {wiki}",),
+    )
 
 
 def trashed_with(lists: Lists, repository: RepoId) -> RepoId | None:
-    """Returns the id of the wiki that the same write has moved to the trash, if it is still there."""
+    """Returns the id of the wiki that the same write has moved to the trash, if it is still
+    there."""
     listing = lists.get(repository)
     if listing is None or listing.state != "trash":
         return None

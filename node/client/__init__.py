@@ -1,4 +1,5 @@
-"""A synchronous client of a cluster, shared by the commands, ``node.backup`` and ``node.importing``.
+"""A synchronous client of a cluster, shared by the commands, ``node.backup`` and
+``node.importing``.
 
 rest, writes    requests to a node, and the outcome of a write
 records         access records; ``patches`` and ``renames`` compute changes to them

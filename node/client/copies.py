@@ -11,9 +11,11 @@ from node.service.repositories.snapshot_reports import Copy, CopyPage
 TIMEOUT_S = 30.0
 
 
-def copies(url: str, wanted: Callable[[Copy], bool] = bool, /, **query: object) -> list[Copy] | None:
-    """Returns the ``wanted`` copies, or ``None`` if the cluster has no list of repositories. Raises ``CommandError`` and
-    ``NodeSilent``."""
+def copies(
+    url: str, wanted: Callable[[Copy], bool] = bool, /, **query: object
+) -> list[Copy] | None:
+    """Returns the ``wanted`` copies, or ``None`` if the cluster has no list of repositories. Raises
+    ``CommandError`` and ``NodeSilent``."""
     found = all_copies(url, **query)
     return None if found is None else list(filter(wanted, found))
 

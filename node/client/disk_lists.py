@@ -1,4 +1,5 @@
-"""Reads the names in ``gitquorum/access`` outside a running node. The list of repositories is built in a temporary file."""
+"""Reads the names in ``gitquorum/access`` outside a running node.
+The list of repositories is built in a temporary file."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
@@ -17,7 +18,8 @@ ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 
 def lists_of(tags: Iterable[tuple[RefName, Oid]], read: ReadBlobs) -> Lists:
-    """Reads the blobs one page at a time. A tag is skipped if the ``read`` callback does not return its blob."""
+    """Reads the blobs one page at a time.
+    A tag is skipped if the ``read`` callback does not return its blob."""
     lists = Lists(_Entries(Entry))
     rest = iter(tags)
     while page := dict(islice(rest, PAGE)):
@@ -27,7 +29,8 @@ def lists_of(tags: Iterable[tuple[RefName, Oid]], read: ReadBlobs) -> Lists:
 
 
 def renames_of(owners: Iterable[tuple[str, Oid]], read: ReadBlobs) -> dict[str, str]:
-    """Maps each former name among these accounts and groups to the present one. Unreadable records are skipped."""
+    """Maps each former name among these accounts and groups to the present one.
+    Unreadable records are skipped."""
     renames = dict[str, str]()
     rest = iter(owners)
     while page := dict(islice(rest, RECORDS_PAGE)):
@@ -45,6 +48,7 @@ class _Entries(DiskMap[str, Entry]):
         return super().get(key, default)
 
     def changed(self, changes: Mapping[str, Entry | None]) -> Self:
-        """Adds the entries in place. This is safe because ``lists_of`` never reuses an old version or deletes an entry."""
+        """Adds the entries in place.
+        This is safe because ``lists_of`` never reuses an old version or deletes an entry."""
         self.update((key, entry) for key, entry in changes.items() if entry is not None)
         return self

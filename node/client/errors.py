@@ -15,7 +15,8 @@ class Exit(IntEnum):
     NOT_FOUND = 3
     """No such node, repository or transaction."""
     UNAVAILABLE = 4
-    """No node answers, or no quorum was reached. The request certainly had no effect, so a retry is safe."""
+    """No node answers, or no quorum was reached.
+    The request certainly had no effect, so a retry is safe."""
     UNKNOWN = 5
     """The request was sent, but its outcome is not known yet. Query the transaction to find out."""
 

@@ -1,4 +1,5 @@
-"""Runs a short git command and collects its output. Imports and backups stream it instead (``sending/local.py``)."""
+"""Runs a short git command and collects its output.
+Imports and backups stream it instead (``sending/local.py``)."""
 
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -19,7 +20,8 @@ def run(
     environment: Mapping[str, str] | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> subprocess.CompletedProcess[str]:
-    """Runs ``git OPTIONS COMMAND ARGUMENTS`` with ``given`` as its input. The caller judges the exit code.
+    """Runs ``git OPTIONS COMMAND ARGUMENTS`` with ``given`` as its input. The caller judges the
+    exit code.
 
     Raises:
         CommandError: git cannot be started, or has not finished in time.
@@ -43,8 +45,11 @@ def run(
         raise CommandError(f"git {command} did not finish within {timeout_s:.0f} s") from error
 
 
-def settings_environment(given: list[tuple[str, str]], environ: Mapping[str, str]) -> dict[str, str]:
-    """Returns environment variables that append these git settings to those in ``environ``. The operation is idempotent."""
+def settings_environment(
+    given: list[tuple[str, str]], environ: Mapping[str, str]
+) -> dict[str, str]:
+    """Returns environment variables that append these git settings to those in ``environ``.
+    The operation is idempotent."""
     count = environ.get("GIT_CONFIG_COUNT", "")
     there = [
         (environ.get(f"GIT_CONFIG_KEY_{number}", ""), environ.get(f"GIT_CONFIG_VALUE_{number}", ""))

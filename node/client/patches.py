@@ -15,7 +15,8 @@ CLOSING = (
     ("archived", True),
     *((flag, None) for flag in ("admin", "public", "internal", "writers_create")),
 )
-"""The (field, value) pairs that can only revoke access. Other removals, such as of a rule or an expiry, often widen access."""
+"""The (field, value) pairs that can only revoke access.
+Other removals, such as of a rule or an expiry, often widen access."""
 GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
 """Removing a whole entry from one of these fields can revoke access, but never widen it."""
 
@@ -34,10 +35,15 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
     return patch
 
 
-def as_migrated(wanted: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
-    """Treats a hook of an earlier release as equal to the record that the cluster's migration has made of it."""
+def as_migrated(
+    wanted: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]
+) -> dict[str, ShownRecord]:
+    """Treats a hook of an earlier release as equal to the record that the cluster's migration has
+    made of it."""
     return {
-        name: present[name] if {"owned": present.get(name, {}).get("owned"), **record} == present.get(name) else record
+        name: present[name]
+        if {"owned": present.get(name, {}).get("owned"), **record} == present.get(name)
+        else record
         for name, record in wanted.items()
     }
 
@@ -45,9 +51,12 @@ def as_migrated(wanted: Mapping[str, ShownRecord], present: Mapping[str, ShownRe
 def possible_of(
     wanted: dict[str, ShownRecord], there: AbstractSet[str], removed: AbstractSet[str]
 ) -> tuple[dict[str, ShownRecord], list[str]]:
-    """Returns the records to import, and the names to skip. Missing repositories and removed accounts or groups are skipped."""
+    """Returns the records to import, and the names to skip.
+    Missing repositories and removed accounts or groups are skipped."""
     left_out = [name for name in wanted if name in removed or ("/" in name and name not in there)]
-    return {name: _without(each, removed) for name, each in wanted.items() if name not in left_out}, left_out
+    return {
+        name: _without(each, removed) for name, each in wanted.items() if name not in left_out
+    }, left_out
 
 
 def _without(record: ShownRecord, removed: AbstractSet[str]) -> ShownRecord:
@@ -61,28 +70,44 @@ def _without(record: ShownRecord, removed: AbstractSet[str]) -> ShownRecord:
     return result
 
 
-def rules_naming(rules: Mapping[str, Mapping[str, Any]], is_kept: Callable[[str], bool]) -> dict[str, Any]:
+def rules_naming(
+    rules: Mapping[str, Mapping[str, Any]], is_kept: Callable[[str], bool]
+) -> dict[str, Any]:
     """Returns protection rules without the roles, accounts and groups that are not kept."""
 
     def kept(names: list[str]) -> list[str]:
         return [name for name in names if name.startswith(CREDENTIAL_PREFIX) or is_kept(name)]
 
     return {
-        pattern: {field: kept(value) if field in NAME_LISTS else value for field, value in rule.items()}
+        pattern: {
+            field: kept(value) if field in NAME_LISTS else value for field, value in rule.items()
+        }
         for pattern, rule in rules.items()
     }
 
 
 def steps_of(patch: Patch, before: dict[str, ShownRecord]) -> list[Patch]:
-    """Splits a patch into ordered requests. Revocations come first, and each account precedes the records that mention it."""
+    """Splits a patch into ordered requests.
+    Revocations come first, and each account precedes the records that mention it."""
     ordered = dict(sorted(patch.items(), key=lambda item: _order(*item)))
     steps = list(portions(ordered, before))
     if len(steps) == 1:
         return steps
-    first = {name: taken for name, each in patch.items() if name in before and (taken := _revocations(each or {}))}
+    first = {
+        name: taken
+        for name, each in patch.items()
+        if name in before and (taken := _revocations(each or {}))
+    }
     # An owner's rules may name any account or group, so they come last.
-    last = {name: {"protect": each["protect"]} for name, each in patch.items() if "/" not in name and "protect" in (each or {})}
-    ordered |= {name: {field: value for field, value in patch[name].items() if field != "protect"} for name in last}
+    last = {
+        name: {"protect": each["protect"]}
+        for name, each in patch.items()
+        if "/" not in name and "protect" in (each or {})
+    }
+    ordered |= {
+        name: {field: value for field, value in patch[name].items() if field != "protect"}
+        for name in last
+    }
     return [*portions(first, before), *portions(ordered, before), *portions(last, before)]
 
 
@@ -92,14 +117,20 @@ def _revocations(patch: Patch) -> Patch:
     for name, value in patch.items():
         if (name, value) in CLOSING or (name in GIVING and value is None):
             taken[name] = value
-        elif name in GIVING and (gone := [label for label, entry in value.items() if entry is None]):
+        elif name in GIVING and (
+            gone := [label for label, entry in value.items() if entry is None]
+        ):
             taken[name] = dict.fromkeys(gone)
     return taken
 
 
 def as_stored(found: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
-    """Returns the records as a node would store them: validated, and without defaults. Raises ``RecordRefused``."""
-    return {name: json.loads(encode(decode(name, json.dumps(each).encode()))) for name, each in found.items()}
+    """Returns the records as a node would store them: validated, and without defaults.
+    Raises ``RecordRefused``."""
+    return {
+        name: json.loads(encode(decode(name, json.dumps(each).encode())))
+        for name, each in found.items()
+    }
 
 
 def _order(name: str, patch: Any) -> int:

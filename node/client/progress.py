@@ -35,7 +35,8 @@ _reporters: list[Reporter] = [Silent()]
 
 @contextmanager
 def reporting_requests_to(reporter: Reporter) -> Iterator[None]:
-    """In this context, the requests of all threads report their repeats and the renames they follow."""
+    """In this context, the requests of all threads report their repeats and the renames they
+    follow."""
     _reporters.append(reporter)
     try:
         yield

@@ -1,7 +1,8 @@
-"""Reads a node's answer to a push: report-status lines inside side-band packets (gitprotocol-pack(5)).
+"""Reads a node's answer to a push: report-status lines inside side-band packets
+(gitprotocol-pack(5)).
 
-The format has a sentence for each refused ref, and no code. The patterns here cover the sentences of every release. They are
-anchored, so that a user's text that a sentence quotes cannot match.
+The format has a sentence for each refused ref, and no code. The patterns here cover the sentences
+of every release. They are anchored, so that a user's text that a sentence quotes cannot match.
 """
 
 import re
@@ -16,9 +17,13 @@ from node.protocol.model.reasons import Reason, received
 REMARKS, FATAL = 2, 3
 """The side bands for progress messages, and for the error that ends an answer."""
 
-_UNKNOWN = re.compile(r"outcome unknown(: |, transaction \S+ .*?see \S*?(?P<path>/transactions/\S+)|, )")
+_UNKNOWN = re.compile(
+    r"outcome unknown(: |, transaction \S+ .*?see \S*?(?P<path>/transactions/\S+)|, )"
+)
 _TXN = re.compile(r"\b(?:tx|transaction) ([0-9A-Za-z][0-9A-Za-z._-]*)")
-_LACKS_OBJECTS = re.compile(r"(^|; )(missing necessary objects|did not receive expected object)| \(.*has now caught up")
+_LACKS_OBJECTS = re.compile(
+    r"(^|; )(missing necessary objects|did not receive expected object)| \(.*has now caught up"
+)
 
 
 class PushFailed(CommandError):
@@ -38,7 +43,8 @@ class PushFailed(CommandError):
 
 
 def read_report(read: Callable[[int], bytes], hear: Callable[[int, bytes], object]) -> bool:
-    """Returns whether the refs were written, or false if the report was cut short. Passes the other bands' packets to ``hear``.
+    """Returns whether the refs were written, or false if the report was cut short. Passes the other
+    bands' packets to ``hear``.
 
     Raises:
         PushFailed: for the first ref that has a reason of its own.
@@ -49,7 +55,9 @@ def read_report(read: Callable[[int], bytes], hear: Callable[[int, bytes], objec
             report += packet[1:]
         else:
             hear(packet[0], packet[1:])
-    lines = [packet.decode("utf-8", "replace").rstrip() for packet in _packets(BytesIO(report).read)]
+    lines = [
+        packet.decode("utf-8", "replace").rstrip() for packet in _packets(BytesIO(report).read)
+    ]
     refused = [line.removeprefix("ng ").partition(" ") for line in lines if line.startswith("ng ")]
     for ref, _, reason in refused:
         if reason != "atomic push failure":

@@ -1,4 +1,5 @@
-"""Reads the access records that the caller may edit, and changes them with merge patches (``node/access/edit.py``)."""
+"""Reads the access records that the caller may edit, and changes them with merge patches
+(``node/access/edit.py``)."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -25,7 +26,8 @@ REQUEST_BYTES_MAX = 48 * 1024
 PIECE_BYTES_MAX = 60 * 1024
 """A longer patch of one record is split, and so no longer atomic."""
 ENTRY_BYTES_MIN = 96
-"""This limits a piece to about 500 entries. Each is a ref update, and a busy node may not vote in time on many more."""
+"""This limits a piece to about 500 entries.
+Each is a ref update, and a busy node may not vote in time on many more."""
 TOUCHED_BYTES_MAX = 128 * 1024
 
 Patch = dict[str, Any]
@@ -40,16 +42,21 @@ def owner_name(text: str) -> OwnerId:
 
 
 def repository_key(text: str) -> RepoId:
-    """Parses a repository name, and returns the key of its access record. Raises ``CommandError`` (USAGE)."""
+    """Parses a repository name, and returns the key of its access record.
+    Raises ``CommandError`` (USAGE)."""
     return repository_name(text).key
 
 
 def records(url: str, only: str = "", *, entries: bool = True) -> dict[str, ShownRecord]:
-    """Returns all records that the caller may edit, by name. The node may omit the records other than ``only``, and without
-    ``entries`` also the members, grants and tokens."""
-    query = f"entries={ENTRIES_PER_PAGE if entries else 0}" + (f"&name={quote(only)}" if only else "")
+    """Returns all records that the caller may edit, by name. The node may omit the records other
+    than ``only``, and without ``entries`` also the members, grants and tokens."""
+    query = f"entries={ENTRIES_PER_PAGE if entries else 0}" + (
+        f"&name={quote(only)}" if only else ""
+    )
     found: dict[str, ShownRecord] = {}
-    for page in _pages(url, f"/access?limit={PAGE}", query, "access records cannot be read", AccessPage):
+    for page in _pages(
+        url, f"/access?limit={PAGE}", query, "access records cannot be read", AccessPage
+    ):
         for name, each in page["records"].items():
             if name in found:
                 _prepend_entries(cast("dict[str, Any]", found[name]), cast("dict[str, Any]", each))
@@ -65,17 +72,20 @@ def _prepend_entries(begun: dict[str, Any], rest: dict[str, Any]) -> None:
 
 
 def roles(url: str, repository: str, account: str = "") -> RepositoryAccess:
-    """Returns who has access to a repository. The node may omit the accounts other than ``account``."""
+    """Returns who has access to a repository.
+    The node may omit the accounts other than ``account``."""
     query = f"account={quote(account)}" if account else f"limit={PAGE}"
     pages = list(_pages(url, f"/repos/{repository}/access", query, repository, RepositoryAccess))
     found = RepositoryAccess(
-        repo_id=pages[0].get("repo_id", repository), access=[role for page in pages for role in page["access"]]
+        repo_id=pages[0].get("repo_id", repository),
+        access=[role for page in pages for role in page["access"]],
     )
     return found | {"account": pages[0].get("account") or account} if account else found
 
 
 def _pages(url: str, path: str, query: str, what: str, shape: type[Listing]) -> Iterator[Listing]:
-    """Yields the pages of a listing. Nodes before 0.5.0 refuse ``query``, and are asked without it."""
+    """Yields the pages of a listing.
+    Nodes before 0.5.0 refuse ``query``, and are asked without it."""
     longer = f"{path}{'&' if '?' in path else '?'}{query}"
     answer = get(url, longer)
     if answer.problem.get("type") == "/problems/invalid-request":
@@ -87,8 +97,8 @@ def _pages(url: str, path: str, query: str, what: str, shape: type[Listing]) -> 
 
 
 def record(url: str, name: str, *, entries: bool = True) -> ShownRecord:
-    """Returns the record of one account, group or repository, also by a former name. Raises ``CommandError`` if the caller may
-    not see it."""
+    """Returns the record of one account, group or repository, also by a former name. Raises
+    ``CommandError`` if the caller may not see it."""
     found = records(url, name, entries=entries).get(name)
     if found and (present := followed(name, found)) != name:
         return record(url, present, entries=entries)
@@ -98,15 +108,19 @@ def record(url: str, name: str, *, entries: bool = True) -> ShownRecord:
         who = get(url, "/whoami").body_as(WhoAmI)
         if who.get("account") == name:
             raise CommandError(
-                f"the token {who['name']} may only revoke itself; this command requires a token created with --may all"
+                f"the token {who['name']} may only revoke itself; "
+                "this command requires a token created with --may all"
             )
-        raise CommandError(f"{name} does not exist, or you need an admin's token to see it", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{name} does not exist, or you need an admin's token to see it", Exit.NOT_FOUND
+        )
     present = _present_name(url, name)  # the repository may have no record, or a new name
     return {} if present == name else records(url, present, entries=entries).get(present, {})
 
 
 def followed(name: str, found: ShownRecord) -> str:
-    """Returns the present name of the owner whose record this is, and tells the user if it was renamed."""
+    """Returns the present name of the owner whose record this is, and tells the user if it was
+    renamed."""
     if "renamed_to" in found:
         request_reporter().warning(f"{name} was renamed to {found['renamed_to']}")
     return found.get("renamed_to", name)
@@ -122,15 +136,20 @@ def _present_name(url: str, repository: str) -> str:
 
 
 def portions(patch: Patch, existing: Mapping[str, ShownRecord]) -> Iterator[Patch]:
-    """Splits a patch into consecutive requests, each of which is atomic. Every request stays within a node's limits: a body of
-    64 KiB, 500 records, and 256 KiB of changed records. A long list of members, grants or tokens takes several requests."""
+    """Splits a patch into consecutive requests, each of which is atomic. Every request stays within
+    a node's limits: a body of 64 KiB, 500 records, and 256 KiB of changed records. A long list of
+    members, grants or tokens takes several requests."""
     portion: Patch = {}
     asked = touched = 0
     for name, whole in patch.items():
         size = min(_length(existing.get(name, {})), RECORD_BYTES_MAX)
         for number, each in enumerate(_pieces(whole)):
             length = _length({name: each})
-            is_full = asked + length > REQUEST_BYTES_MAX or touched + size > TOUCHED_BYTES_MAX or len(portion) >= CHANGED_MAX
+            is_full = (
+                asked + length > REQUEST_BYTES_MAX
+                or touched + size > TOUCHED_BYTES_MAX
+                or len(portion) >= CHANGED_MAX
+            )
             if portion and (is_full or number):
                 yield portion
                 portion = {}
@@ -144,7 +163,8 @@ def portions(patch: Patch, existing: Mapping[str, ShownRecord]) -> Iterator[Patc
 
 
 def _pieces(patch: Patch | None) -> Iterator[Patch | None]:
-    """Splits one record's patch into requests. The first has all other settings, and removals precede other entries."""
+    """Splits one record's patch into requests.
+    The first has all other settings, and removals precede other entries."""
     if patch is None or _length(patch) <= PIECE_BYTES_MAX:
         yield patch
         return
@@ -164,10 +184,20 @@ def _pieces(patch: Patch | None) -> Iterator[Patch | None]:
 
 
 def is_begun(present: ShownRecord, wanted: ShownRecord) -> bool:
-    """Whether a record is exactly what some, but not all, of the requests that create ``wanted`` leave behind."""
+    """Whether a record is exactly what some, but not all, of the requests that create ``wanted``
+    leave behind."""
     written: Patch = {}
-    rules_follow = "kind" in wanted and "protect" in wanted  # ``transfer.steps_of`` writes an owner's rules last
-    pieces = list(_pieces({field: value for field, value in wanted.items() if not (rules_follow and field == "protect")}))
+    # ``transfer.steps_of`` writes an owner's rules last.
+    rules_follow = "kind" in wanted and "protect" in wanted
+    pieces = list(
+        _pieces(
+            {
+                field: value
+                for field, value in wanted.items()
+                if not (rules_follow and field == "protect")
+            }
+        )
+    )
     for piece in pieces if rules_follow else pieces[:-1]:
         for field, value in (piece or {}).items():
             written[field] = written[field] | value if field in written else value
@@ -181,9 +211,11 @@ def _length(value: object) -> int:
 
 
 def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
-    """Finds the valid tokens, keys and CI jobs that an account or token has created. Also returns lines that describe them.
+    """Finds the valid tokens, keys and CI jobs that an account or token has created. Also returns
+    lines that describe them.
 
-    The account's own tokens are omitted. If the lookup fails, the lines report the error, so that a revocation can go ahead."""
+    The account's own tokens are omitted. If the lookup fails, the lines report the error, so that a
+    revocation can go ahead."""
     try:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
@@ -207,7 +239,10 @@ def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
             if _is_by(job, who, renames):
                 found.append({"job": label, what: name})
                 commands.append(f"  gitquorum repo job {name} {label} --off")
-    return found, [f"{who} created these credentials, which are still valid; to revoke them:", *commands] if found else []
+    return found, [
+        f"{who} created these credentials, which are still valid; to revoke them:",
+        *commands,
+    ] if found else []
 
 
 def _is_by(held: ShownToken | ShownKey | ShownJob, who: str, renames: Mapping[str, str]) -> bool:
@@ -219,14 +254,26 @@ def _is_by(held: ShownToken | ShownKey | ShownJob, who: str, renames: Mapping[st
 
 def renames_in(records: Mapping[str, ShownRecord]) -> dict[str, str]:
     """Maps each former name of an account or a group to the present one."""
-    return {name: record["renamed_to"] for name, record in records.items() if "renamed_to" in record}
+    return {
+        name: record["renamed_to"] for name, record in records.items() if "renamed_to" in record
+    }
 
 
-def change(url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, wikis: bool = True, basis: str = "") -> bool:
-    """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts for error messages.
-    Without ``wikis``, the wikis of the patched repositories do not follow. A patch that was computed from a record needs a
-    ``basis``: see ``change_record``."""
-    return bool(applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis).get("changed"))
+def change(
+    url: str,
+    patch: Mapping[str, Any],
+    failed: str,
+    *,
+    check_with: str,
+    wikis: bool = True,
+    basis: str = "",
+) -> bool:
+    """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts
+    for error messages. Without ``wikis``, the wikis of the patched repositories do not follow. A
+    patch that was computed from a record needs a ``basis``: see ``change_record``."""
+    return bool(
+        applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis).get("changed")
+    )
 
 
 @linearizable_reads()
@@ -239,40 +286,64 @@ def change_record(
     *,
     check_with: str,
 ) -> tuple[ShownRecord, AccessChanged]:
-    """Reads a record, and applies the patch that is computed from it. Starts over if the entries that the patch depends on
-    have changed in between. Returns the record that was changed, and the node's answer."""
+    """Reads a record, and applies the patch that is computed from it. Starts over if the entries
+    that the patch depends on have changed in between. Returns the record that was changed, and the
+    node's answer."""
 
     def attempt() -> tuple[ShownRecord, AccessChanged]:
         patch = {name: patch_of(found := read())}
-        return found, applied(url, patch, failed, check_with=check_with, basis=basis_of(patch, lambda _: found))
+        return found, applied(
+            url, patch, failed, check_with=check_with, basis=basis_of(patch, lambda _: found)
+        )
 
     return redone(attempt)
 
 
 def applied(
-    url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, wikis: bool = True, basis: str = ""
+    url: str,
+    patch: Mapping[str, Any],
+    failed: str,
+    *,
+    check_with: str,
+    wikis: bool = True,
+    basis: str = "",
 ) -> AccessChanged:
-    """Like ``change``, but returns the answer. It lacks ``changes`` if the node is old, or the outcome had to be looked up."""
-    attempt = partial(write, url, "PATCH", body=dict(patch), check_with=check_with, if_committed={"changed": True}, basis=basis)
+    """Like ``change``, but returns the answer.
+    It lacks ``changes`` if the node is old, or the outcome had to be looked up."""
+    attempt = partial(
+        write,
+        url,
+        "PATCH",
+        body=dict(patch),
+        check_with=check_with,
+        if_committed={"changed": True},
+        basis=basis,
+    )
     try:
         answer = attempt("/access" if wikis else "/access?wikis=false")
     except Outdated as error:
         raise Outdated(f"{failed}: {error}") from error
-    if not wikis and answer.problem.get("type") == "/problems/invalid-request":  # nodes up to 0.5.0 refuse the parameter
+    # Nodes up to 0.5.0 refuse the parameter.
+    if not wikis and answer.problem.get("type") == "/problems/invalid-request":
         answer = attempt("/access")
     if answer.status == 404:
-        raise CommandError(f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND
+        )
     return settled(answer, failed, AccessChanged)
 
 
 def check_kind(url: str, name: str, kind: str) -> None:
-    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. Unlisted names are accepted,
-    so that an unreadable record can still be removed."""
+    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. Unlisted names are
+    accepted, so that an unreadable record can still be removed."""
     found = records(url, name, entries=False).get(name, {}).get("kind", kind)
     if found not in (kind, "removed"):
-        raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND
+        )
 
 
 def owned_by(url: str, owner: str) -> list[str]:
-    """Returns the repositories that an account or group owns. They may have been created before their owner was."""
+    """Returns the repositories that an account or group owns.
+    They may have been created before their owner was."""
     return [repo["repo_id"] for repo in each_listed(url, owner=owner)]

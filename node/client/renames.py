@@ -19,35 +19,59 @@ def steps(url: str, kind: str, old: str, new: str) -> Iterator[OwnerRenamed]:
     finished = False
     began = False
     while not finished:
-        answer = write(url, "POST", f"/-/owners/{old}/rename", {"to": new}, check_with=command, timeout_s=REQUEST_S)
+        answer = write(
+            url,
+            "POST",
+            f"/-/owners/{old}/rename",
+            {"to": new},
+            check_with=command,
+            timeout_s=REQUEST_S,
+        )
         is_refusal = not began and answer.status < 500
         yield (
             step := settled(
-                answer, f"cannot rename {old}" if is_refusal else f"not finished (to resume: {command})", OwnerRenamed
+                answer,
+                f"cannot rename {old}" if is_refusal else f"not finished (to resume: {command})",
+                OwnerRenamed,
             )
         )
         finished = step["finished"]
         began = True
 
 
-def renames_missing_from(present: Mapping[str, ShownRecord], saved: Mapping[str, ShownRecord]) -> list[tuple[str, str, str]]:
+def renames_missing_from(
+    present: Mapping[str, ShownRecord], saved: Mapping[str, ShownRecord]
+) -> list[tuple[str, str, str]]:
     """Returns the (kind, old, new) of each saved rename whose owner still has its old name."""
     kinds = {old: present[old]["kind"] for old in renames_in(saved) if old in present}
-    found = ((kind, old, saved[old]["renamed_to"]) for old, kind in kinds.items() if kind != "removed")
+    found = (
+        (kind, old, saved[old]["renamed_to"]) for old, kind in kinds.items() if kind != "removed"
+    )
     return [(kind, old, new) for kind, old, new in found if new not in present]
 
 
-def without_reversed(present: Mapping[str, ShownRecord], saved: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
-    """Omits the former names to which their owners have returned in ``saved``, so that those renames count as missing."""
+def without_reversed(
+    present: Mapping[str, ShownRecord], saved: Mapping[str, ShownRecord]
+) -> dict[str, ShownRecord]:
+    """Omits the former names to which their owners have returned in ``saved``, so that those
+    renames count as missing."""
     earlier = renames_in(saved)
-    return {name: record for name, record in present.items() if earlier.get(record.get("renamed_to", "")) != name}
+    return {
+        name: record
+        for name, record in present.items()
+        if earlier.get(record.get("renamed_to", "")) != name
+    }
 
 
-def in_present_names(saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
-    """Rewrites saved records to use the names that their accounts and groups have now. Repositories keep their names."""
+def in_present_names(
+    saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]
+) -> dict[str, ShownRecord]:
+    """Rewrites saved records to use the names that their accounts and groups have now.
+    Repositories keep their names."""
     earlier = renames_in(saved)
     living = {name for name, record in saved.items() if record.get("kind") in ("user", "group")}
-    later = {old: new for old, new in renames_in(present).items() if not {old, new} <= living}  # those are two owners
+    # Those are two owners.
+    later = {old: new for old, new in renames_in(present).items() if not {old, new} <= living}
 
     def name_of(name: str) -> str:
         then = earlier.get(name, name)
@@ -56,7 +80,13 @@ def in_present_names(saved: Mapping[str, ShownRecord], present: Mapping[str, Sho
     if not (earlier or later):
         return dict(saved)
     result = {
-        name_of(name): cast("ShownRecord", with_names(record, name_of)) for name, record in saved.items() if name not in earlier
+        name_of(name): cast("ShownRecord", with_names(record, name_of))
+        for name, record in saved.items()
+        if name not in earlier
     }
     former = {name: name_of(name) for name in (*earlier, *later)}
-    return {old: ShownRecord(kind="removed", renamed_to=new) for old, new in former.items() if new in result} | result
+    return {
+        old: ShownRecord(kind="removed", renamed_to=new)
+        for old, new in former.items()
+        if new in result
+    } | result

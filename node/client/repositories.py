@@ -19,29 +19,42 @@ Name = TypeVar("Name")
 
 
 def format_field(object_format: ObjectFormat | None) -> dict[str, str]:
-    """Returns the request field for a new repository's format. It is sent only if needed, as nodes up to 0.3.0 reject it."""
+    """Returns the request field for a new repository's format.
+    It is sent only if needed, as nodes up to 0.3.0 reject it."""
     return {"object_format": object_format.value} if object_format else {}
 
 
 def format_in(repository: Repository) -> ObjectFormat:
-    """Returns the object format in a node's description of a repository. Nodes up to 0.3.0 have only SHA-1 repositories."""
+    """Returns the object format in a node's description of a repository.
+    Nodes up to 0.3.0 have only SHA-1 repositories."""
     return ObjectFormat(repository.get("object_format", ObjectFormat.SHA1.value))
 
 
 def each_listed(url: str, owner: str = "", cursor: str = "") -> Iterator[Listed]:
-    """Yields repositories, with one page in memory. ``owner`` is lower case. Raises ``CommandError`` and ``NodeSilent``."""
-    for page, prefix in pages_of_owner(url, "/repos", "repositories cannot be listed", RepositoryPage, owner, cursor):
-        yield from (each for each in page.get("repositories", ()) if each["repo_id"].lower().startswith(prefix))
+    """Yields repositories, with one page in memory. ``owner`` is lower case.
+    Raises ``CommandError`` and ``NodeSilent``."""
+    for page, prefix in pages_of_owner(
+        url, "/repos", "repositories cannot be listed", RepositoryPage, owner, cursor
+    ):
+        yield from (
+            each
+            for each in page.get("repositories", ())
+            if each["repo_id"].lower().startswith(prefix)
+        )
 
 
 def pages_of_owner(
     url: str, path: str, failed: str, shape: type[Body], owner: str, cursor: str | None = ""
 ) -> Iterator[tuple[Body, str]]:
-    """Yields each page with the prefix by which its names must still be filtered. The node's own filter follows a rename."""
-    query: dict[str, object] = {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
+    """Yields each page with the prefix by which its names must still be filtered.
+    The node's own filter follows a rename."""
+    query: dict[str, object] = (
+        {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
+    )
     while True:
         answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")
-        if answer.status == 422 and query.pop("owner", None):  # releases before 0.4.0 cannot filter by owner
+        # Releases before 0.4.0 cannot filter by owner.
+        if answer.status == 422 and query.pop("owner", None):
             continue
         yield answer.require(failed, shape), f"{owner}/" if owner and "owner" not in query else ""
         cursor = answer.body_as(Page).get("next")
@@ -75,7 +88,8 @@ def parsed_name(parse: Callable[[str], Name], text: str) -> Name:
 
 
 def present_name(url: str, name: str) -> str:
-    """Follows a repository's renames. Returns ``name`` itself if the node does not show such a repository."""
+    """Follows a repository's renames.
+    Returns ``name`` itself if the node does not show such a repository."""
     return get(url, path_of(repository_name(name))).body_as(Repository).get("repo_id", name)
 
 

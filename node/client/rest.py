@@ -1,12 +1,14 @@
-"""The synchronous HTTP client for the nodes of a cluster. ``request`` exchanges JSON, and ``Connection`` streams any body.
+"""The synchronous HTTP client for the nodes of a cluster. ``request`` exchanges JSON, and
+``Connection`` streams any body.
 
-It ignores proxy settings in the environment, and follows no redirect. It uses only the standard library, because importing an
-HTTP package would slow down every short command.
+It ignores proxy settings in the environment, and follows no redirect. It uses only the standard
+library, because importing an HTTP package would slow down every short command.
 
-A request waits for as long as its node is alive (``patient_response.py``), and is repeated if that is safe (``repeating``).
+A request waits for as long as its node is alive (``patient_response.py``), and is repeated if that
+is safe (``repeating``).
 
-All requests of a command have the same caller, whose wallet (``credential_store.py``) supplies the secret for each address.
-Without a wallet, as in tests of an open cluster, no credential is sent.
+All requests of a command have the same caller, whose wallet (``credential_store.py``) supplies the
+secret for each address. Without a wallet, as in tests of an open cluster, no credential is sent.
 """
 
 import json
@@ -33,15 +35,18 @@ from node.protocol.model.reasons import Reason
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 BLOCK_BYTES = 256 * 1024
 TIMEOUT_S = 10.0
-"""After this much silence, the client checks whether the node is alive. A request with a shorter timeout is a probe, which
-is neither extended nor repeated."""
+"""After this much silence, the client checks whether the node is alive. A request with a shorter
+timeout is a probe, which is neither extended nor repeated."""
 PROBE_S = 2.0
 
 IDEMPOTENT = ("GET", "PUT", "PATCH")
 """Every PATCH of the API sets values."""
 GATEWAY_ERRORS = (502, 504)
-"""A proxy or a forwarding node sends these if it has passed a request on and got no answer. The request may take effect."""
-_WITHOUT_EFFECT = tuple(f"/problems/{slug}" for slug in ("quorum-not-reached", "busy", "access-unknown", "not-ready"))
+"""A proxy or a forwarding node sends these if it has passed a request on and got no answer.
+The request may take effect."""
+_WITHOUT_EFFECT = tuple(
+    f"/problems/{slug}" for slug in ("quorum-not-reached", "busy", "access-unknown", "not-ready")
+)
 """Another 503 may hide a write whose outcome is unknown."""
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
@@ -78,15 +83,16 @@ def acting_with(wallet: Secrets) -> Iterator[None]:
 
 
 _default_headers: list[Mapping[str, str]] = [{}]
-"""A stack of headers. Requests of all threads send the top ones, unless they have their own values."""
+"""A stack of headers.
+Requests of all threads send the top ones, unless they have their own values."""
 
 
 @contextmanager
 def linearizable_reads() -> Iterator[None]:
     """Decorates a command that decides from its reads what to write, or that nothing is left to do.
 
-    A majority must confirm those reads, whatever the node's default is. Writes carry the header too, so that they go to
-    the repository that was read, and never to its outpost."""
+    A majority must confirm those reads, whatever the node's default is. Writes carry the header
+    too, so that they go to the repository that was read, and never to its outpost."""
     _default_headers.append(LINEARIZABLE)
     try:
         yield
@@ -95,7 +101,8 @@ def linearizable_reads() -> Iterator[None]:
 
 
 def authorization(url: str, *, own: bool = False) -> dict[str, str]:
-    """Returns the Authorization header for ``url``. ``own=True`` selects the user's token instead of an operator's secret."""
+    """Returns the Authorization header for ``url``.
+    ``own=True`` selects the user's token instead of an operator's secret."""
     if not _wallet:
         return {}
     secret = _wallet[-1].own(url) if own else _wallet[-1].secret(url)
@@ -103,7 +110,8 @@ def authorization(url: str, *, own: bool = False) -> dict[str, str]:
 
 
 class NodeSilent(Exception):
-    """The node refused the connection or timed out. ``sent`` is true if the node may have received the request."""
+    """The node refused the connection or timed out.
+    ``sent`` is true if the node may have received the request."""
 
     def __init__(self, message: str, *, sent: bool) -> None:
         super().__init__(message)
@@ -111,7 +119,8 @@ class NodeSilent(Exception):
 
     @property
     def tls_failed(self) -> bool:
-        """Whether the failure was a TLS error. In that case the node is already running, so starting it would not help."""
+        """Whether the failure was a TLS error.
+        In that case the node is already running, so starting it would not help."""
         return isinstance(self.__cause__, SSLError)
 
     @property
@@ -121,7 +130,8 @@ class NodeSilent(Exception):
 
 @dataclass(frozen=True, slots=True)
 class NodeAnswer:
-    """Status and decoded JSON body (``{}`` if there is none). ``body_as`` and ``require`` give the body its type."""
+    """Status and decoded JSON body (``{}`` if there is none).
+    ``body_as`` and ``require`` give the body its type."""
 
     status: int
     body: object
@@ -146,13 +156,19 @@ class NodeAnswer:
     def reason(self) -> str:
         """The human-readable reason in a problem document."""
         if isinstance(self.body, dict):
-            said = self.body.get("detail") or self.body.get("problem") or self.body.get("title") or self.body.get("message")
+            said = (
+                self.body.get("detail")
+                or self.body.get("problem")
+                or self.body.get("title")
+                or self.body.get("message")
+            )
             if said:
                 return str(said)
         return f"HTTP {self.status}"
 
     def body_as(self, shape: type[Body]) -> Body:
-        """Returns the body as the type that its route sends. Nothing is checked: after an error, all fields are absent."""
+        """Returns the body as the type that its route sends.
+        Nothing is checked: after an error, all fields are absent."""
         return cast("Body", self.body if isinstance(self.body, dict) else {})
 
     @overload
@@ -160,7 +176,8 @@ class NodeAnswer:
     @overload
     def require(self, what: str, shape: type[Body]) -> Body: ...
     def require(self, what: str, shape: type = object) -> object:
-        """Returns the body of a successful answer. Otherwise, raises a ``CommandError`` that starts with ``what``."""
+        """Returns the body of a successful answer.
+        Otherwise, raises a ``CommandError`` that starts with ``what``."""
         if not self.ok:
             raise refuse(self, what)
         return self.body
@@ -177,21 +194,28 @@ def request(
     unknown: bool = False,
     verify: bool = True,
 ) -> NodeAnswer:
-    """Sends a request. ``unknown=True`` sends it anonymously. ``verify=False`` also sends no credential, and accepts any
-    certificate. Use that mode only for messages that are signed and encrypted.
+    """Sends a request. ``unknown=True`` sends it anonymously. ``verify=False`` also sends no
+    credential, and accepts any certificate. Use that mode only for messages that are signed and
+    encrypted.
 
     Raises:
         NodeSilent: there was no answer.
     """
     payload = None if body is None else json.dumps(body).encode()
-    given = {"Accept": "application/json", **({"Content-Type": "application/json"} if body is not None else {})}
+    given = {
+        "Accept": "application/json",
+        **({"Content-Type": "application/json"} if body is not None else {}),
+    }
 
     def send() -> NodeAnswer:
         who = {} if unknown or not verify else authorization(base_url)
         with (
             closing(Connection(base_url, timeout_s, verify=verify)) as connection,
             connection.request(
-                method, path, {"User-Agent": "gitquorum", **given, **who, **(headers or {})}, payload
+                method,
+                path,
+                {"User-Agent": "gitquorum", **given, **who, **(headers or {})},
+                payload,
             ) as response,
         ):
             return response.answer()
@@ -202,9 +226,12 @@ def request(
     return repeating(send, repeats, idempotent=method in IDEMPOTENT, if_lost=method == "GET")
 
 
-def repeating(send: Callable[[], NodeAnswer], repeats: Repeats, *, idempotent: bool, if_lost: bool = False) -> NodeAnswer:
-    """Calls ``send`` again after a transient refusal, if the request is ``idempotent`` or has certainly had no effect. With
-    ``if_lost``, it also does so if the answer was lost, but not after a timeout. Returns or raises the last result."""
+def repeating(
+    send: Callable[[], NodeAnswer], repeats: Repeats, *, idempotent: bool, if_lost: bool = False
+) -> NodeAnswer:
+    """Calls ``send`` again after a transient refusal, if the request is ``idempotent`` or has
+    certainly had no effect. With ``if_lost``, it also does so if the answer was lost, but not after
+    a timeout. Returns or raises the last result."""
     while True:
         try:
             answer = send()
@@ -212,17 +239,23 @@ def repeating(send: Callable[[], NodeAnswer], repeats: Repeats, *, idempotent: b
             if not if_lost or error.timed_out or not repeats.again(str(error)):
                 raise
             continue
-        is_safe = idempotent or answer.status == 429 or answer.problem.get("type") in _WITHOUT_EFFECT
+        is_safe = (
+            idempotent or answer.status == 429 or answer.problem.get("type") in _WITHOUT_EFFECT
+        )
         is_due = (answer.is_transient and is_safe) or (if_lost and answer.status in GATEWAY_ERRORS)
         if not is_due or not repeats.again(answer.reason, answer.retry_after_s or 0):
             return answer
 
 
 def has_quorum(base_url: str, *, verify: bool = True) -> bool:
-    """Whether the node serves clients, and reaches enough nodes for a write. If not, a repeat would only delay the error."""
+    """Whether the node serves clients, and reaches enough nodes for a write.
+    If not, a repeat would only delay the error."""
     with suppress(NodeSilent):
-        probe = request(base_url, "GET", "/readyz?role=write", timeout_s=PROBE_S, unknown=True, verify=verify)
-        return probe.ok or probe.problem.get("code") == Reason.DISK_FULL.value  # such a node forwards its writes
+        probe = request(
+            base_url, "GET", "/readyz?role=write", timeout_s=PROBE_S, unknown=True, verify=verify
+        )
+        # Such a node forwards its writes.
+        return probe.ok or probe.problem.get("code") == Reason.DISK_FULL.value
     return False
 
 
@@ -233,7 +266,8 @@ def _is_alive(base_url: str, verify: bool) -> bool:
 
 
 class Connection:
-    """A connection to one node that reopens when needed. The timeout applies to each step, not to a whole transfer."""
+    """A connection to one node that reopens when needed.
+    The timeout applies to each step, not to a whole transfer."""
 
     def __init__(self, url: str, timeout_s: float, *, verify: bool = True) -> None:
         self._url = url
@@ -243,9 +277,14 @@ class Connection:
 
     @contextmanager
     def request(
-        self, method: str, path: str, headers: Mapping[str, str], body: bytes | Iterable[bytes] | None = None
+        self,
+        method: str,
+        path: str,
+        headers: Mapping[str, str],
+        body: bytes | Iterable[bytes] | None = None,
     ) -> Iterator["Response"]:
-        """Yields the unread response, or raises ``NodeSilent``. The connection stays open if the whole body is read."""
+        """Yields the unread response, or raises ``NodeSilent``.
+        The connection stays open if the whole body is read."""
         http = self._http
         reusable = False
         headers = {**_default_headers[-1], **headers}
@@ -255,7 +294,8 @@ class Connection:
                     http.close()
                     http.connect()
             with _network_errors(self._url):
-                with suppress(BrokenPipeError, ConnectionResetError):  # the server may refuse before it has read the body
+                # The server may refuse before it has read the body.
+                with suppress(BrokenPipeError, ConnectionResetError):
                     http.request(method, urlsplit(self._url).path.rstrip("/") + path, body, headers)
                 response = http.getresponse()
             with response:
@@ -279,7 +319,8 @@ class Response:
         self._response = response
 
     def read(self, size: int | None = None, /) -> bytes:
-        """With ``size``, a body that ends before its ``Content-Length`` only causes a short read. See ``check_complete``."""
+        """With ``size``, a body that ends before its ``Content-Length`` only causes a short read.
+        See ``check_complete``."""
         with _network_errors(self._url):
             return self._response.read(size)
 
@@ -293,7 +334,13 @@ class Response:
 
     def answer(self) -> NodeAnswer:
         body = _decode(self.read(ANSWER_BYTES_MAX + 1))
-        return NodeAnswer(self.status, body, self.headers.get("Location"), self.headers.get("Link"), self.retry_after_s)
+        return NodeAnswer(
+            self.status,
+            body,
+            self.headers.get("Location"),
+            self.headers.get("Link"),
+            self.retry_after_s,
+        )
 
     @property
     def retry_after_s(self) -> int | None:
@@ -307,11 +354,20 @@ def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HT
         if verify:
             tls = trust.tls_context(base_url)
         else:
-            from node.crypto.tls import unverified_context  # a top-level import would slow down every command
+            # A top-level import would slow down every command.
+            from node.crypto.tls import unverified_context
 
             tls = unverified_context()
-        return HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=timeout_s, context=tls, blocksize=BLOCK_BYTES)
-    return HTTPConnection(parts.hostname or "", parts.port or 80, timeout=timeout_s, blocksize=BLOCK_BYTES)
+        return HTTPSConnection(
+            parts.hostname or "",
+            parts.port or 443,
+            timeout=timeout_s,
+            context=tls,
+            blocksize=BLOCK_BYTES,
+        )
+    return HTTPConnection(
+        parts.hostname or "", parts.port or 80, timeout=timeout_s, blocksize=BLOCK_BYTES
+    )
 
 
 def _closed_by_peer(idle: socket) -> bool:
@@ -323,7 +379,8 @@ def _closed_by_peer(idle: socket) -> bool:
 
 @contextmanager
 def _network_errors(base_url: str, *, sent: bool = True) -> Iterator[None]:
-    """Converts network errors to ``NodeSilent``. They would otherwise look like disk errors, as both are ``OSError``."""
+    """Converts network errors to ``NodeSilent``.
+    They would otherwise look like disk errors, as both are ``OSError``."""
     try:
         yield
     except (OSError, HTTPException) as error:
@@ -350,32 +407,43 @@ def _plain(error: Exception) -> str:
         return "nothing listens there"
     if isinstance(error, SSLCertVerificationError):
         return (
-            f"its certificate is not accepted: {error.verify_message}; for a private CA, use SSL_CERT_FILE or login --ca-file"
+            f"its certificate is not accepted: {error.verify_message}; for a private CA, "
+            "use SSL_CERT_FILE or login --ca-file"
         )
     return str(error) or type(error).__name__
 
 
-def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool = False) -> NodeAnswer:
-    """Sends a GET. With ``local``, the node answers without consulting a majority, so the result may be stale."""
+def get(
+    base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool = False
+) -> NodeAnswer:
+    """Sends a GET. With ``local``, the node answers without consulting a majority, so the result
+    may be stale."""
     return request(base_url, "GET", path, headers=LOCAL if local else None, timeout_s=timeout_s)
 
 
-def get_pages(base_url: str, path: str, what: str, shape: type[Paged], cursor_query: str = "&cursor=") -> Iterator[Paged]:
-    """Yields the pages of a listing. Each later page is requested with ``cursor_query`` and the cursor after ``path``."""
+def get_pages(
+    base_url: str, path: str, what: str, shape: type[Paged], cursor_query: str = "&cursor="
+) -> Iterator[Paged]:
+    """Yields the pages of a listing.
+    Each later page is requested with ``cursor_query`` and the cursor after ``path``."""
     yield (page := get(base_url, path).require(what, shape))
     while page["next"] is not None:
-        yield (page := get(base_url, path + cursor_query + quote(page["next"])).require(what, shape))
+        yield (
+            page := get(base_url, path + cursor_query + quote(page["next"])).require(what, shape)
+        )
 
 
 def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:
-    """Like ``get``, but also works on a half-restored repository. ``path`` must have a query string. Older nodes reject
-    ``incomplete=true``, so that parameter is added only after a 409 response."""
+    """Like ``get``, but also works on a half-restored repository. ``path`` must have a query
+    string. Older nodes reject ``incomplete=true``, so that parameter is added only after a 409
+    response."""
     answer = get(base_url, path, local=local)
     return get(base_url, f"{path}&incomplete=true", local=local) if answer.status == 409 else answer
 
 
 def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
-    """Applies the function to all items in parallel, and returns the results in the order of the items."""
+    """Applies the function to all items in parallel, and returns the results in the order of the
+    items."""
     if not items:
         return []
     with ThreadPoolExecutor(max_workers=min(16, len(items))) as pool:
@@ -383,13 +451,18 @@ def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Resul
 
 
 def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool = True) -> str:
-    """Returns the first node that answers. ``local`` is true if the nodes belong to a cluster started by ``gitquorum up``.
+    """Returns the first node that answers. ``local`` is true if the nodes belong to a cluster
+    started by ``gitquorum up``.
 
     Raises:
         CommandError: UNAVAILABLE.
     """
     asked = list(urls)
-    advice = "start the cluster with: gitquorum up" if local else "check the network, and that the nodes are running"
+    advice = (
+        "start the cluster with: gitquorum up"
+        if local
+        else "check the network, and that the nodes are running"
+    )
     reason = f"no node answers ({', '.join(asked)}); {advice}"
     for url in asked:
         try:
@@ -403,16 +476,23 @@ def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool 
 
 def not_a_node(url: str, answer: NodeAnswer) -> CommandError:
     found = f"it redirects to {answer.location}" if answer.location else f"HTTP {answer.status}"
-    return CommandError(f"no gitquorum node answers at {url} ({found}); check the URL and its path", Exit.UNAVAILABLE)
+    return CommandError(
+        f"no gitquorum node answers at {url} ({found}); check the URL and its path",
+        Exit.UNAVAILABLE,
+    )
 
 
 def refuse(answer: NodeAnswer, what: str) -> CommandError:
-    """Converts an error response to a ``CommandError``. The HTTP status determines the exit code."""
+    """Converts an error response to a ``CommandError``.
+    The HTTP status determines the exit code."""
     codes = {404: Exit.NOT_FOUND, 410: Exit.NOT_FOUND, 422: Exit.USAGE, 400: Exit.USAGE}
-    code = codes.get(answer.status, Exit.UNAVAILABLE if answer.status in (429, 503, 504) else Exit.FAILED)
+    code = codes.get(
+        answer.status, Exit.UNAVAILABLE if answer.status in (429, 503, 504) else Exit.FAILED
+    )
     said = answer.reason
     if answer.status == 401:
         said = f"{said} {WHERE_TOKENS_ARE}"
     elif answer.status == 404 and answer.problem.get("title", said) != said:
-        said = f"{answer.problem['title']}. {said}"  # include the title, because the reason may not state the cause
+        # Include the title, because the reason may not state the cause.
+        said = f"{answer.problem['title']}. {said}"
     return CommandError(f"{what}: {said}", code)

@@ -43,7 +43,10 @@ class Login:
 
 
 def folder() -> Path:
-    return Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")).absolute() / "gitquorum"
+    return (
+        Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")).absolute()
+        / "gitquorum"
+    )
 
 
 def logins() -> list[Login]:
@@ -53,7 +56,9 @@ def logins() -> list[Login]:
     except OSError:  # a service account's home directory may be missing or belong to another user
         return []
     except (ValueError, KeyError, TypeError) as error:
-        raise CommandError(f"{file} is damaged; rename it, then run: gitquorum login URL") from error
+        raise CommandError(
+            f"{file} is damaged; rename it, then run: gitquorum login URL"
+        ) from error
 
 
 def find(url: str | None = None) -> Login | None:
@@ -62,7 +67,8 @@ def find(url: str | None = None) -> Login | None:
 
 
 def save(login: Login, user: str, token: str, ca: str) -> None:
-    """Saves the login and makes it the default. Any existing login with one of the same URLs is replaced."""
+    """Saves the login and makes it the default.
+    Any existing login with one of the same URLs is replaced."""
     folder().mkdir(mode=0o700, parents=True, exist_ok=True)
     write_private_text(login.credential_file, f"username={user}\npassword={token}\n")
     if ca:
@@ -75,9 +81,12 @@ def remove(login: Login) -> None:
 
 
 def configure_git() -> str:
-    """Makes the global git configuration include ``gitconfig`` only while a login exists. Returns any error message."""
+    """Makes the global git configuration include ``gitconfig`` only while a login exists.
+    Returns any error message."""
     path = str(folder() / "gitconfig")
-    action = ["--replace-all", "include.path", path] if logins() else ["--unset-all", "include.path"]
+    action = (
+        ["--replace-all", "include.path", path] if logins() else ["--unset-all", "include.path"]
+    )
     try:
         done = git.run("config", "--global", "--fixed-value", *action, path)
     except CommandError as error:
@@ -90,16 +99,29 @@ def _keep(kept: Sequence[Login]) -> None:
         if all(old.urls[0] != each.urls[0] for each in kept):
             old.credential_file.unlink(missing_ok=True)
             old.ca_file.unlink(missing_ok=True)
-    write_private_text(folder() / "gitconfig", "# Written by gitquorum login.\n" + "".join(map(_git_settings, kept)))
-    write_private_text(folder() / "logins.json", json.dumps([{"urls": each.urls} for each in kept], indent=2) + "\n")
+    write_private_text(
+        folder() / "gitconfig",
+        "# Written by gitquorum login.\n" + "".join(map(_git_settings, kept)),
+    )
+    write_private_text(
+        folder() / "logins.json",
+        json.dumps([{"urls": each.urls} for each in kept], indent=2) + "\n",
+    )
 
 
 def _git_settings(login: Login) -> str:
-    """The empty helper disables the user's other helpers, which could offer an old token or keep this token after a logout."""
+    """The empty helper disables the user's other helpers, which could offer an old token or keep
+    this token after a logout."""
     helper = f'!f() {{ test "$1" != get || cat {shlex.quote(str(login.credential_file))}; }}; f'
-    sections = [f"[credential {_quoted(url)}]\n\thelper =\n\thelper = {_quoted(helper)}\n" for url in login.urls]
+    sections = [
+        f"[credential {_quoted(url)}]\n\thelper =\n\thelper = {_quoted(helper)}\n"
+        for url in login.urls
+    ]
     if login.ca_file.exists():
-        sections += [f"[http {_quoted(url)}]\n\tsslCAInfo = {_quoted(str(login.ca_file))}\n" for url in login.urls]
+        sections += [
+            f"[http {_quoted(url)}]\n\tsslCAInfo = {_quoted(str(login.ca_file))}\n"
+            for url in login.urls
+        ]
     return "".join(sections)
 
 
@@ -111,5 +133,7 @@ def clean_token(text: str, source: str) -> str:
     """Strips the byte order mark and whitespace that an editor may have added to a token file."""
     token = text.removeprefix("\ufeff").strip()
     if not (token.isascii() and token.isprintable()):
-        raise CommandError(f"{source} is not a token (invalid characters): copy the token again", Exit.USAGE)
+        raise CommandError(
+            f"{source} is not a token (invalid characters): copy the token again", Exit.USAGE
+        )
     return token

@@ -12,11 +12,19 @@ def command_for(address: str) -> str:
     return f"gitquorum tx show {txn}" + (f" --repo {repo} --base {base}" if repo else "")
 
 
-def address_parts(address: str, repo: str | None, base: int | None) -> tuple[str, str | None, int | None]:
+def address_parts(
+    address: str, repo: str | None, base: int | None
+) -> tuple[str, str | None, int | None]:
     path, _, query = address.partition("?")
     named = dict(parse_qsl(query))
     if "repo" in named and base is None and not re.fullmatch("[0-9]{1,16}", named.get("base", "")):
         raise CommandError(
-            "the URL has no base parameter; put the URL in quotes, so that the shell does not cut it at the &", Exit.USAGE
+            "the URL has no base parameter; put the URL in quotes, "
+            "so that the shell does not cut it at the &",
+            Exit.USAGE,
         )
-    return path.rpartition("/")[2], repo or named.get("repo"), int(named["base"]) if base is None and "repo" in named else base
+    return (
+        path.rpartition("/")[2],
+        repo or named.get("repo"),
+        int(named["base"]) if base is None and "repo" in named else base,
+    )

@@ -1,4 +1,5 @@
-"""Manages the trusted certificate authorities, both for a command's own requests and for its git subprocesses."""
+"""Manages the trusted certificate authorities, both for a command's own requests and for its git
+subprocesses."""
 
 import atexit
 import os
@@ -17,7 +18,9 @@ from node.client import store
 from node.client.errors import CommandError, Exit
 from node.common.text.files import decode, read_limited
 
-_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII)
+_CERTIFICATE = re.compile(
+    r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII
+)
 _chosen: list[Path | None] = []
 _local: list[tuple[Path, Callable[[str], bool]]] = []
 
@@ -34,7 +37,8 @@ def trusting(file: Path | None) -> Iterator[None]:
 
 @contextmanager
 def trusting_own(file: Path, is_member: Callable[[str], bool]) -> Iterator[None]:
-    """Trusts the cluster's own CA for the members' URLs. Commands use this when they run on a node's machine."""
+    """Trusts the cluster's own CA for the members' URLs.
+    Commands use this when they run on a node's machine."""
     _local.append((file, is_member))
     try:
         yield
@@ -77,10 +81,12 @@ def _plain(file: Path) -> bytes:
 
 
 def git_settings(url: str) -> list[tuple[str, str]]:
-    """Returns git settings that point to the CA certificates. Most builds of git ignore OpenSSL's environment variables."""
+    """Returns git settings that point to the CA certificates.
+    Most builds of git ignore OpenSSL's environment variables."""
     file = ca_file(url)
     folder = os.environ.get("SSL_CERT_DIR")
-    if any(file == own for own, _ in _local):  # any member may have a certificate from another CA instead
+    # Any member may have a certificate from another CA instead.
+    if any(file == own for own, _ in _local):
         folder = folder or ssl.get_default_verify_paths().capath
         if file and (named := _named_file()):
             file = Path(_joined(file, named).name)
@@ -88,20 +94,26 @@ def git_settings(url: str) -> list[tuple[str, str]]:
         if file and _plain(file) != file.read_bytes():
             file = Path(_joined(file).name)
     settings = {"sslCAInfo": file, "sslCAPath": folder}
-    return [(f"http.{url}.{name}", os.path.abspath(path)) for name, path in settings.items() if url and path]
+    return [
+        (f"http.{url}.{name}", os.path.abspath(path))
+        for name, path in settings.items()
+        if url and path
+    ]
 
 
 def tls_context(url: str) -> ssl.SSLContext:
     file = ca_file(url)
     certificates = ""
-    with suppress(CommandError, OSError, ValueError):  # if the CA file is unreadable, the system's CAs may be enough
+    # If the CA file is unreadable, the system's CAs may be enough.
+    with suppress(CommandError, OSError, ValueError):
         certificates = read_ca(file) if file else ""
     return _context(certificates)
 
 
 @lru_cache(maxsize=1)
 def _context(certificates: str) -> ssl.SSLContext:
-    """Builds the TLS context. It is cached, because loading the system's authorities takes longer than a request."""
+    """Builds the TLS context.
+    It is cached, because loading the system's authorities takes longer than a request."""
     context = ssl.create_default_context()
     if certificates:
         context.load_verify_locations(cadata=certificates)
@@ -122,7 +134,13 @@ def read_ca(path: Path) -> str:
     found = _CERTIFICATE.findall(decode(content, path, errors="replace"))
     if found:
         return "\n".join(found) + "\n"
-    if b"BEGIN TRUSTED CERTIFICATE" in content:  # dropping its trust settings could trust a CA that the file rejects
-        advice = f"convert the CA's certificate with: openssl x509 -in {shlex.quote(str(path))} -out plain-ca.pem"
-        raise CommandError(f"{path} has OpenSSL's trust settings, which are not supported; {advice}", Exit.USAGE)
+    # Dropping its trust settings could trust a CA that the file rejects.
+    if b"BEGIN TRUSTED CERTIFICATE" in content:
+        advice = (
+            "convert the CA's certificate with: "
+            f"openssl x509 -in {shlex.quote(str(path))} -out plain-ca.pem"
+        )
+        raise CommandError(
+            f"{path} has OpenSSL's trust settings, which are not supported; {advice}", Exit.USAGE
+        )
     raise CommandError(f"{path} contains no certificate in PEM or DER format", Exit.USAGE)

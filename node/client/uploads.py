@@ -20,10 +20,14 @@ class _Uploaded(TypedDict):
 
 
 def upload_all(
-    url: str, name: str, files: Mapping[str, Path], reporter: Reporter, reached: Callable[[int], None] = lambda version: None
+    url: str,
+    name: str,
+    files: Mapping[str, Path],
+    reporter: Reporter,
+    reached: Callable[[int], None] = lambda version: None,
 ) -> None:
-    """Uploads ``files`` (keyed by SHA-256). After each upload, calls ``reached`` with the repository's new version.
-    Raises ``CommandError`` and ``NodeSilent``."""
+    """Uploads ``files`` (keyed by SHA-256). After each upload, calls ``reached`` with the
+    repository's new version. Raises ``CommandError`` and ``NodeSilent``."""
     progress = Progress(reporter, PROGRESS_S)
     for done, (sha256, path) in enumerate(files.items()):
         progress.report(f"{name}: {done:,} of {len(files):,} large files uploaded")

@@ -7,7 +7,8 @@ from node.common.text.hosts import is_loopback_host, url_host
 
 
 def node_url(text: str) -> str:
-    """Returns the canonical URL, with https as the default. Errors do not quote ``text``, which may contain a token."""
+    """Returns the canonical URL, with https as the default.
+    Errors do not quote ``text``, which may contain a token."""
     invalid = CommandError("invalid node URL; write it like https://git.example.org", Exit.USAGE)
     text = text.strip()
     try:
@@ -27,6 +28,9 @@ def is_loopback(url: str) -> bool:
 
 
 def may_share_token(entry: str, peer: str) -> bool:
-    """Whether the token for the ``entry`` node may be sent to ``peer``. This is always allowed if the peer uses TLS. Otherwise,
-    ``entry`` must lack TLS too, and the two URLs must be both loopback or both remote (each host has its own loopback)."""
-    return peer.startswith("https:") or (entry.startswith("http:") and is_loopback(entry) == is_loopback(peer))
+    """Whether the token for the ``entry`` node may be sent to ``peer``. This is always allowed if
+    the peer uses TLS. Otherwise, ``entry`` must lack TLS too, and the two URLs must be both
+    loopback or both remote (each host has its own loopback)."""
+    return peer.startswith("https:") or (
+        entry.startswith("http:") and is_loopback(entry) == is_loopback(peer)
+    )

@@ -18,11 +18,22 @@ from node.answers.outcomes import Unsettled
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.repeats import Repeats
-from node.client.rest import GATEWAY_ERRORS, TIMEOUT_S, Body, NodeAnswer, NodeSilent, get, has_quorum, refuse, request
+from node.client.rest import (
+    GATEWAY_ERRORS,
+    TIMEOUT_S,
+    Body,
+    NodeAnswer,
+    NodeSilent,
+    get,
+    has_quorum,
+    refuse,
+    request,
+)
 from node.client.transactions import command_for
 
 LOOKUP_S = 10.0
-"""How long a write looks up an unknown outcome. It is short, because the node has already waited for slow voters."""
+"""How long a write looks up an unknown outcome.
+It is short, because the node has already waited for slow voters."""
 POLL_S = 1.0
 REDONE_MAX = 20
 
@@ -45,15 +56,20 @@ def write(
     if_committed: dict[str, Any] | None = None,
     basis: str = "",
 ) -> NodeAnswer:
-    """Sends a write. If the node does not answer, the error tells the user to run ``check_with`` to learn the outcome.
+    """Sends a write. If the node does not answer, the error tells the user to run ``check_with`` to
+    learn the outcome.
 
-    An unknown outcome is looked up, and the write is repeated if it was aborted. If it was committed, ``if_committed`` stands
-    in for the body of the answer. Without that, the answer stays 202, unless the write is the creation of an empty repository.
-    There the idempotency key yields the original answer, so that request is also repeated if its answer was lost.
+    An unknown outcome is looked up, and the write is repeated if it was aborted. If it was
+    committed, ``if_committed`` stands in for the body of the answer. Without that, the answer stays
+    202, unless the write is the creation of an empty repository. There the idempotency key yields
+    the original answer, so that request is also repeated if its answer was lost.
 
-    Raises ``Outdated`` if the write has a ``basis`` (``node/access/basis.py``) that no longer holds.
+    Raises ``Outdated`` if the write has a ``basis`` (``node/access/basis.py``) that no longer
+    holds.
     """
-    headers = {"Idempotency-Key": key or secrets.token_hex(16)} | ({"If-Match": f'"{basis}"'} if basis else {})
+    headers = {"Idempotency-Key": key or secrets.token_hex(16)} | (
+        {"If-Match": f'"{basis}"'} if basis else {}
+    )
     is_keyed = (method, path) == ("POST", "/repos") and "from" not in (body or {})
     has_hope = partial(has_quorum, url)
     repeats = Repeats(has_hope)
@@ -64,7 +80,9 @@ def write(
         except NodeSilent as error:
             if not (error.sent or doubt):
                 raise CommandError(str(error), Exit.UNAVAILABLE) from error
-            doubt = CommandError(f"outcome unknown: {error}; check with: {check_with}", Exit.UNKNOWN)
+            doubt = CommandError(
+                f"outcome unknown: {error}; check with: {check_with}", Exit.UNKNOWN
+            )
             if is_keyed and not error.timed_out and repeats.again(str(error)):
                 continue
             raise doubt from error
@@ -73,29 +91,40 @@ def write(
             continue
         if basis and answer.status == 412:
             raise Outdated(answer.reason)
-        if doubt and answer.status in (429, 503):  # this refusal says nothing about the earlier attempt
+        # This refusal says nothing about the earlier attempt.
+        if doubt and answer.status in (429, 503):
             raise doubt
-        outcome = outcome_at(url, answer.location, LOOKUP_S, has_hope) if answer.status == 202 and answer.location else ""
+        outcome = (
+            outcome_at(url, answer.location, LOOKUP_S, has_hope)
+            if answer.status == 202 and answer.location
+            else ""
+        )
         if outcome == "committed" and if_committed is not None:
             return NodeAnswer(200, if_committed)
         if outcome == "committed" and is_keyed:
             doubt = _still_unknown(answer)
         elif outcome != "aborted":
             return answer
-        if not repeats.again(f"the outcome was unknown at first, and the write turns out to be {outcome}"):
+        if not repeats.again(
+            f"the outcome was unknown at first, and the write turns out to be {outcome}"
+        ):
             return answer
 
 
 def redone(read_and_write: Callable[[], Result]) -> Result:
-    """Starts over while the write is ``Outdated``. Each repeat means that another client's write has succeeded."""
+    """Starts over while the write is ``Outdated``.
+    Each repeat means that another client's write has succeeded."""
     for _ in range(REDONE_MAX):
         with suppress(Outdated):
             return read_and_write()
     return read_and_write()
 
 
-def outcome_at(url: str, address: str, limit_s: float, has_hope: Callable[[], bool] = lambda: True) -> str:
-    """Polls a transaction at the node ``url``. Returns ``committed``, ``aborted``, or an empty string if it stays unknown."""
+def outcome_at(
+    url: str, address: str, limit_s: float, has_hope: Callable[[], bool] = lambda: True
+) -> str:
+    """Polls a transaction at the node ``url``.
+    Returns ``committed``, ``aborted``, or an empty string if it stays unknown."""
     path = "/transactions/" + address.rpartition("/transactions/")[2]
     give_up_at = time.monotonic() + limit_s
     while time.monotonic() < give_up_at and has_hope():
@@ -112,18 +141,22 @@ def outcome_at(url: str, address: str, limit_s: float, has_hope: Callable[[], bo
 
 def _still_unknown(answer: NodeAnswer) -> CommandError:
     command = command_for(answer.location or str(answer.body_as(Unsettled).get("transaction_id")))
-    return CommandError(f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN)
+    return CommandError(
+        f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN
+    )
 
 
 def show_notes(body: Noted, reporter: Reporter) -> Noted:
-    """Reports what a committed write has meant for a wiki, and returns it as a field for ``--json``."""
+    """Reports what a committed write has meant for a wiki, and returns it as a field for
+    ``--json``."""
     for note in body.get("notes", ()):
         reporter.warning(note)
     return {"notes": body["notes"]} if "notes" in body else {}
 
 
 def settled(answer: NodeAnswer, failed: str, shape: type[Body]) -> Body:
-    """Returns the response body if the write was committed. Raises ``CommandError`` for any other outcome."""
+    """Returns the response body if the write was committed.
+    Raises ``CommandError`` for any other outcome."""
     if answer.status == 202:
         raise _still_unknown(answer)
     if answer.status in GATEWAY_ERRORS:

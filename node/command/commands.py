@@ -1,6 +1,8 @@
-"""The table of all commands: the function that implements each one, and its section in ``gitquorum --help``.
+"""The table of all commands: the function that implements each one, and its section in
+``gitquorum --help``.
 
-A function's parameters are the command's arguments and options (``injection.py``), and its docstring is the help text.
+A function's parameters are the command's arguments and options (``injection.py``), and its
+docstring is the help text.
 """
 
 from typing import Any
@@ -13,7 +15,8 @@ LIKELY_MEANT = {
     "restore": "gitquorum restore FOLDER",
     "help": "gitquorum backup --help",
 }
-"""Words that users may mistake for subcommands of ``backup``. If treated as folder names, they would start a full backup."""
+"""Words that users may mistake for subcommands of ``backup``.
+If treated as folder names, they would start a full backup."""
 
 
 class _BackupGroup(LazyGroup):
@@ -21,14 +24,21 @@ class _BackupGroup(LazyGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if args and args[0] in LIKELY_MEANT:
-            ctx.fail(f"Did you mean: {LIKELY_MEANT[args[0]]}? For a folder of that name, write ./{args[0]}")
+            ctx.fail(
+                f"Did you mean: {LIKELY_MEANT[args[0]]}? For a folder of that name, "
+                f"write ./{args[0]}"
+            )
         short = args and args[0] not in (*self.commands, "--help")
         return super().parse_args(ctx, ["make", *args] if short else args)
 
 
 def _group(help_: str, cls: type[LazyGroup] = LazyGroup, /, **commands: str) -> LazyGroup:
-    """Builds a command group. Underscores in command names become hyphens, except for a trailing underscore."""
-    return cls(help=help_, commands={name.rstrip("_").replace("_", "-"): entry for name, entry in commands.items()})
+    """Builds a command group.
+    Underscores in command names become hyphens, except for a trailing underscore."""
+    return cls(
+        help=help_,
+        commands={name.rstrip("_").replace("_", "-"): entry for name, entry in commands.items()},
+    )
 
 
 _REPO = _group(
@@ -60,7 +70,8 @@ _REPO = _group(
     purge="repo.names:purge",
 )
 _NODE = _group(
-    "Add, drain and remove nodes. Changes need a node's private key, so run them on a node's machine.",
+    "Add, drain and remove nodes. Changes need a node's private key, "
+    "so run them on a node's machine.",
     list="cluster.nodes:show_list",
     add="cluster.nodes:add_node",
     join="deploy.join:join",
@@ -81,7 +92,11 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         "status": "cluster.status:status",
         "down": "local.down:command",
     },
-    "Use a remote cluster": {"login": "remote.login:login", "whoami": "remote.login:whoami", "logout": "remote.login:logout"},
+    "Use a remote cluster": {
+        "login": "remote.login:login",
+        "whoami": "remote.login:whoami",
+        "logout": "remote.login:logout",
+    },
     "Work with repositories": {
         "repo": _REPO,
         "lfs": _group(
@@ -155,7 +170,8 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         "setup": "setup.setup:setup",
         "uninstall": "setup.uninstall:uninstall",
         "init": "deploy.init:init",
-        "serve": None,  # declared in ``node.__main__``, because this package may not import ``node.serve``
+        # Declared in ``node.__main__``, because this package may not import ``node.serve``.
+        "serve": None,
         "node": _NODE,
         "upgrade": _group(
             "Show the versions of the nodes, and finish a rolling upgrade.",
@@ -166,7 +182,9 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         "set-public-url": "setup.names:set_public_url",
         "install-certificate": "setup.names:install_certificate",
         "renew-certificate": "local.authority:renew",
-        "ca": _group("Rotate the cluster's own certificate authority.", rotate="rotation.rotate:rotate_ca"),
+        "ca": _group(
+            "Rotate the cluster's own certificate authority.", rotate="rotation.rotate:rotate_ca"
+        ),
         "ssh": _group(
             "Show and rotate the cluster's SSH host keys.",
             known_hosts="cluster.ssh:known_hosts",
@@ -216,7 +234,11 @@ class RootGroup(LazyGroup):
     """``gitquorum`` itself, with the commands of ``SECTIONS``."""
 
     def __init__(self, *, commands: dict[str, Any], **settings: Any) -> None:
-        table = {name: entry or commands[name] for section in SECTIONS.values() for name, entry in section.items()}
+        table = {
+            name: entry or commands[name]
+            for section in SECTIONS.values()
+            for name, entry in section.items()
+        }
         super().__init__(commands=table, **settings)
 
     def section_of(self, name: str) -> str:

@@ -1,8 +1,9 @@
 """Chooses the credential to send to each address, so that a node can identify the caller.
 
-- **An operator's secret**, if this user can read a node's private key. It is sent only to the known addresses of that
-  cluster's nodes, so that ``--node http://elsewhere`` cannot capture it.
-- Otherwise, in this order: ``GITQUORUM_TOKEN``, the token from ``gitquorum login``, or git's stored password for the address.
+- **An operator's secret**, if this user can read a node's private key. It is sent only to the known
+  addresses of that cluster's nodes, so that ``--node http://elsewhere`` cannot capture it.
+- Otherwise, in this order: ``GITQUORUM_TOKEN``, the token from ``gitquorum login``, or git's stored
+  password for the address.
 
 No secret is passed on a command line, where ``ps`` would show it.
 """
@@ -23,14 +24,16 @@ from node.common.text.files import read_toml
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
-"""An operator's secret is valid for ten minutes. Renewing it earlier leaves a margin for clock skew."""
+"""An operator's secret is valid for ten minutes.
+Renewing it earlier leaves a margin for clock skew."""
 
 Address = tuple[str, str]
 """A pair of (scheme, host:port)."""
 
 
 class CredentialStore:
-    """Finds the current user's credentials. The search includes the ``home`` folder. This class is thread-safe.
+    """Finds the current user's credentials. The search includes the ``home`` folder. This class is
+    thread-safe.
 
     With ``prefers_token``, ``GITQUORUM_TOKEN`` takes precedence over a node's key.
     """
@@ -45,31 +48,39 @@ class CredentialStore:
         self._peers: dict[str, str | None] = {}
 
     def add_peer(self, url: str, entry: str | None) -> None:
-        """Registers a node that was discovered through the node at ``entry``. The token for ``entry``, if any, is reused."""
+        """Registers a node that was discovered through the node at ``entry``.
+        The token for ``entry``, if any, is reused."""
         self._peers[url] = entry
 
     def secret(self, url: str) -> str:
-        """Returns the secret for the node at ``url``, or an empty string if no secret is available or needed."""
+        """Returns the secret for the node at ``url``, or an empty string if no secret is available
+        or needed."""
         if url in self._peers:
             entry = self._peers[url]
             return self.own(entry) if entry else ""
         cluster = self._cluster()
         node = self._node_at(cluster, url) if cluster else None
-        if cluster is None or node is None or (self._prefers_token and os.environ.get(TOKEN_VARIABLE)):
+        if (
+            cluster is None
+            or node is None
+            or (self._prefers_token and os.environ.get(TOKEN_VARIABLE))
+        ):
             return self.own(url)
         if self._home.exists and processes.running(node) is None:
             return ""  # the node is down, so anything listening on its port is another process
         return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
 
     def sign_in_code(self, url: str) -> str:
-        """Returns the code that signs an operator in to the web UI at ``url``, or an empty string for other users."""
+        """Returns the code that signs an operator in to the web UI at ``url``, or an empty string
+        for other users."""
         from node.access import operators
 
         signed = self.secret(url) in [secret for _, secret in self._signed.values() if secret]
         return self._sign(operators.PAGE) if signed else ""
 
     def own(self, url: str) -> str:
-        """Returns the user's own token, even if an operator's secret is available. Used for requests about the user."""
+        """Returns the user's own token, even if an operator's secret is available.
+        Used for requests about the user."""
         given = clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE)
         if given:
             return given
@@ -80,7 +91,8 @@ class CredentialStore:
             return self._own[url]
 
     def operator(self, to: str = "") -> str:
-        """Signs an operator's secret with the first readable node key, if any. If ``to`` is set, only that node accepts it."""
+        """Signs an operator's secret with the first readable node key, if any.
+        If ``to`` is set, only that node accepts it."""
         with self._lock:
             made_at, secret = self._signed.get(to, (float("-inf"), ""))
             if time.monotonic() - made_at > RENEWED_AFTER_S:
@@ -96,7 +108,8 @@ class CredentialStore:
 
         cluster = self._cluster()
         listed = newest_list(cluster.nodes) if cluster else None
-        removed = listed.having("removed") if listed else ()  # the cluster refuses the keys of removed nodes
+        # The cluster refuses the keys of removed nodes.
+        removed = listed.having("removed") if listed else ()
         for node in sorted(cluster.nodes, key=lambda each: each.id in removed) if cluster else ():
             if not node.key.resolve().is_relative_to(self._home.folder.resolve()):
                 continue  # an untrusted folder may contain a symlink to another cluster's key
@@ -104,14 +117,26 @@ class CredentialStore:
                 key = read_private(node.key)
             except KeyRefused:
                 continue
-            return operators.secret(cluster.name, NodeId(node.id), int(time.time()), key.sign, to) if cluster else ""
+            return (
+                operators.secret(cluster.name, NodeId(node.id), int(time.time()), key.sign, to)
+                if cluster
+                else ""
+            )
         return ""
 
     def _node_at(self, cluster: Cluster, url: str) -> ClusterNode | None:
-        """Finds the node at ``url``. In a local cluster with regions, ``url`` may also be the node's inter-region address."""
-        linked = cluster.regions if cluster.regions and processes.running(LinkFiles.within(self._home.folder)) else ()
-        for node in sorted(cluster.nodes, key=lambda each: each.folder != self._home.folder):  # after a swap, two nodes match
-            if _address(url) in map(_address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))):
+        """Finds the node at ``url``.
+        In a local cluster with regions, ``url`` may also be the node's inter-region address."""
+        linked = (
+            cluster.regions
+            if cluster.regions and processes.running(LinkFiles.within(self._home.folder))
+            else ()
+        )
+        # After a swap, two nodes match.
+        for node in sorted(cluster.nodes, key=lambda each: each.folder != self._home.folder):
+            if _address(url) in map(
+                _address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))
+            ):
                 return node
         return None
 
@@ -122,7 +147,8 @@ class CredentialStore:
             return None
 
     def _from_git(self, url: str) -> str:
-        """Returns the password that git would send. Git may query its helpers, but does not prompt the user."""
+        """Returns the password that git would send.
+        Git may query its helpers, but does not prompt the user."""
         settings = git_credentials.settings(self._home) if self._cluster() else []
         quiet = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
         protocol, host = _address(url)
@@ -131,7 +157,9 @@ class CredentialStore:
             done = git.run(
                 "credential",
                 "fill",
-                given=f"protocol={protocol}\nhost={host}\n" + (f"path={path}\n" if path else "") + "\n",
+                given=f"protocol={protocol}\nhost={host}\n"
+                + (f"path={path}\n" if path else "")
+                + "\n",
                 environment={**os.environ, **settings_environment(settings, os.environ), **quiet},
             )
         except CommandError:
@@ -142,7 +170,9 @@ class CredentialStore:
 
 def _address(url: str) -> Address:
     parts = urlsplit(url)
-    return parts.scheme, parts.netloc.lower().removesuffix(":443" if parts.scheme == "https" else ":80")
+    return parts.scheme, parts.netloc.lower().removesuffix(
+        ":443" if parts.scheme == "https" else ":80"
+    )
 
 
 def _is_open(cluster: Cluster) -> bool:

@@ -1,7 +1,9 @@
-"""Turns a plain function into a command, by supplying the parameters that do not come straight from the command line.
+"""Turns a plain function into a command, by supplying the parameters that do not come straight from
+the command line.
 
-A parameter annotated with ``From(function)`` gets the result of that function, whose own parameters become arguments and
-options of the command. ``Home`` and ``Output`` need no annotation. A parameter that may be ``None`` is optional.
+A parameter annotated with ``From(function)`` gets the result of that function, whose own parameters
+become arguments and options of the command. ``Home`` and ``Output`` need no annotation. A parameter
+that may be ``None`` is optional.
 """
 
 from collections.abc import Callable, Iterator
@@ -19,7 +21,8 @@ _LAST = (Apply, Yes, At, Json)
 
 
 def callback_for(function: Function, before: Callable[[], None]) -> Callable[..., None]:
-    """Returns a wrapper that calls ``before`` and ``function``. Its signature has only the parameters that typer parses."""
+    """Returns a wrapper that calls ``before`` and ``function``.
+    Its signature has only the parameters that typer parses."""
 
     def callback(**given: Any) -> None:
         before()
@@ -27,7 +30,9 @@ def callback_for(function: Function, before: Callable[[], None]) -> Callable[...
             _call(function, given, {})
 
     unique = {each.name: each for each in _parsed(function)}.values()
-    parameters = sorted(unique, key=lambda each: _LAST.index(each.annotation) if each.annotation in _LAST else -1)
+    parameters = sorted(
+        unique, key=lambda each: _LAST.index(each.annotation) if each.annotation in _LAST else -1
+    )
     callback.__signature__ = Signature(parameters)  # type: ignore[attr-defined]
     callback.__annotations__ = {each.name: each.annotation for each in parameters}
     callback.__doc__ = function.__doc__
@@ -41,22 +46,39 @@ def _parsed(function: Function) -> Iterator[Parameter]:
             yield from _parsed(source)
         else:
             optional = type(None) in get_args(getattr(parameter.annotation, "__origin__", None))
-            yield parameter.replace(kind=Parameter.KEYWORD_ONLY, default=None if optional else parameter.default)
+            yield parameter.replace(
+                kind=Parameter.KEYWORD_ONLY, default=None if optional else parameter.default
+            )
 
 
 def _call(function: Function, given: dict[str, Any], results: dict[Function, object]) -> object:
-    """Calls the function and caches its result, so that all parameters of one command resolve to the same node."""
+    """Calls the function and caches its result, so that all parameters of one command resolve to
+    the same node."""
     if function not in results:
-        sources = {name: _source(parameter) for name, parameter in signature(function).parameters.items()}
-        values = {name: _call(source, given, results) if source else given[name] for name, source in sources.items()}
+        sources = {
+            name: _source(parameter) for name, parameter in signature(function).parameters.items()
+        }
+        values = {
+            name: _call(source, given, results) if source else given[name]
+            for name, source in sources.items()
+        }
         results[function] = function(**values)
     return results[function]
 
 
 def _source(parameter: Parameter) -> Function | None:
     if get_origin(parameter.annotation) is Annotated:
-        return next((each.function for each in parameter.annotation.__metadata__ if isinstance(each, From)), None)
-    return home_of if parameter.annotation is Home else _output if parameter.annotation is Output else None
+        return next(
+            (each.function for each in parameter.annotation.__metadata__ if isinstance(each, From)),
+            None,
+        )
+    return (
+        home_of
+        if parameter.annotation is Home
+        else _output
+        if parameter.annotation is Output
+        else None
+    )
 
 
 def _output(as_json: Json = False) -> Output:

@@ -1,4 +1,5 @@
-"""Command groups that import a command's module only when that command is used, so that every command starts quickly."""
+"""Command groups that import a command's module only when that command is used, so that every
+command starts quickly."""
 
 import ast
 import gc
@@ -15,7 +16,8 @@ from typer.main import get_command
 
 
 class LazyGroup(TyperGroup):
-    """A group whose commands are given as ``module:function``, relative to this package, or as command objects."""
+    """A group whose commands are given as ``module:function``, relative to this package, or as
+    command objects."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings | {"no_args_is_help": True, "rich_markup_mode": "rich"})
@@ -36,9 +38,11 @@ class LazyGroup(TyperGroup):
 
 
 def resume_collection() -> None:
-    """Re-enables garbage collection after the imports, and excludes all objects loaded so far from collection.
+    """Re-enables garbage collection after the imports, and excludes all objects loaded so far from
+    collection.
 
-    Modules are never freed. Scanning their objects would take a tenth of the startup time, and later stall the event loop.
+    Modules are never freed. Scanning their objects would take a tenth of the startup time, and
+    later stall the event loop.
     """
     if not gc.isenabled():
         gc.freeze()
@@ -59,7 +63,9 @@ def _load(name: str, entry: str) -> Any:
 
     module, _, function = entry.partition(":")
     app = typer.Typer(add_completion=False, rich_markup_mode="rich")
-    app.command(name)(callback_for(getattr(import_module(f"{__package__}.{module}"), function), resume_collection))
+    app.command(name)(
+        callback_for(getattr(import_module(f"{__package__}.{module}"), function), resume_collection)
+    )
     return get_command(app)
 
 
@@ -72,6 +78,11 @@ def _help_of(entry: str | TyperGroup) -> str | None:
 
 @cache
 def _docstrings(module: str) -> dict[str, str | None]:
-    """Reads the docstrings of a module's functions from its source, which is much faster than importing it."""
+    """Reads the docstrings of a module's functions from its source, which is much faster than
+    importing it."""
     source = Path(__file__).parent.joinpath(*module.split(".")).with_suffix(".py").read_bytes()
-    return {each.name: ast.get_docstring(each) for each in ast.parse(source).body if isinstance(each, ast.FunctionDef)}
+    return {
+        each.name: ast.get_docstring(each)
+        for each in ast.parse(source).body
+        if isinstance(each, ast.FunctionDef)
+    }

@@ -20,29 +20,63 @@ _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
 
 @linearizable_reads()
 def unlock(
-    url: NodeUrl, name: RepoName, path: Annotated[str, typer.Argument(help="As git lfs locks shows it.")], output: Output
+    url: NodeUrl,
+    name: RepoName,
+    path: Annotated[str, typer.Argument(help="As git lfs locks shows it.")],
+    output: Output,
 ) -> None:
     """Remove any user's lock. Requires a token with the admin role on the repository."""
     locks = f"/{repository_name(name)}.git/info/lfs/locks"
     failed = f"{path} was not unlocked"
-    found = get(url, f"{locks}?path={quote(path, errors='replace')}").require(failed, dict[str, Any])  # Git LFS defines it
-    lock: dict[str, Any] | None = next((each for each in found["locks"] if each["path"] == path), None)
+    # Git LFS defines it.
+    found = get(url, f"{locks}?path={quote(path, errors='replace')}").require(
+        failed, dict[str, Any]
+    )
+    lock: dict[str, Any] | None = next(
+        (each for each in found["locks"] if each["path"] == path), None
+    )
     if lock is None:
         raise CommandError(f"{name} has no lock on {path}; see: git lfs locks", Exit.NOT_FOUND)
-    request(url, "POST", f"{locks}/{lock['id']}/unlock", body={"force": True}, headers=_JSON).require(failed)
-    output.result(lock, f"unlocked {path}; {lock['owner']['name']} had locked it at {lock['locked_at']}")
+    request(
+        url, "POST", f"{locks}/{lock['id']}/unlock", body={"force": True}, headers=_JSON
+    ).require(failed)
+    output.result(
+        lock, f"unlocked {path}; {lock['owner']['name']} had locked it at {lock['locked_at']}"
+    )
 
 
-def prune(url: NodeUrl, output: Output, *, delete: Annotated[bool, typer.Option("--yes", help="Delete them.")] = False) -> None:
+def prune(
+    url: NodeUrl,
+    output: Output,
+    *,
+    delete: Annotated[bool, typer.Option("--yes", help="Delete them.")] = False,
+) -> None:
     """List unreferenced files in the bucket that are older than a day. All nodes must be up."""
     files: list[UnneededFile] = []
     with output.waiting("comparing the bucket with all nodes …"):
         for prefix in range(256):
-            answer = request(url, "DELETE" if delete else "GET", f"/-/bucket/unneeded/{prefix:02x}", timeout_s=PRUNE_S)
-            failed = f"stopped after {counted(len(files), 'file')}" if files else "the bucket was not pruned"
+            answer = request(
+                url,
+                "DELETE" if delete else "GET",
+                f"/-/bucket/unneeded/{prefix:02x}",
+                timeout_s=PRUNE_S,
+            )
+            failed = (
+                f"stopped after {counted(len(files), 'file')}"
+                if files
+                else "the bucket was not pruned"
+            )
             files += answer.require(failed, UnneededFiles)["files"]
-    what = f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
+    what = (
+        f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
+    )
     if files and not output.as_json:
-        output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
-    told = f"deleted {what}" if delete else f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
+        output.result(
+            files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files])
+        )
+    told = (
+        f"deleted {what}"
+        if delete
+        else f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
+    )
     output.result(files, told if files else "the bucket has no unreferenced file older than a day")

@@ -1,7 +1,8 @@
-"""The node that runs as a service on this machine: where it is, when commands use it, and how root works in its folder.
+"""The node that runs as a service on this machine: where it is, when commands use it, and how root
+works in its folder.
 
-The folder belongs to the service's user, who can put links and files there. So root acts as that user whenever it changes the
-folder. That also keeps the files readable for the node.
+The folder belongs to the service's user, who can put links and files there. So root acts as that
+user whenever it changes the folder. That also keeps the files readable for the node.
 """
 
 import os
@@ -18,15 +19,19 @@ from node.common.platform.installation import NODE_FOLDER, systemd
 ROOT_VARIABLE = "GITQUORUM_SYSTEM_ROOT"
 """For tests: a folder that takes the place of ``/``."""
 
-NOT_BY_DEFAULT = frozenset({"up", "down", "env", "init", "kill", "start", "broker", "link", "drill", "setup"})
-"""Commands that create, stop or disturb a cluster. They use the machine's node only if its folder is named."""
+NOT_BY_DEFAULT = frozenset(
+    {"up", "down", "env", "init", "kill", "start", "broker", "link", "drill", "setup"}
+)
+"""Commands that create, stop or disturb a cluster.
+They use the machine's node only if its folder is named."""
 NEED_THE_NODE = frozenset({"node", "ca", "ssh", "rejoin", "logs", "audit", "renew-certificate"})
-"""Commands that need a node's key or files. All others leave a login or a token in force, so that a script that has signed in
-does not become the operator."""
+"""Commands that need a node's key or files. All others leave a login or a token in force, so that a
+script that has signed in does not become the operator."""
 
 
 class MachineNode(Home):
-    """The service's folder. It is never a local cluster, whose files would name processes for root to start and to kill."""
+    """The service's folder.
+    It is never a local cluster, whose files would name processes for root to start and to kill."""
 
     def __init__(self) -> None:
         super().__init__(system_path(NODE_FOLDER))
@@ -49,13 +54,15 @@ class MachineNode(Home):
 
     @property
     def other_login(self) -> str:
-        """The URL of the user's latest login, if that is for another cluster. No command prefers this node to such a login."""
+        """The URL of the user's latest login, if that is for another cluster.
+        No command prefers this node to such a login."""
         login = store.find()
         return login.urls[0] if login and not any(map(self.has_node, login.urls)) else ""
 
 
 class BesideService(Home):
-    """The folder of a local cluster that does not exist, on a machine whose node is a service. The user probably means that."""
+    """The folder of a local cluster that does not exist, on a machine whose node is a service.
+    The user probably means that."""
 
     def load(self) -> Cluster:
         if self.exists:
@@ -71,11 +78,15 @@ class LockedOut(Home):
     """Stands for the machine's node, if this user may not read it."""
 
     def load(self) -> Cluster:
-        raise CommandError(f"this command needs the node in {system_path(NODE_FOLDER)}, so run it with sudo", Exit.NOT_FOUND)
+        raise CommandError(
+            f"this command needs the node in {system_path(NODE_FOLDER)}, so run it with sudo",
+            Exit.NOT_FOUND,
+        )
 
 
 def choose_home(home: Home, command: str | None, *, named: bool) -> Home:
-    """Returns the folder that a command uses. ``home`` is the one that was named, or else the current folder's."""
+    """Returns the folder that a command uses.
+    ``home`` is the one that was named, or else the current folder's."""
     machine = MachineNode()
     if named:
         same = os.path.realpath(home.folder) == os.path.realpath(machine.folder)
@@ -96,7 +107,8 @@ def system_path(path: str) -> Path:
 
 @contextmanager
 def as_owner_of(folder: Path) -> Iterator[None]:
-    """Gives up root's rights for those of the folder's owner, until exit. Programs that start meanwhile cannot regain them."""
+    """Gives up root's rights for those of the folder's owner, until exit.
+    Programs that start meanwhile cannot regain them."""
     found = folder.stat() if os.geteuid() == 0 and folder.exists() else None
     if found is None or found.st_uid == 0:
         yield

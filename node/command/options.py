@@ -1,4 +1,5 @@
-"""Defines options shared by many commands, and the values derived from them: the cluster, a node's URL, a confirmation."""
+"""Defines options shared by many commands, and the values derived from them: the cluster, a node's
+URL, a confirmation."""
 
 import os
 import sys
@@ -20,26 +21,38 @@ from node.command.machine_node import MachineNode, as_owner_of
 from node.command.remote.cluster import RemoteHome
 from node.common.text.printable import printable_lines
 
-Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]
-NodeName = Annotated[str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")]
+Json = Annotated[
+    bool,
+    typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr."),
+]
+NodeName = Annotated[
+    str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")
+]
 RepoName = Annotated[str, typer.Argument(help="owner/name", metavar="OWNER/REPO")]
-ById = Annotated[bool, typer.Option("--id", help="The argument is an ID, as repo trash and messages show it.")]
+ById = Annotated[
+    bool, typer.Option("--id", help="The argument is an ID, as repo trash and messages show it.")
+]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
-Apply = Annotated[bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")]
+Apply = Annotated[
+    bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")
+]
 BackupFolder = Annotated[Path, typer.Argument(help="The folder of backups.", metavar="FOLDER")]
 Access = Annotated[Literal["tokens", "open"], typer.Option(envvar="GITQUORUM_ACCESS", hidden=True)]
 """``open`` is for tests and benchmarks on one machine: it turns off access control."""
 At = Annotated[
     str | None,
     typer.Option(
-        "--node", envvar="GITQUORUM_NODE", help="Node to contact: id, number or URL. Default: the first reachable node."
+        "--node",
+        envvar="GITQUORUM_NODE",
+        help="Node to contact: id, number or URL. Default: the first reachable node.",
     ),
 ]
 
 
 @dataclass(frozen=True, slots=True)
 class From:
-    """Fills a parameter by calling ``function``. The function's parameters are added to the command (``injection.py``)."""
+    """Fills a parameter by calling ``function``.
+    The function's parameters are added to the command (``injection.py``)."""
 
     function: Callable[..., object]
 
@@ -54,7 +67,8 @@ class Settings:
 
     @property
     def uses_login(self) -> bool:
-        """Whether to use a saved login. An explicit folder disables logins, so that a typo cannot select another cluster."""
+        """Whether to use a saved login.
+        An explicit folder disables logins, so that a typo cannot select another cluster."""
         return not (self.home_is_named or self.home.exists or isinstance(self.home, MachineNode))
 
 
@@ -71,7 +85,8 @@ def _home_as_its_owner(context: typer.Context) -> Home:
 
 
 OwnedHome = Annotated[Home, From(_home_as_its_owner)]
-"""The folder, for a command that changes its files or opens its data. Root then continues as the service's user."""
+"""The folder, for a command that changes its files or opens its data.
+Root then continues as the service's user."""
 
 
 def url_of(context: typer.Context, node: At) -> str:
@@ -87,23 +102,34 @@ def url_of(context: typer.Context, node: At) -> str:
 
 
 def _url_for_clients(context: typer.Context, url: Annotated[str, From(url_of)]) -> str:
-    """On a node's machine, commands contact an address that clients may be unable to reach, such as a pod's."""
+    """On a node's machine, commands contact an address that clients may be unable to reach, such as
+    a pod's."""
     home = home_of(context)
     with suppress(OSError, ValueError):
         if home.config.is_file() and home.has_node(url):
-            from node.config import Config  # imported late, because it would slow down the start of every command
+            # Imported late, because it would slow down the start of every command.
+            from node.config import Config
 
             return Config.from_file(home.config).public_url or url
     return url
 
 
 def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool = False) -> Home:
-    """Chooses the cluster. It prefers a URL in ``--node`` or GITQUORUM_NODE, then the local cluster, then the last login.
+    """Chooses the cluster. It prefers a URL in ``--node`` or GITQUORUM_NODE, then the local
+    cluster, then the last login.
 
-    If the user may not list the cluster's nodes, ``partial`` allows the command to continue with the one known node.
+    If the user may not list the cluster's nodes, ``partial`` allows the command to continue with
+    the one known node.
     """
     chosen: Settings = context.obj
-    url = next((node_url(each) for each in (node, os.environ.get("GITQUORUM_NODE")) if each and "://" in each), None)
+    url = next(
+        (
+            node_url(each)
+            for each in (node, os.environ.get("GITQUORUM_NODE"))
+            if each and "://" in each
+        ),
+        None,
+    )
     if url is None and chosen.uses_login and (login := store.find()):
         url = first_alive(login.urls, local=False) if len(login.urls) > 1 else login.urls[0]
     if url is None or chosen.home.has_node(url):
@@ -111,13 +137,19 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
             machine = MachineNode()
             if machine.is_locked and not chosen.home_is_named:
                 advice = "run this command with sudo, or sign in with: gitquorum login URL"
-                raise CommandError(f"you may not read this machine's node in {machine.folder}; {advice}", Exit.NOT_FOUND)
+                raise CommandError(
+                    f"you may not read this machine's node in {machine.folder}; {advice}",
+                    Exit.NOT_FOUND,
+                )
             raise NoCluster(chosen.home.folder, "to use a remote one, run: gitquorum login URL")
         return chosen.home
     context.with_resource(trust.trusting(trust.ca_file(url)))
     remote = RemoteHome(url, chosen.wallet)
     if not partial and not remote.complete:
-        raise CommandError(f"{url} shows its node list only to cluster admins; check your token with: gitquorum whoami")
+        raise CommandError(
+            f"{url} shows its node list only to cluster admins; check your token with: "
+            "gitquorum whoami"
+        )
     return remote
 
 
@@ -139,12 +171,14 @@ ClientUrl = Annotated[str, From(_url_for_clients)]
 WholeCluster = Annotated[Home, From(_whole_cluster)]
 PartialCluster = Annotated[Home, From(_partial_cluster)]
 DefaultCluster = Annotated[Home, From(_default_cluster)]
-"""The default cluster. Used by commands in which ``--node`` means something other than the node to contact."""
+"""The default cluster.
+Used by commands in which ``--node`` means something other than the node to contact."""
 Question = Callable[[str], bool]
 
 
 def always_ask(action: str) -> From:
-    """Provides a ``Question`` that prompts even inside a script. Only ``--yes`` skips the prompt."""
+    """Provides a ``Question`` that prompts even inside a script.
+    Only ``--yes`` skips the prompt."""
 
     def question(yes: Yes = False) -> Question:
         return lambda text: yes or _prompt(text, action)
@@ -154,7 +188,9 @@ def always_ask(action: str) -> From:
 
 def _confirm_on_terminal(yes: Yes = False) -> Callable[[str], None]:
     def confirm(question: str) -> None:
-        interactive = all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+        interactive = all(
+            stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)
+        )
         if interactive and not yes and not _run_by_script() and not _prompt(question, "continue"):
             raise CommandError("canceled; nothing was changed")
 
@@ -162,28 +198,37 @@ def _confirm_on_terminal(yes: Yes = False) -> Callable[[str], None]:
 
 
 Confirm = Annotated[Callable[[str], None], From(_confirm_on_terminal)]
-"""Asks the user to confirm a destructive step, except in scripts. Raises ``CommandError`` if the user declines."""
+"""Asks the user to confirm a destructive step, except in scripts.
+Raises ``CommandError`` if the user declines."""
 
 
 def _prompt(question: str, action: str) -> bool:
-    """Asks for confirmation. If no answer can be read, raises a ``CommandError`` (USAGE) that mentions the ``action``."""
+    """Asks for confirmation.
+    If no answer can be read, raises a ``CommandError`` (USAGE) that mentions the ``action``."""
     try:
         return typer.confirm(printable_lines(question), err=True)
     except typer.Abort as error:
-        raise CommandError(f"no answer to the prompt; to {action} without confirmation, use --yes", Exit.USAGE) from error
+        raise CommandError(
+            f"no answer to the prompt; to {action} without confirmation, use --yes", Exit.USAGE
+        ) from error
 
 
 def _run_by_script() -> bool:
-    """Whether ``make`` or a shell script started this command. The command then has a terminal, but should not prompt.
+    """Whether ``make`` or a shell script started this command. The command then has a terminal, but
+    should not prompt.
 
     An interactive shell puts each command into a process group of its own; a script does not.
     """
     parent = os.getppid()
     try:
-        program, *arguments = Path(f"/proc/{parent}/cmdline").read_text(errors="replace").rstrip("\0").split("\0")
+        program, *arguments = (
+            Path(f"/proc/{parent}/cmdline").read_text(errors="replace").rstrip("\0").split("\0")
+        )
         if os.getpgid(parent) != os.getpgrp():
             return False
     except OSError:
         return False
     runs_a_file = "-c" not in arguments and any(not each.startswith("-") for each in arguments)
-    return "MAKELEVEL" in os.environ or (Path(program).name in ("sh", "bash", "dash", "ksh", "zsh") and runs_a_file)
+    return "MAKELEVEL" in os.environ or (
+        Path(program).name in ("sh", "bash", "dash", "ksh", "zsh") and runs_a_file
+    )

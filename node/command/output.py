@@ -1,6 +1,8 @@
-"""The output of a command: progress on stderr, the result on stdout (as JSON on request), one line per error, and an exit code.
+"""The output of a command: progress on stderr, the result on stdout (as JSON on request), one line
+per error, and an exit code.
 
-Scripts may rely on the exit codes (``docs/reference/command.md``) and on the JSON; the text for people may change.
+Scripts may rely on the exit codes (``docs/reference/command.md``) and on the JSON; the text for
+people may change.
 """
 
 import json
@@ -18,7 +20,8 @@ from node.common.text.printable import printable, printable_lines
 
 PIPE_WIDTH = 400
 TOKENS_PER_WRITE = 10_000
-"""JSON tokens are written in batches. Standard output may be unbuffered, and one system call per token would be too slow."""
+"""JSON tokens are written in batches.
+Standard output may be unbuffered, and one system call per token would be too slow."""
 
 
 class _PlainConsole(Console):
@@ -35,7 +38,9 @@ class Output:
         self.as_json = as_json
         self._err = _PlainConsole(stderr=True, highlight=False, soft_wrap=True)
         # Rows are never wrapped when the output is piped, so that grep sees whole rows.
-        self._out = _PlainConsole(highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else PIPE_WIDTH)
+        self._out = _PlainConsole(
+            highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else PIPE_WIDTH
+        )
 
     def progress(self, line: str) -> None:
         """Prints a progress line to stderr."""
@@ -55,7 +60,8 @@ class Output:
             yield
 
     def result(self, data: Any, human: RenderableType | None = None) -> None:
-        """Prints ``data`` as JSON if that was requested. Otherwise it prints ``human``, if given."""
+        """Prints ``data`` as JSON if that was requested.
+        Otherwise it prints ``human``, if given."""
         if self.as_json:
             sys.stdout.writelines(json_pieces(data, indent=2))
             sys.stdout.write("\n")
@@ -65,7 +71,8 @@ class Output:
 
 
 def json_pieces(data: Any, indent: int | None = None) -> Iterator[str]:
-    """Encodes JSON incrementally. A mapping's key or value view is encoded as an array, without loading it all at once."""
+    """Encodes JSON incrementally.
+    A mapping's key or value view is encoded as an array, without loading it all at once."""
     tokens = json.JSONEncoder(indent=indent, default=_Array).iterencode(data)
     return iter(lambda: "".join(islice(tokens, TOKENS_PER_WRITE)), "")
 
@@ -106,5 +113,6 @@ def facts(pairs: Mapping[str, object]) -> Table:
 
 
 def _cell(value: object) -> Text:
-    """Formats a cell. Line feeds are escaped too, so that a value cannot be mistaken for another row."""
+    """Formats a cell.
+    Line feeds are escaped too, so that a value cannot be mistaken for another row."""
     return Text("–" if value is None or value == "" else printable(str(value)))

@@ -1,4 +1,5 @@
-"""Prepares a command's context for its cluster folder: the credentials found there, and the cluster's own CA."""
+"""Prepares a command's context for its cluster folder: the credentials found there, and the
+cluster's own CA."""
 
 import os
 
@@ -14,7 +15,11 @@ from node.command.options import Settings
 
 def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
     """Makes the command use the folder's credentials and certificate authority."""
-    prefers_token = isinstance(home, MachineNode) and not named and context.invoked_subcommand not in NEED_THE_NODE
+    prefers_token = (
+        isinstance(home, MachineNode)
+        and not named
+        and context.invoked_subcommand not in NEED_THE_NODE
+    )
     context.obj = Settings(home, CredentialStore(home, prefers_token=prefers_token), named)
     context.with_resource(acting_with(context.obj.wallet))
     if os.path.isfile(home.folder / "ca.pem"):

@@ -1,4 +1,5 @@
-"""How a command states what it deletes. ``--dry-run`` prints the same statement as a real run, and stops there."""
+"""How a command states what it deletes.
+``--dry-run`` prints the same statement as a real run, and stops there."""
 
 from collections.abc import Iterable, Mapping
 from typing import Annotated
@@ -13,12 +14,17 @@ DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be
 
 
 def show_dry_run(result: Mapping[str, object], statement: Iterable[str], output: Output) -> None:
-    output.result({**result, "dry_run": True}, "\n".join([*statement, "Nothing was changed, because this is a dry run."]))
+    output.result(
+        {**result, "dry_run": True},
+        "\n".join([*statement, "Nothing was changed, because this is a dry run."]),
+    )
 
 
-def preview_in(answer: NodeAnswer, failed: str, shape: type[Body], *, required: bool) -> Body | None:
-    """Returns a node's preview for a repository that exists. Nodes up to 0.6.0 have none. Unless it is ``required``, only a
-    lack of rights is an error."""
+def preview_in(
+    answer: NodeAnswer, failed: str, shape: type[Body], *, required: bool
+) -> Body | None:
+    """Returns a node's preview for a repository that exists. Nodes up to 0.6.0 have none. Unless it
+    is ``required``, only a lack of rights is an error."""
     if required and answer.status == 404:
         raise CommandError("this node is too old for --dry-run: upgrade it", Exit.USAGE)
     if required or answer.ok or answer.status in (401, 403):

@@ -1,1 +1,2 @@
-"""Small parts that every layer uses: logs, counters, background tasks, limiters, and fault points."""
+"""Small parts that every layer uses: logs, counters, background tasks, limiters, and fault
+points."""

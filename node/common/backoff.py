@@ -1,4 +1,5 @@
-"""Exponential back-off. The caller keeps the current pause, does the waiting, and adds any jitter."""
+"""Exponential back-off.
+The caller keeps the current pause, does the waiting, and adds any jitter."""
 
 from dataclasses import dataclass
 
@@ -16,4 +17,5 @@ class Backoff:
 
     def after_failures(self, count: int) -> float:
         """Returns the pause after ``count`` failures in a row, counting from 1."""
-        return min(self.first_s * 2.0 ** min(count - 1, 64), self.longest_s)  # an unlimited exponent would overflow
+        # An unlimited exponent would overflow.
+        return min(self.first_s * 2.0 ** min(count - 1, 64), self.longest_s)

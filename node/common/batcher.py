@@ -1,7 +1,9 @@
-"""Submits concurrent writes in batches, so that they share journal transactions, envelopes and signatures on all nodes.
+"""Submits concurrent writes in batches, so that they share journal transactions, envelopes and
+signatures on all nodes.
 
-A write is submitted at once if the last batch is complete, so a lone push never waits. Otherwise it joins the next batch, which
-starts when the last batch completes or has run for ``WAIT_S``. This is Nagle's algorithm (RFC 896) with a time limit.
+A write is submitted at once if the last batch is complete, so a lone push never waits. Otherwise it
+joins the next batch, which starts when the last batch completes or has run for ``WAIT_S``. This is
+Nagle's algorithm (RFC 896) with a time limit.
 """
 
 import asyncio
@@ -26,7 +28,8 @@ class Batcher:
         self._timer: asyncio.TimerHandle | None = None
 
     async def join(self) -> WriteBatch:
-        """Returns when the write may be submitted. The caller must call ``ended`` once the write has an outcome."""
+        """Returns when the write may be submitted.
+        The caller must call ``ended`` once the write has an outcome."""
         loop = asyncio.get_running_loop()
         if self._next is None:
             batch = WriteBatch()
@@ -34,7 +37,11 @@ class Batcher:
             if not self._last.open or loop.time() >= due_at:
                 batch.open, batch.released_at, self._last = 1, loop.time(), batch
                 return batch
-            batch.released, self._next, self._timer = asyncio.Event(), batch, loop.call_at(due_at, self._release_next)
+            batch.released, self._next, self._timer = (
+                asyncio.Event(),
+                batch,
+                loop.call_at(due_at, self._release_next),
+            )
         batch = self._next
         assert batch.released is not None
         batch.open += 1

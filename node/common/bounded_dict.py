@@ -1,4 +1,5 @@
-"""Containers that evict old entries: ``BoundedDict`` limits their number, and ``LruCache`` their total size."""
+"""Containers that evict old entries: ``BoundedDict`` limits their number, and ``LruCache`` their
+total size."""
 
 import threading
 from collections import OrderedDict
@@ -10,7 +11,8 @@ Value = TypeVar("Value")
 
 
 class BoundedDict(OrderedDict[Key, Value]):
-    """Keeps the ``size_max`` most recently set entries. Threads may set entries concurrently if they use distinct keys."""
+    """Keeps the ``size_max`` most recently set entries.
+    Threads may set entries concurrently if they use distinct keys."""
 
     def __init__(self, size_max: int) -> None:
         super().__init__()
@@ -24,12 +26,13 @@ class BoundedDict(OrderedDict[Key, Value]):
 
 
 class LruCache(Generic[Key, Value]):
-    """Evicts the least recently used entries while the total size exceeds ``size_max``, but always keeps the newest one.
-    Any thread may use the cache."""
+    """Evicts the least recently used entries while the total size exceeds ``size_max``, but always
+    keeps the newest one. Any thread may use the cache."""
 
     def __init__(self, size_max: int) -> None:
         self._entries: dict[Key, tuple[Value, int]] = {}
-        """The least recently used entry comes first. A plain dictionary is much cheaper to copy than an ``OrderedDict``."""
+        """The least recently used entry comes first.
+        A plain dictionary is much cheaper to copy than an ``OrderedDict``."""
         self._size = 0
         self._size_max = size_max
         self._lock = threading.Lock()

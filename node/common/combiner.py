@@ -13,19 +13,25 @@ Result = TypeVar("Result")
 
 
 class Combiner(Generic[Key, Item, Result]):
-    """Runs one batch at a time for each key, in the order of arrival. The caller must limit how many items wait."""
+    """Runs one batch at a time for each key, in the order of arrival.
+    The caller must limit how many items wait."""
 
     def __init__(
-        self, run: Callable[[Key, Sequence[Item]], Awaitable[Sequence[Result | Exception]]], batch_max: int, tasks: Tasks
+        self,
+        run: Callable[[Key, Sequence[Item]], Awaitable[Sequence[Result | Exception]]],
+        batch_max: int,
+        tasks: Tasks,
     ) -> None:
-        """``run`` returns a result or an error for each item. If it raises an error, all items fail with it."""
+        """``run`` returns a result or an error for each item.
+        If it raises an error, all items fail with it."""
         self._run = run
         self._batch_max = batch_max
         self._tasks = tasks
         self._queues: dict[Key, deque[tuple[Item, asyncio.Future[Result]]]] = {}
 
     async def submit(self, key: Key, item: Item) -> Result:
-        """Returns the item's result. Cancelling withdraws an item that still waits, and never affects the other items."""
+        """Returns the item's result.
+        Cancelling withdraws an item that still waits, and never affects the other items."""
         if key not in self._queues:
             self._queues[key] = deque()
             self._tasks.spawn(self._drain(key))

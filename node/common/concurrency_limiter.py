@@ -1,16 +1,20 @@
-"""Limits how many requests of one kind this node runs at once, in total and per repository. Further requests wait in a queue.
+"""Limits how many requests of one kind this node runs at once, in total and per repository. Further
+requests wait in a queue.
 
-The queue's length is limited too. Excess requests get ``Busy`` at once, and may retry. A queued request waits for as long as
-the requests ahead of it keep ending, up to a limit. One repository may use only a share of the running slots and of the queue,
-so a burst on one repository leaves room for the others. While a repository is at its limit, its waiting requests do not block
-other repositories.
+The queue's length is limited too. Excess requests get ``Busy`` at once, and may retry. A queued
+request waits for as long as the requests ahead of it keep ending, up to a limit. One repository may
+use only a share of the running slots and of the queue, so a burst on one repository leaves room for
+the others. While a repository is at its limit, its waiting requests do not block other
+repositories.
 
-A turn is the right to run one request. The client that now holds the fewest turns goes next. On a tie, the longest waiter
-wins. So a build farm can use all turns while it is alone, but another client does not wait behind the whole farm. A short
-string identifies each client (``access.rules.client_of``). Unknown clients share the empty string, and may fill the queue.
+A turn is the right to run one request. The client that now holds the fewest turns goes next. On a
+tie, the longest waiter wins. So a build farm can use all turns while it is alone, but another
+client does not wait behind the whole farm. A short string identifies each client
+(``access.rules.client_of``). Unknown clients share the empty string, and may fill the queue.
 
-No turn is held during client I/O. Packs are received before the turn (``storage/git/receive/quarantine.py`` limits that
-separately), and answers are sent after the turn. Uploads of large files are the exception, and have their own limiter.
+No turn is held during client I/O. Packs are received before the turn
+(``storage/git/receive/quarantine.py`` limits that separately), and answers are sent after the turn.
+Uploads of large files are the exception, and have their own limiter.
 """
 
 import asyncio
@@ -40,7 +44,8 @@ class _Waiter:
 
 
 class ConcurrencyLimiter:
-    """Limits the concurrency of one kind of work. ``what`` names that work in refusals, such as "pushes" or "reads"."""
+    """Limits the concurrency of one kind of work.
+    ``what`` names that work in refusals, such as "pushes" or "reads"."""
 
     def __init__(
         self,
@@ -54,11 +59,13 @@ class ConcurrencyLimiter:
         advances: Callable[[RepoId], bool] = lambda key: False,
         each: str = "repository",
     ) -> None:
-        """A repository may run ``at_once_each`` requests at once, and may fill half of the queue. A client may fill half of the
-        node's queue, and half of a repository's queue. ``each`` names what is limited, if that is not a repository.
+        """A repository may run ``at_once_each`` requests at once, and may fill half of the queue. A
+        client may fill half of the node's queue, and half of a repository's queue. ``each`` names
+        what is limited, if that is not a repository.
 
-        A request waits for ``wait_s`` while no request ahead of it ends, and for ``limit_s`` in all, if that is longer.
-        ``advances`` is asked before a request gives up, and may confirm that the work ahead of it is only slow."""
+        A request waits for ``wait_s`` while no request ahead of it ends, and for ``limit_s`` in
+        all, if that is longer. ``advances`` is asked before a request gives up, and may confirm
+        that the work ahead of it is only slow."""
         self._each = each
         self._what = what
         self._at_once = at_once
@@ -80,30 +87,47 @@ class ConcurrencyLimiter:
         self.refused = 0
 
     def __repr__(self) -> str:
-        return f"<Limiter {self._what}: {self._working}/{self._at_once} run, {len(self._waiters)} wait, {self.refused} refused>"
+        return (
+            f"<Limiter {self._what}: {self._working}/{self._at_once} run, "
+            f"{len(self._waiters)} wait, {self.refused} refused>"
+        )
 
     @property
     def load(self) -> Load:
         return Load(self._working, len(self._waiters), self._at_once, self.refused)
 
     def check(self, key: RepoId, client: str = "") -> None:
-        """Raises ``Busy`` if a request would be refused now, so that the caller can avoid reading the request's body."""
+        """Raises ``Busy`` if a request would be refused now, so that the caller can avoid reading
+        the request's body."""
         if self._free(key):
             return
         if self._waiting_by_key[key] >= self._waiting_each:
-            self._refuse(f"{self._at_once_each} {self._what} of this {self._each} are running and {self._waiting_each} queued")
+            self._refuse(
+                f"{self._at_once_each} {self._what} of this {self._each} are running and "
+                f"{self._waiting_each} queued"
+            )
         if client and self._waits_too_often(key, client):
-            most = f"at most {self._client_share} for one {self._each}, and {self._waiting_each} in all"
+            most = (
+                f"at most {self._client_share} for one {self._each}, "
+                f"and {self._waiting_each} in all"
+            )
             self._refuse(f"too many {self._what} of {client} are waiting on this node ({most})")
         if len(self._waiters) >= self._waiting_max:
-            self._refuse(f"{self._at_once} {self._what} are running on this node and {self._waiting_max} queued")
+            self._refuse(
+                f"{self._at_once} {self._what} are running on this node and "
+                f"{self._waiting_max} queued"
+            )
 
     @asynccontextmanager
-    async def turn(self, key: RepoId, client: str = "", waited_s: float = 0.0) -> AsyncIterator[None]:
-        """Wait for a turn, and hold it within the context. ``waited_s`` is how long the request has waited for earlier turns.
+    async def turn(
+        self, key: RepoId, client: str = "", waited_s: float = 0.0
+    ) -> AsyncIterator[None]:
+        """Wait for a turn, and hold it within the context. ``waited_s`` is how long the request has
+        waited for earlier turns.
 
         Raises:
-            Busy: at once if the queue is full, or when the queue has stood still for ``wait_s``, or after ``limit_s``.
+            Busy: at once if the queue is full, or when the queue has stood still for ``wait_s``, or
+                after ``limit_s``.
         """
         await self._acquire(key, client, waited_s)
         try:
@@ -129,7 +153,8 @@ class ConcurrencyLimiter:
     async def _acquire(self, key: RepoId, client: str, waited_s: float) -> None:
         self.check(key, client)
         if self._free(key):
-            # Skipping the queue is fair here, because every waiting request is blocked by its own repository's limit.
+            # Skipping the queue is fair here, because every waiting request is blocked by its own
+            # repository's limit.
             self._enter(key, client)
             return
         waiter = _Waiter(key, client, asyncio.get_running_loop().create_future())
@@ -145,10 +170,14 @@ class ConcurrencyLimiter:
                 await asyncio.wait([waiter.turn], timeout=give_up_at - now())
                 if waiter.turn.done():
                     return
-                advanced_at, before = now() if self._advances(key) else self._last_end(key), advanced_at
+                advanced_at, before = (
+                    now() if self._advances(key) else self._last_end(key),
+                    advanced_at,
+                )
                 if advanced_at <= before or give_up_at == began_at + self._limit_s:
                     self._refuse(
-                        f"waited {now() - began_at:.0f} s behind other {self._what} on this node", Reason.WAITED_TOO_LONG
+                        f"waited {now() - began_at:.0f} s behind other {self._what} on this node",
+                        Reason.WAITED_TOO_LONG,
                     )
         except BaseException:
             self._abandon(waiter)
@@ -156,10 +185,15 @@ class ConcurrencyLimiter:
 
     def _last_end(self, key: RepoId) -> float:
         """When a request last ended that was in the way of this repository's requests."""
-        return self._ended_at_by_key.get(key, -math.inf) if self._by_key[key] >= self._at_once_each else self._ended_at
+        return (
+            self._ended_at_by_key.get(key, -math.inf)
+            if self._by_key[key] >= self._at_once_each
+            else self._ended_at
+        )
 
     def _abandon(self, waiter: _Waiter) -> None:
-        """Removes a waiter that gave up. If that waiter was just granted a turn, the turn passes to the next waiter."""
+        """Removes a waiter that gave up.
+        If that waiter was just granted a turn, the turn passes to the next waiter."""
         if waiter.turn.done():
             self._release(waiter.key, waiter.client)
         else:
@@ -181,7 +215,8 @@ class ConcurrencyLimiter:
             self._dequeue(waiter)
             self._enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)
-        _decrement(self._by_client, client)  # decrement last, so that other clients win ties against this client
+        # Decrement last, so that other clients win ties against this client.
+        _decrement(self._by_client, client)
 
     def _next(self) -> _Waiter | None:
         """Returns the next waiter whose repository is below its limit."""

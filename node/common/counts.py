@@ -1,6 +1,7 @@
 """Plain counters that a node's components update, and that ``node/telemetry`` reads on demand.
 
-Counting costs at most one function call. It needs no lock, because CPython switches threads only at calls and jumps.
+Counting costs at most one function call. It needs no lock, because CPython switches threads only at
+calls and jumps.
 """
 
 from bisect import bisect_left
@@ -10,7 +11,8 @@ BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5
 
 
 class Histogram:
-    """A histogram of durations. ``counts`` has one bucket for each of ``BOUNDS_S``, and a last one for longer durations."""
+    """A histogram of durations.
+    ``counts`` has one bucket for each of ``BOUNDS_S``, and a last one for longer durations."""
 
     __slots__ = ("counts", "sum_s")
 

@@ -1,6 +1,7 @@
 """Fault points: places where a test can kill this process, to see how the other nodes react.
 
-They are off unless ``Config.fault_points`` names them. A fault first writes a line to stderr, so that a test can count it.
+They are off unless ``Config.fault_points`` names them. A fault first writes a line to stderr, so
+that a test can count it.
 """
 
 import os
@@ -16,7 +17,8 @@ class FaultPoint(Enum):
     BEFORE_DECISION = "before-decision"
     """The coordinator has counted a quorum, but has neither written nor sent its decision."""
     BEFORE_COMMIT_SENT = "before-commit-sent"
-    """The coordinator's decision has taken effect, but has been neither written to disk nor sent to any peer."""
+    """The coordinator's decision has taken effect, but has been neither written to disk nor sent to
+    any peer."""
     AFTER_ACCEPT = "after-accept"
     """A voter has durably accepted the change, but has not sent its vote."""
 

@@ -1,7 +1,8 @@
 """The former names of log events, as of release c5eb477.
 
-Log filters match on ``event``, and a line has only one such field. So a renamed event is logged a second time under its former
-name, with the current name in ``alias_of``. All of these events are rare or throttled.
+Log filters match on ``event``, and a line has only one such field. So a renamed event is logged a
+second time under its former name, with the current name in ``alias_of``. All of these events are
+rare or throttled.
 """
 
 import re
@@ -23,16 +24,27 @@ _RENAMED = {
     "objects of an accepted change unreadable": "objects of a promise",
     "not loaded at startup": "not loaded at the start",
     "rejoined without objects": "taken without its objects",
-    "existence unknown, the journal is damaged": "not known whether it exists, the journal is damaged",
+    "existence unknown, the journal is damaged": (
+        "not known whether it exists, the journal is damaged"
+    ),
     "change not applied": "cannot be applied",
     "disk low on space": "disk short of room",
     "disk has space again": "disk has room again",
     "scrub interrupted": "scrub broke off",
 }
 _REWORDED = (
-    (re.compile(r"(.{1,100}) to (.{1,300}) failed: internal error"), "%s to %s broke off for a fault of ours"),
-    (re.compile(r"message dead-lettered: (.*?): (.*)", re.DOTALL), "a message to the dead letters: %s: %s"),
-    (re.compile(r"the broker did not confirm a close within (\d+) s"), "the broker did not answer a close within %s s"),
+    (
+        re.compile(r"(.{1,100}) to (.{1,300}) failed: internal error"),
+        "%s to %s broke off for a fault of ours",
+    ),
+    (
+        re.compile(r"message dead-lettered: (.*?): (.*)", re.DOTALL),
+        "a message to the dead letters: %s: %s",
+    ),
+    (
+        re.compile(r"the broker did not confirm a close within (\d+) s"),
+        "the broker did not answer a close within %s s",
+    ),
 )
 
 

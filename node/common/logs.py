@@ -1,7 +1,7 @@
 """Logs one JSON object per line to standard error, including the log records of libraries.
 
-No request fails because of the log (W4): a line that cannot be written is dropped and counted. ``Throttle`` limits the lines
-that a client can cause.
+No request fails because of the log (W4): a line that cannot be written is dropped and counted.
+``Throttle`` limits the lines that a client can cause.
 """
 
 import asyncio
@@ -21,7 +21,8 @@ from structlog.typing import EventDict, Processor
 from node.common.log_aliases import former_name
 
 FILE_BYTES_MAX = 16 * 1024**2
-"""A log file that grows beyond this size is renamed with the suffix ``.1``, replacing the previous such file."""
+"""A log file that grows beyond this size is renamed with the suffix ``.1``, replacing the previous
+such file."""
 
 LINES_PER_S = 20
 
@@ -34,7 +35,8 @@ class Tally:
     """The log statistics that the metrics report."""
 
     fault_at: float = 0.0
-    """When the last error with a traceback was logged. Every such error is a bug in this program."""
+    """When the last error with a traceback was logged.
+    Every such error is a bug in this program."""
     dropped: int = 0
 
 
@@ -43,7 +45,8 @@ TALLY = Tally()
 
 
 def configure(level: str = "info", file: Path | None = None) -> None:
-    """Call this at process start, before any logging. With ``file``, all output goes there. Raises ``OSError``."""
+    """Call this at process start, before any logging. With ``file``, all output goes there.
+    Raises ``OSError``."""
     number = logging.getLevelNamesMapping()[level.upper()]
     output = cast(TextIO, _Output(file))
     shared: list[Processor] = [
@@ -69,7 +72,8 @@ def configure(level: str = "info", file: Path | None = None) -> None:
 
 
 def _render(logger: object, method: str, line: EventDict) -> str:
-    """Renders a log line. A renamed event is logged under both names. If events were merged, ``alias`` gives the old name."""
+    """Renders a log line. A renamed event is logged under both names.
+    If events were merged, ``alias`` gives the old name."""
     alias = line.pop("alias", None) or former_name(str(line["event"]))
     lines = [line, {**line, "event": alias, "alias_of": line["event"]}] if alias else [line]
     return "\n".join(str(_json(logger, method, each)) for each in lines)
@@ -82,7 +86,8 @@ def _note_fault(logger: object, method: str, line: EventDict) -> EventDict:
 
 
 class Throttle:
-    """Allows ``LINES_PER_S`` log lines of one kind per second, and then logs the number of dropped lines."""
+    """Allows ``LINES_PER_S`` log lines of one kind per second, and then logs the number of dropped
+    lines."""
 
     def __init__(self, kind: str) -> None:
         self._kind = kind
@@ -106,7 +111,8 @@ class Throttle:
 
 
 class _Output:
-    """Unbuffered standard error. A buffer could retain half a line while the disk is full, and write it later."""
+    """Unbuffered standard error.
+    A buffer could retain half a line while the disk is full, and write it later."""
 
     def __init__(self, file: Path | None) -> None:
         self._file = file
@@ -118,7 +124,8 @@ class _Output:
         with self._lock:
             data = (b"\n" if self._torn else b"") + line.encode()
             try:
-                if self._file is not None and not os.fstat(sys.stderr.fileno()).st_nlink:  # the file was deleted
+                # The file was deleted.
+                if self._file is not None and not os.fstat(sys.stderr.fileno()).st_nlink:
                     self._bytes = _redirect(self._file)
                 while data:
                     written = os.write(sys.stderr.fileno(), data)
@@ -134,7 +141,8 @@ class _Output:
         """Does nothing, because there is no buffer."""
 
     def _rotate(self, file: Path) -> None:
-        """Rotates the file. If that fails, it is retried once the file has grown by another ``FILE_BYTES_MAX``."""
+        """Rotates the file.
+        If that fails, it is retried once the file has grown by another ``FILE_BYTES_MAX``."""
         self._bytes = 0
         with suppress(OSError):
             if file.exists():
@@ -143,7 +151,8 @@ class _Output:
 
 
 def _redirect(file: Path) -> int:
-    """Redirects stdout and stderr, including Python's crash output, to the file. Returns the size of the file."""
+    """Redirects stdout and stderr, including Python's crash output, to the file.
+    Returns the size of the file."""
     with open(file, "ab") as opened:
         for stream in (sys.stdout, sys.stderr):
             os.dup2(opened.fileno(), stream.fileno())

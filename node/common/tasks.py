@@ -1,8 +1,10 @@
-"""Background tasks: ``Supervisor`` restarts failed tasks, and ``Tasks`` cancels all tasks of one owner together.
+"""Background tasks: ``Supervisor`` restarts failed tasks, and ``Tasks`` cancels all tasks of one
+owner together.
 
-An unsupervised task dies silently at its first unexpected exception, and its work (such as failure detection or the scrub)
-stops until the node restarts. ``Supervisor`` restarts the task after a pause, logs the traceback (rate-limited), and reports
-the task in /health for as long as it fails. ``offloaded`` moves work on large inputs off the event loop.
+An unsupervised task dies silently at its first unexpected exception, and its work (such as failure
+detection or the scrub) stops until the node restarts. ``Supervisor`` restarts the task after a
+pause, logs the traceback (rate-limited), and reports the task in /health for as long as it fails.
+``offloaded`` moves work on large inputs off the event loop.
 """
 
 import asyncio
@@ -17,7 +19,8 @@ from node.ports.system import Clock
 PAUSE_S = 1.0
 """Pause before a failed task is started again."""
 LOG_EVERY_S = 60.0
-"""The minimum interval between two logged tracebacks of a task. Failures in between are still counted."""
+"""The minimum interval between two logged tracebacks of a task.
+Failures in between are still counted."""
 SHOWN_S = 60.0
 """/health shows a failure for this long, so a recurring failure stays visible."""
 
@@ -44,13 +47,17 @@ class Supervisor:
 
     @property
     def problem(self) -> str:
-        """Describes the most recent task failure for /health. It is empty if no task has failed recently."""
+        """Describes the most recent task failure for /health.
+        It is empty if no task has failed recently."""
         now = self._clock.now()
         fresh = {what: fault for what, fault in self._faults.items() if now - fault.at < SHOWN_S}
         if not fresh:
             return ""
         what, fault = max(fresh.items(), key=lambda item: item[1].at)
-        return f"internal error in {what}, {fault.count} times since the start, see this node's log: {fault.text}"
+        return (
+            f"internal error in {what}, {fault.count} times since the start, see this node's log: "
+            f"{fault.text}"
+        )
 
     async def run(self, what: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Runs ``work`` until it returns or is cancelled, and restarts it after an exception."""
@@ -69,11 +76,14 @@ class Supervisor:
         fault.at, fault.text, fault.count = now, repr(error)[:300], fault.count + 1
         if now - fault.logged_at >= LOG_EVERY_S:
             fault.logged_at = now
-            log.error("task failed", task=what, times=fault.count, again_in_s=PAUSE_S, exc_info=error)
+            log.error(
+                "task failed", task=what, times=fault.count, again_in_s=PAUSE_S, exc_info=error
+            )
 
 
 class Tasks:
-    """A group of tasks that are cancelled together. Their exceptions are logged, so that no failure goes unnoticed."""
+    """A group of tasks that are cancelled together.
+    Their exceptions are logged, so that no failure goes unnoticed."""
 
     def __init__(self, **about: object) -> None:
         """``about`` holds extra fields for the log lines."""
@@ -104,12 +114,14 @@ class Tasks:
 
 
 async def cancel_all(tasks: Collection[asyncio.Task[Any]]) -> None:
-    """Cancels the tasks, and waits until they have ended. Their results and exceptions are discarded."""
+    """Cancels the tasks, and waits until they have ended.
+    Their results and exceptions are discarded."""
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def offloaded(items: Sized, work: Callable[[], T]) -> T:
-    """Runs ``work`` in a thread, or inline if ``items`` is so short that the thread would cost more than the work."""
+    """Runs ``work`` in a thread, or inline if ``items`` is so short that the thread would cost more
+    than the work."""
     return work() if len(items) <= INLINE_MAX else await asyncio.to_thread(work)

@@ -1,6 +1,8 @@
-"""Shows how a transaction spent its time, with a chart of its phases and voters and a description of what made it slow.
+"""Shows how a transaction spent its time, with a chart of its phases and voters and a description
+of what made it slow.
 
-``tx show`` and the web UI pass in the response to ``GET /transactions/{id}``. Older nodes omit the times of votes.
+``tx show`` and the web UI pass in the response to ``GET /transactions/{id}``. Older nodes omit the
+times of votes.
 """
 
 from collections.abc import Iterator
@@ -16,7 +18,10 @@ BAR_WIDTH = 30
 _SLOW_PHASES = {
     "judge": "{node} took {ms} ms to check the pack and the ref protection rules.",
     "stage": "{node} took {ms} ms to store the pack, and to copy it to a quorum if it is large.",
-    "queue": "It waited {ms} ms for its turn at {node}: other changes came first, or {node} had to claim the repository.",
+    "queue": (
+        "It waited {ms} ms for its turn at {node}: other changes came first, "
+        "or {node} had to claim the repository."
+    ),
     "decide": "{node} took {ms} ms to sign the decision: its CPU is busy.",
     "abort": "The abort took {ms} ms.",
 }
@@ -25,7 +30,8 @@ Row = tuple[str, str, str, str]
 
 
 class Step(NamedTuple):
-    """One phase of a transaction, starting at ``at_ms``. If ``vote`` is set, the step covers one voter in the prepare phase."""
+    """One phase of a transaction, starting at ``at_ms``.
+    If ``vote`` is set, the step covers one voter in the prepare phase."""
 
     name: str
     at_ms: float
@@ -51,7 +57,8 @@ def _voters(body: TransactionState, at_ms: float) -> Iterator[Step]:
 
 
 def _wrote_first(body: TransactionState) -> bool:
-    """Whether the coordinator wrote the change before it asked its peers (C15). The two times then add up in ``prepare``."""
+    """Whether the coordinator wrote the change before it asked its peers (C15).
+    The two times then add up in ``prepare``."""
     own, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
     if not (own and in_time):
@@ -70,10 +77,15 @@ def picture(body: TransactionState) -> Iterator[Row]:
 
 
 def _own_and_peers(body: TransactionState) -> tuple[list[TimedVote], list[TimedVote]]:
-    """Splits the timed votes into the coordinator's votes and the peers' votes. Each list is in order of arrival."""
-    timed = sorted((vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=_after_ms)
+    """Splits the timed votes into the coordinator's votes and the peers' votes.
+    Each list is in order of arrival."""
+    timed = sorted(
+        (vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=_after_ms
+    )
     coordinator = _coordinator(body)
-    return [v for v in timed if v["node_id"] == coordinator], [v for v in timed if v["node_id"] != coordinator]
+    return [v for v in timed if v["node_id"] == coordinator], [
+        v for v in timed if v["node_id"] != coordinator
+    ]
 
 
 def _after_ms(vote: TimedVote) -> float:
@@ -81,9 +93,14 @@ def _after_ms(vote: TimedVote) -> float:
 
 
 def _coordinator(body: TransactionState) -> str:
-    """Returns the node that timed the votes. That node's own vote has no transit time. After a delegation, the round's owner
-    times the votes, instead of the node that received the push (C9)."""
-    local = [v["node_id"] for v in body.get("votes", ()) if v.get("after_ms") is not None and v["after_ms"] == v["held_ms"]]
+    """Returns the node that timed the votes. That node's own vote has no transit time. After a
+    delegation, the round's owner times the votes, instead of the node that received the push
+    (C9)."""
+    local = [
+        v["node_id"]
+        for v in body.get("votes", ())
+        if v.get("after_ms") is not None and v["after_ms"] == v["held_ms"]
+    ]
     return local[0] if len(local) == 1 else body["node_id"]
 
 
@@ -99,17 +116,23 @@ def _remark(vote: TimedVote, body: TransactionState) -> str:
 
 
 def _late(vote: TimedVote, body: TransactionState) -> str:
-    """Describes a vote that arrived after the decision. The response to the client waits briefly for such late votes."""
+    """Describes a vote that arrived after the decision.
+    The response to the client waits briefly for such late votes."""
     if body["outcome"] != "committed":
         return "too late"
     return "delayed only the answer" if vote in _waited_for(body) else "decided without it"
 
 
 def _waited_for(body: TransactionState) -> list[TimedVote]:
-    """Returns the peer that delayed the client most, either by completing the quorum or by voting after the decision."""
+    """Returns the peer that delayed the client most, either by completing the quorum or by voting
+    after the decision."""
     _, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
-    return in_time[-1:] if in_time and _after_ms(in_time[-1]) >= body["phases_ms"].get("answer", 0.0) else peers[-1:]
+    return (
+        in_time[-1:]
+        if in_time and _after_ms(in_time[-1]) >= body["phases_ms"].get("answer", 0.0)
+        else peers[-1:]
+    )
 
 
 def _parts(vote: TimedVote, body: TransactionState) -> dict[str, float]:
@@ -117,16 +140,27 @@ def _parts(vote: TimedVote, body: TransactionState) -> dict[str, float]:
     if vote["held_ms"] is None:
         return {}
     disk_ms = vote["disk_ms"] or 0.0
-    transit = {} if vote["node_id"] == _coordinator(body) else {"transit": max(0.0, _after_ms(vote) - vote["held_ms"])}
+    transit = (
+        {}
+        if vote["node_id"] == _coordinator(body)
+        else {"transit": max(0.0, _after_ms(vote) - vote["held_ms"])}
+    )
     return {**transit, "disk": disk_ms, "work": max(0.0, vote["held_ms"] - disk_ms)}
 
 
 def causes(body: TransactionState) -> list[str]:
-    """Returns one sentence for each voter that refused, and then one for each long wait, starting with the longest."""
+    """Returns one sentence for each voter that refused, and then one for each long wait, starting
+    with the longest."""
     waits = [*_slow_phases(body), *_slow_voters(body)]
     refusals = [vote for vote in body.get("votes", ()) if vote["vote"] == "refused"]
     return [
-        *(f"{vote['node_id']} refused it: {vote['reason'] or 'another node has claimed the repository'}." for vote in refusals),
+        *(
+            (
+                f"{vote['node_id']} refused it: "
+                f"{vote['reason'] or 'another node has claimed the repository'}."
+            )
+            for vote in refusals
+        ),
         *(sentence for ms, sentence in sorted(waits, reverse=True) if ms >= SLOW_MS),
     ]
 
@@ -138,14 +172,20 @@ def _slow_phases(body: TransactionState) -> Iterator[tuple[float, str]]:
 
 
 def _slow_voters(body: TransactionState) -> Iterator[tuple[float, str]]:
-    """Yields the delays caused by voters. The client waits for the coordinator's own write, and for the peers."""
+    """Yields the delays caused by voters.
+    The client waits for the coordinator's own write, and for the peers."""
     own, peers = _own_and_peers(body)
     left_ms = sum(body["phases_ms"].get(phase, 0.0) for phase in ("prepare", "decide", "answer"))
     for vote in (*own, *_waited_for(body)):
-        ms = min(_after_ms(vote), left_ms)  # a vote may arrive after the client has received its response
+        # A vote may arrive after the client has received its response.
+        ms = min(_after_ms(vote), left_ms)
         yield ms, f"It waited {ms:.0f} ms for {vote['node_id']}{_cause(vote, body)}."
         left_ms -= ms if vote in own and _wrote_first(body) else 0.0
-    silent = [vote["node_id"] for vote in body.get("votes", ()) if vote["vote"] == "no answer" and not vote["reason"]]
+    silent = [
+        vote["node_id"]
+        for vote in body.get("votes", ())
+        if vote["vote"] == "no answer" and not vote["reason"]
+    ]
     if silent and own:
         yield left_ms, f"It waited {left_ms:.0f} ms for {' and '.join(silent)}, and got no answer."
     late = [vote["node_id"] for vote in peers if vote["after_decision"] and vote["vote"] != "yes"]
@@ -162,5 +202,11 @@ def _cause(vote: TimedVote, body: TransactionState) -> str:
     if name == "disk":
         return f": its disk took {ms:.0f} ms"
     if name == "transit":
-        return f": the round trip to {node} took {ms:.0f} ms (network, broker, or a node too busy to read its messages)"
-    return f": its own work took {ms:.0f} ms (it was catching up, fetching objects, or short of CPU time)"
+        return (
+            f": the round trip to {node} took {ms:.0f} ms (network, broker, "
+            "or a node too busy to read its messages)"
+        )
+    return (
+        f": its own work took {ms:.0f} ms (it was catching up, fetching objects, "
+        "or short of CPU time)"
+    )

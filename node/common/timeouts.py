@@ -9,9 +9,12 @@ OVERDUE_S = 0.2
 
 
 @asynccontextmanager
-async def timeout_without_progress(timeout_s: float, limit_s: float, progresses: Callable[[], bool]) -> AsyncIterator[None]:
-    """Like ``asyncio.timeout``, but starts again whenever ``progresses`` is true at its end, up to ``limit_s`` in all. It also
-    starts again if this process was not running at its end, because the awaited result may be waiting to be read."""
+async def timeout_without_progress(
+    timeout_s: float, limit_s: float, progresses: Callable[[], bool]
+) -> AsyncIterator[None]:
+    """Like ``asyncio.timeout``, but starts again whenever ``progresses`` is true at its end, up to
+    ``limit_s`` in all. It also starts again if this process was not running at its end, because the
+    awaited result may be waiting to be read."""
     loop = asyncio.get_running_loop()
     limit_at = loop.time() + limit_s
     timer: asyncio.TimerHandle

@@ -1,7 +1,8 @@
 """The files of the cluster's own certificate authority.
 
-``ca.pem`` lists the trusted authorities: normally one, but during a rotation the old one followed by the new one. ``ca.key``
-contains their private keys, in any order, so a key can be stored before its authority is listed and after it is unlisted.
+``ca.pem`` lists the trusted authorities: normally one, but during a rotation the old one followed
+by the new one. ``ca.key`` contains their private keys, in any order, so a key can be stored before
+its authority is listed and after it is unlisted.
 """
 
 import re
@@ -19,7 +20,13 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from node.common.text.files import read_text
-from node.crypto.certificates import AUTHORITY_NAME, common_name, draft, issued_by_cluster, private_pem
+from node.crypto.certificates import (
+    AUTHORITY_NAME,
+    common_name,
+    draft,
+    issued_by_cluster,
+    private_pem,
+)
 from node.crypto.key_files import replace_file
 from node.crypto.keys import KeyRefused
 
@@ -29,22 +36,30 @@ AUTHORITY_DAYS = 20 * 365
 CERTIFICATE_DAYS = 820
 """macOS rejects a server certificate that is valid for more than 825 days."""
 
-_PRIVATE = re.compile(rb"-----BEGIN (?:EC )?PRIVATE KEY-----.*?-----END (?:EC )?PRIVATE KEY-----", re.DOTALL)
+_PRIVATE = re.compile(
+    rb"-----BEGIN (?:EC )?PRIVATE KEY-----.*?-----END (?:EC )?PRIVATE KEY-----", re.DOTALL
+)
 
 
 class Authority:
     """An authority's certificate, and its private key if that is known."""
 
     def __init__(self, certificate: x509.Certificate, keys: bytes) -> None:
-        """``keys`` contains private keys in PEM format. Keys that do not match the certificate are ignored."""
+        """``keys`` contains private keys in PEM format.
+        Keys that do not match the certificate are ignored."""
         self.certificate = certificate
-        self.key = next((key for key in _keys_in(keys) if key.public_key() == certificate.public_key()), None)
+        self.key = next(
+            (key for key in _keys_in(keys) if key.public_key() == certificate.public_key()), None
+        )
 
     @classmethod
     def new(cls) -> "Authority":
         key = ec.generate_private_key(ec.SECP256R1())
         name = common_name(f"{AUTHORITY_NAME} {secrets.token_hex(4)}")
-        return cls(draft(name, key.public_key(), name, AUTHORITY_DAYS, ca=True).sign(key, SHA256()), private_pem(key))
+        return cls(
+            draft(name, key.public_key(), name, AUTHORITY_DAYS, ca=True).sign(key, SHA256()),
+            private_pem(key),
+        )
 
     @classmethod
     def decode(cls, pem: bytes) -> "Authority":
@@ -69,24 +84,46 @@ class Authority:
         return True
 
     def issue(
-        self, names: Iterable[x509.GeneralName], certificate_file: Path, key_file: Path, at: datetime | None = None
+        self,
+        names: Iterable[x509.GeneralName],
+        certificate_file: Path,
+        key_file: Path,
+        at: datetime | None = None,
     ) -> x509.Certificate:
-        """Writes a certificate that is valid from ``at`` or now. Raises ``KeyRefused`` and ``OSError``.
+        """Writes a certificate that is valid from ``at`` or now. Raises ``KeyRefused`` and
+        ``OSError``.
 
-        If this CA issued the present certificate, the TLS key stays, so the two files match at every moment. Otherwise a new
-        key is written first, and ``renewal.repair_pair`` completes the pair after a crash.
+        If this CA issued the present certificate, the TLS key stays, so the two files match at
+        every moment. Otherwise a new key is written first, and ``renewal.repair_pair`` completes
+        the pair after a crash.
         """
         if self.key is None:
-            raise KeyRefused(f"the CA's private key was not found in {certificate_file.with_name(CA_KEY)}")
+            raise KeyRefused(
+                f"the CA's private key was not found in {certificate_file.with_name(CA_KEY)}"
+            )
         kept = None
         with suppress(KeyRefused):
-            kept = read_tls_key(key_file) if self.has_issued(read_certificates(certificate_file)[0]) else None
+            kept = (
+                read_tls_key(key_file)
+                if self.has_issued(read_certificates(certificate_file)[0])
+                else None
+            )
         key = kept or ec.generate_private_key(ec.SECP256R1())
         certificate = (
-            draft(common_name("gitquorum"), key.public_key(), self.certificate.subject, CERTIFICATE_DAYS, ca=False, at=at)
+            draft(
+                common_name("gitquorum"),
+                key.public_key(),
+                self.certificate.subject,
+                CERTIFICATE_DAYS,
+                ca=False,
+                at=at,
+            )
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False)
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()),
+                critical=False,
+            )
             .sign(self.key, SHA256())
         )
         if kept is None:
@@ -102,37 +139,51 @@ def read_authorities(folder: Path) -> list[Authority]:
 
 
 def own_issuer(certificate: x509.Certificate, folder: Path) -> Authority | None:
-    """Returns the cluster's CA that issued the certificate. A CA that an operator has put into ``ca.pem`` does not count."""
+    """Returns the cluster's CA that issued the certificate.
+    A CA that an operator has put into ``ca.pem`` does not count."""
     with suppress(KeyRefused):
         if issued_by_cluster(certificate.public_bytes(Encoding.PEM)):
-            return next((each for each in read_authorities(folder) if each.has_issued(certificate)), None)
+            return next(
+                (each for each in read_authorities(folder) if each.has_issued(certificate)), None
+            )
     return None
 
 
 def names_in(certificate: x509.Certificate) -> list[x509.GeneralName]:
     try:
-        return list(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+        return list(
+            certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        )
     except x509.ExtensionNotFound:
         return []
 
 
-def write_authorities(authorities: Sequence[Authority], certificate_file: Path, key_file: Path, *, switch: bool) -> None:
+def write_authorities(
+    authorities: Sequence[Authority], certificate_file: Path, key_file: Path, *, switch: bool
+) -> None:
     """Installs the CAs on a node. Renews the node's certificate if none of these CAs issued it.
 
-    If ``switch`` is true, only the last CA counts as a valid issuer. ``ca.pem`` is written after all files that
-    depend on it, so an interrupted installation can be detected. Raises ``KeyRefused`` and ``OSError``.
+    If ``switch`` is true, only the last CA counts as a valid issuer. ``ca.pem`` is written after
+    all files that depend on it, so an interrupted installation can be detected. Raises
+    ``KeyRefused`` and ``OSError``.
     """
     folder = certificate_file.parent
     stored = _read_keys(folder)
     authorities = [Authority(each.certificate, each.private + stored) for each in authorities]
-    absent = b"".join(each.private for each in authorities if Authority(each.certificate, stored).key is None)
+    absent = b"".join(
+        each.private for each in authorities if Authority(each.certificate, stored).key is None
+    )
     if absent:
         replace_file(folder / CA_KEY, stored + absent)
     issuers = authorities[-1:] if switch else authorities
     certificate = read_certificates(certificate_file)[0]
     if not any(each.has_issued(certificate) for each in issuers):
         issuers[0].issue(names_in(certificate), certificate_file, key_file)
-    replace_file(folder / CA, b"".join(each.certificate.public_bytes(Encoding.PEM) for each in authorities), public=True)
+    replace_file(
+        folder / CA,
+        b"".join(each.certificate.public_bytes(Encoding.PEM) for each in authorities),
+        public=True,
+    )
     keys = b"".join(each.private for each in authorities)
     if keys:
         replace_file(folder / CA_KEY, keys)
@@ -149,16 +200,20 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
 
 
 def read_tls_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
-    """Returns ``None`` if the file is unreadable, or has no key of the kind that ``Authority.issue`` makes."""
+    """Returns ``None`` if the file is unreadable, or has no key of the kind that
+    ``Authority.issue`` makes."""
     with suppress(OSError, ValueError):
         return next(iter(_keys_in(read_text(path, errors="replace").encode())), None)
     return None
 
 
 def _read_keys(folder: Path) -> bytes:
-    """Returns the CA's private keys, if present. A node can run without these keys, and the Helm chart omits them."""
+    """Returns the CA's private keys, if present.
+    A node can run without these keys, and the Helm chart omits them."""
     try:
-        return b"".join(map(private_pem, _keys_in(read_text(folder / CA_KEY, errors="replace").encode())))
+        return b"".join(
+            map(private_pem, _keys_in(read_text(folder / CA_KEY, errors="replace").encode()))
+        )
     except (OSError, ValueError):
         return b""
 

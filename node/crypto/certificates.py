@@ -1,9 +1,13 @@
-"""Common code for the X.509 certificates that gitquorum creates. The certificates pass OpenSSL's strict verification."""
+"""Common code for the X.509 certificates that gitquorum creates.
+The certificates pass OpenSSL's strict verification."""
 
 from datetime import UTC, datetime, timedelta
 
 from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PrivateKeyTypes
+from cryptography.hazmat.primitives.asymmetric.types import (
+    CertificatePublicKeyTypes,
+    PrivateKeyTypes,
+)
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
@@ -16,15 +20,26 @@ def issued_by_cluster(certificate: bytes) -> bool:
     """Whether a PEM certificate was issued by a CA created by ``gitquorum init``."""
     pem = decode(certificate, "the certificate", errors="replace").encode()
     try:
-        return x509.load_pem_x509_certificate(pem).issuer.rfc4514_string().startswith(f"CN={AUTHORITY_NAME} ")
+        return (
+            x509.load_pem_x509_certificate(pem)
+            .issuer.rfc4514_string()
+            .startswith(f"CN={AUTHORITY_NAME} ")
+        )
     except ValueError:
         return False
 
 
 def draft(
-    subject: x509.Name, key: CertificatePublicKeyTypes, issuer: x509.Name, days: int, *, ca: bool, at: datetime | None = None
+    subject: x509.Name,
+    key: CertificatePublicKeyTypes,
+    issuer: x509.Name,
+    days: int,
+    *,
+    ca: bool,
+    at: datetime | None = None,
 ) -> x509.CertificateBuilder:
-    """Builds an unsigned certificate. It is valid from the day before ``at`` or now, to allow for clocks that are behind."""
+    """Builds an unsigned certificate.
+    It is valid from the day before ``at`` or now, to allow for clocks that are behind."""
     start = (at or datetime.now(UTC)) - timedelta(days=1)
     usage = x509.KeyUsage(
         digital_signature=not ca,
@@ -38,7 +53,9 @@ def draft(
         decipher_only=False,
     )
     return (
-        x509.CertificateBuilder(issuer, subject, key, x509.random_serial_number(), start, start + timedelta(days=days))
+        x509.CertificateBuilder(
+            issuer, subject, key, x509.random_serial_number(), start, start + timedelta(days=days)
+        )
         .add_extension(x509.BasicConstraints(ca=ca, path_length=0 if ca else None), critical=True)
         .add_extension(usage, critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)

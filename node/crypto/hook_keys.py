@@ -1,8 +1,10 @@
-"""The key from which webhook secrets are derived. During a rotation, the new key is stored in a second file.
+"""The key from which webhook secrets are derived. During a rotation, the new key is stored in a
+second file.
 
-A caller-supplied secret cannot be derived, so it is encrypted with a *storage key* that is derived from the webhook key.
-Every new webhook key ends with the storage keys of its predecessors. The newest key therefore decrypts the secrets in all
-records and backups, and a rotation rewrites no record. A retired key cannot decrypt the secrets that were stored later.
+A caller-supplied secret cannot be derived, so it is encrypted with a *storage key* that is derived
+from the webhook key. Every new webhook key ends with the storage keys of its predecessors. The
+newest key therefore decrypts the secrets in all records and backups, and a rotation rewrites no
+record. A retired key cannot decrypt the secrets that were stored later.
 """
 
 import hmac
@@ -33,7 +35,8 @@ class HookKeys:
         self._keys = read_hook_keys(path)
 
     def current(self) -> tuple[bytes, ...]:
-        """Returns the keys, rereading the files if they have changed. If the files are invalid, returns the previous keys."""
+        """Returns the keys, rereading the files if they have changed.
+        If the files are invalid, returns the previous keys."""
         seen = self._state()
         if seen != self._seen:
             self._seen = seen
@@ -83,7 +86,8 @@ def read_hook_keys(path: Path) -> tuple[bytes, ...]:
 
 
 def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
-    """Writes the keys. A crash never loses a key, and never pairs a key with an abandoned successor. Raises ``OSError``."""
+    """Writes the keys. A crash never loses a key, and never pairs a key with an abandoned
+    successor. Raises ``OSError``."""
     successor = successor_of(path)
     if successor.exists() and successor.read_bytes().strip() not in keys:
         remove_file(successor)
@@ -95,5 +99,6 @@ def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
 
 
 def fingerprint(key: bytes) -> str:
-    """Returns a value that identifies the key without revealing it, or an empty string if there is no key."""
+    """Returns a value that identifies the key without revealing it, or an empty string if there is
+    no key."""
     return hmac.digest(key, b"fingerprint", "sha256").hex()[:16] if key else ""

@@ -1,7 +1,8 @@
 """The cluster's SSH host keys: one file that is the same on all nodes.
 
-The file contains two private keys in OpenSSH's format: an Ed25519 key, and an ECDSA key for Java clients that lack Ed25519.
-A rotation appends two new keys. The old keys still sign, and the new keys are announced so that clients can store them.
+The file contains two private keys in OpenSSH's format: an Ed25519 key, and an ECDSA key for Java
+clients that lack Ed25519. A rotation appends two new keys. The old keys still sign, and the new
+keys are announced so that clients can store them.
 """
 
 import re
@@ -27,7 +28,9 @@ from node.protocol.model.ids import NodeId
 
 PAIR = ("ssh-ed25519", "ecdsa-sha2-nistp256")
 
-_BLOCK = re.compile(r"-----BEGIN OPENSSH PRIVATE KEY-----.*?-----END OPENSSH PRIVATE KEY-----", re.DOTALL)
+_BLOCK = re.compile(
+    r"-----BEGIN OPENSSH PRIVATE KEY-----.*?-----END OPENSSH PRIVATE KEY-----", re.DOTALL
+)
 _ADVICE = "copy it from another node; if none has one, make it: gitquorum ssh rotate --now"
 
 
@@ -39,7 +42,10 @@ class HostKey(NamedTuple):
 
 def new_host_keys() -> tuple[HostKey, ...]:
     keys = ed25519.Ed25519PrivateKey.generate(), ec.generate_private_key(ec.SECP256R1())
-    blocks = (key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()).decode() for key in keys)
+    blocks = (
+        key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()).decode()
+        for key in keys
+    )
     return tuple(HostKey(block, _public(block)) for block in blocks)
 
 
@@ -61,7 +67,12 @@ def read_host_keys(path: Path) -> tuple[HostKey, ...]:
 
 
 def _public(block: str) -> str:
-    return load_ssh_private_key(block.encode(), None).public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+    return (
+        load_ssh_private_key(block.encode(), None)
+        .public_key()
+        .public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+        .decode()
+    )
 
 
 class HostKeys:
@@ -70,9 +81,11 @@ class HostKeys:
     def __init__(self, path: Path) -> None:
         """Raises ``KeyRefused``."""
         self.peers: dict[NodeId, tuple[str, ...]] = {}
-        """The host key fingerprints last reported by each peer. A peer without SSH reports no fingerprints."""
+        """The host key fingerprints last reported by each peer.
+        A peer without SSH reports no fingerprints."""
         self.refusal = ""
-        """Why the key file cannot be loaded. The previous keys stay in use until the file is fixed."""
+        """Why the key file cannot be loaded.
+        The previous keys stay in use until the file is fixed."""
         self._path = path
         self._seen = state_of(path)
         self._install(read_host_keys(path))
@@ -95,9 +108,12 @@ class HostKeys:
 
     @property
     def mismatch(self) -> str:
-        """Returns why these keys must not be presented to clients, or an empty string if they are safe to present (S8)."""
+        """Returns why these keys must not be presented to clients, or an empty string if they are
+        safe to present (S8)."""
         told = {peer: set(keys) for peer, keys in self.peers.items() if keys}
-        if not told or any(keys.issuperset(self.fingerprints[: len(PAIR)]) for keys in told.values()):
+        if not told or any(
+            keys.issuperset(self.fingerprints[: len(PAIR)]) for keys in told.values()
+        ):
             return ""
         return f"no other node knows the host keys in {self._path}: give all nodes the same file"
 

@@ -1,10 +1,12 @@
 """How a command on one node's machine reads and changes the shared keys of another node.
 
-The connection is not trusted, because a removed machine has the CA's key and can pose as any node. So the request carries no
-token. Instead, the command signs it with the local node's key, and encrypts any secrets to the recipient's key. The recipient
-signs its answer, and encrypts it to a key that the command generated for this one request.
+The connection is not trusted, because a removed machine has the CA's key and can pose as any node.
+So the request carries no token. Instead, the command signs it with the local node's key, and
+encrypts any secrets to the recipient's key. The recipient signs its answer, and encrypts it to a
+key that the command generated for this one request.
 
-Replaying a request reveals nothing readable, and a change applies only if the node still has the expected keys.
+Replaying a request reveals nothing readable, and a change applies only if the node still has the
+expected keys.
 """
 
 from collections.abc import Callable, Iterable
@@ -36,7 +38,9 @@ class KeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def statement(self) -> bytes:
-        return _REQUEST + msgspec.json.encode((self.sender, self.recipient, self.answer_key, self.change))
+        return _REQUEST + msgspec.json.encode(
+            (self.sender, self.recipient, self.answer_key, self.change)
+        )
 
     def signed(self, sign: Sign) -> "KeyRequest":
         return msgspec.structs.replace(self, signature=sign(self.statement))
@@ -56,7 +60,8 @@ class KeyAnswer(msgspec.Struct, frozen=True):
     public_key: str
     """The requester encrypts key changes with this public key."""
     key_file: tuple[int, int, int] | None
-    """Identifies the node's private key file (see ``state_of``), so that a command can detect a copy of the node's folder."""
+    """Identifies the node's private key file (see ``state_of``), so that a command can detect a
+    copy of the node's folder."""
     members: dict[str, Address]
     """The cluster's members. A majority confirmed this list after the request arrived."""
 
@@ -66,10 +71,19 @@ class KeyAnswer(msgspec.Struct, frozen=True):
         return sign(_ANSWER + request.signature + box) + box
 
     @classmethod
-    def open(cls, sealed: bytes, request: KeyRequest, public_keys: Iterable[str], private: Ed25519PrivateKey) -> "KeyAnswer":
-        """Decrypts the answer. Raises ``KeyRefused`` unless one of ``public_keys`` signed it for this request."""
+    def open(
+        cls,
+        sealed: bytes,
+        request: KeyRequest,
+        public_keys: Iterable[str],
+        private: Ed25519PrivateKey,
+    ) -> "KeyAnswer":
+        """Decrypts the answer.
+        Raises ``KeyRefused`` unless one of ``public_keys`` signed it for this request."""
         signature = sealed[:crypto_sign_BYTES]
         box = sealed[crypto_sign_BYTES:]
-        if not verify_by(map(read_public, public_keys), _ANSWER + request.signature + box, signature):
+        if not verify_by(
+            map(read_public, public_keys), _ANSWER + request.signature + box, signature
+        ):
             raise KeyRefused(f"the answer is not signed by {request.recipient}")
         return msgspec.json.decode(decrypt(box, private), type=cls)

@@ -13,11 +13,15 @@ LOCK_TRIES, LOCK_PAUSE_S = 20, 0.05
 """A writer holds the lock for a few fsyncs, so another one waits for about a second."""
 
 
-def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path | None = None) -> None:
-    """Writes a file atomically and durably. Skips the write if the file is up to date, so a read-only folder is then no error.
+def replace_file(
+    path: Path, content: bytes, *, public: bool = False, like: Path | None = None
+) -> None:
+    """Writes a file atomically and durably. Skips the write if the file is up to date, so a
+    read-only folder is then no error.
 
-    Only the owner can read the file, unless ``public`` is true: then an existing file keeps its mode. An existing file always
-    keeps its owner. A new file takes its owner from the path ``like``, or by default from its folder. Raises ``OSError``.
+    Only the owner can read the file, unless ``public`` is true: then an existing file keeps its
+    mode. An existing file always keeps its owner. A new file takes its owner from the path
+    ``like``, or by default from its folder. Raises ``OSError``.
     """
     before = (path if path.exists() else like or path.parent).stat()
     mode = before.st_mode & 0o666 if public and path.exists() else 0o600
@@ -46,7 +50,8 @@ def remove_file(path: Path) -> None:
 
 @contextmanager
 def locked(folder: Path) -> Iterator[None]:
-    """Excludes other commands and the node from changing the folder's keys. Raises ``KeyRefused`` and ``OSError``."""
+    """Excludes other commands and the node from changing the folder's keys.
+    Raises ``KeyRefused`` and ``OSError``."""
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         for _ in range(LOCK_TRIES):
@@ -62,7 +67,8 @@ def locked(folder: Path) -> Iterator[None]:
 
 
 def state_of(path: Path) -> tuple[int, int, int] | None:
-    """Returns a value that changes with the file's content, owner or mode, so that a key is also reread after ``chown``."""
+    """Returns a value that changes with the file's content, owner or mode, so that a key is also
+    reread after ``chown``."""
     try:
         found = os.stat(path)
     except OSError:

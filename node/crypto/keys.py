@@ -1,7 +1,9 @@
-"""Handles Ed25519 keys: this node's own, and the keyring of all nodes' public keys (RFC 8032; ``ports.Signer``).
+"""Handles Ed25519 keys: this node's own, and the keyring of all nodes' public keys (RFC 8032;
+``ports.Signer``).
 
-``cryptography`` reads and writes the files. libsodium (PyNaCl) signs and verifies, because it verifies in half of OpenSSL's
-time. Every linearizable read needs two verifications, and every push needs more.
+``cryptography`` reads and writes the files. libsodium (PyNaCl) signs and verifies, because it
+verifies in half of OpenSSL's time. Every linearizable read needs two verifications, and every push
+needs more.
 """
 
 import errno
@@ -39,7 +41,8 @@ class KeyRefused(ValueError):
 
 
 class Keyring:
-    """Signs with this node's private key, and verifies signatures with the public key of any node."""
+    """Signs with this node's private key, and verifies signatures with the public key of any
+    node."""
 
     def __init__(
         self,
@@ -50,15 +53,24 @@ class Keyring:
     ) -> None:
         self.node = node
         self.private = private
-        _, self._secret = crypto_sign_seed_keypair(private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption()))
+        _, self._secret = crypto_sign_seed_keypair(
+            private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
+        )
         self.set_keys(public, retired)
         if public_text(private) not in public.get(node, ()):
-            raise KeyRefused(f"the private key of {node} does not belong to its public_keys in the configuration")
+            raise KeyRefused(
+                f"the private key of {node} does not belong to its public_keys in the configuration"
+            )
 
     def public_keys(self) -> dict[NodeId, list[str]]:
-        return {peer: [b64encode(bytes(key)).decode() for key in keys] for peer, keys in self._public.items()}
+        return {
+            peer: [b64encode(bytes(key)).decode() for key in keys]
+            for peer, keys in self._public.items()
+        }
 
-    def set_keys(self, public: Mapping[NodeId, Sequence[str]], retired: Mapping[NodeId, Sequence[str]]) -> None:
+    def set_keys(
+        self, public: Mapping[NodeId, Sequence[str]], retired: Mapping[NodeId, Sequence[str]]
+    ) -> None:
         """Replaces all public keys."""
         self._public = {peer: [read_public(key) for key in keys] for peer, keys in public.items()}
         self._retired = {peer: [read_public(key) for key in keys] for peer, keys in retired.items()}
@@ -70,7 +82,9 @@ class Keyring:
         return verify_by(self._public.get(node, ()), message, signature)
 
     def verify_history(self, node: NodeId, message: bytes, signature: bytes) -> bool:
-        return self.verify(node, message, signature) or verify_by(self._retired.get(node, ()), message, signature)
+        return self.verify(node, message, signature) or verify_by(
+            self._retired.get(node, ()), message, signature
+        )
 
 
 def verify_by(keys: Iterable[VerifyKey], message: bytes, signature: bytes) -> bool:
@@ -85,12 +99,14 @@ def verify_by(keys: Iterable[VerifyKey], message: bytes, signature: bytes) -> bo
 
 
 def write_private(path: Path) -> str:
-    """Creates a private key at ``path`` with mode 0600, and returns its public key. Never overwrites an existing file."""
+    """Creates a private key at ``path`` with mode 0600, and returns its public key.
+    Never overwrites an existing file."""
     key = Ed25519PrivateKey.generate()
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     if os.path.lexists(path):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
-    draft = path.with_name(f"{path.name}.new")  # if the process is killed, it must not leave an empty key file
+    # If the process is killed, it must not leave an empty key file.
+    draft = path.with_name(f"{path.name}.new")
     draft.unlink(missing_ok=True)
     with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.write(pem)
@@ -106,7 +122,10 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     Raises:
         KeyRefused: missing, not an Ed25519 key, or readable by others.
     """
-    content = read_secret(path, "put this node's private key back, or make a new one (docs/run/keys.md, Rotate a node key)")
+    content = read_secret(
+        path,
+        "put this node's private key back, or make a new one (docs/run/keys.md, Rotate a node key)",
+    )
     try:
         key = load_pem_private_key(decode(content, path, errors="replace").encode(), password=None)
     except TypeError as error:
@@ -121,10 +140,13 @@ def read_private(path: Path) -> Ed25519PrivateKey:
 def read_hook_key(path: Path) -> bytes:
     """Reads the key from which webhook secrets are derived. Raises ``KeyRefused``.
 
-    The file is not decoded: a byte order mark is part of the key, and dropping it would invalidate the receivers' secrets.
-    ``gitquorum doctor`` reports nodes whose keys differ for that reason.
+    The file is not decoded: a byte order mark is part of the key, and dropping it would invalidate
+    the receivers' secrets. ``gitquorum doctor`` reports nodes whose keys differ for that reason.
     """
-    advice = f"copy it from another node; if none has one, make it: (umask 077; openssl rand -hex 32 > {path})"
+    advice = (
+        "copy it from another node; if none has one, make it: (umask 077; "
+        f"openssl rand -hex 32 > {path})"
+    )
     key = read_secret(path, advice).strip()
     if len(key) < HOOK_KEY_BYTES_MIN:
         raise KeyRefused(f"{path} is too short to be a valid key: {advice}")
@@ -132,7 +154,8 @@ def read_hook_key(path: Path) -> bytes:
 
 
 def read_secret(path: Path, advice: str) -> bytes:
-    """Reads a private file. ``advice`` tells the user what to do if it is missing. Raises ``KeyRefused``."""
+    """Reads a private file. ``advice`` tells the user what to do if it is missing.
+    Raises ``KeyRefused``."""
     try:
         with path.open("rb") as file:
             mode = path.stat().st_mode
@@ -162,7 +185,8 @@ def read_public(text: str) -> VerifyKey:
 
 
 def encrypt(content: bytes, public_key: str) -> bytes:
-    """Makes a libsodium sealed box, which does not identify its sender, so callers also sign it. Raises ``KeyRefused``."""
+    """Makes a libsodium sealed box, which does not identify its sender, so callers also sign it.
+    Raises ``KeyRefused``."""
     try:
         return SealedBox(read_public(public_key).to_curve25519_public_key()).encrypt(content)
     except CryptoError as error:
@@ -172,6 +196,8 @@ def encrypt(content: bytes, public_key: str) -> bytes:
 def decrypt(box: bytes, private: Ed25519PrivateKey) -> bytes:
     """Raises ``KeyRefused``."""
     try:
-        return SealedBox(SigningKey(private.private_bytes_raw()).to_curve25519_private_key()).decrypt(box)
+        return SealedBox(
+            SigningKey(private.private_bytes_raw()).to_curve25519_private_key()
+        ).decrypt(box)
     except CryptoError as error:
         raise KeyRefused("the message was encrypted for another key") from error

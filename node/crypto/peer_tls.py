@@ -1,9 +1,11 @@
 """Mutual TLS between nodes, pinned to their public keys.
 
-Each process generates a TLS key and certifies it with the node's key. The other end trusts exactly the keys in its list of
-nodes. No certificate authority, host name or date is involved, so there is nothing to renew.
+Each process generates a TLS key and certifies it with the node's key. The other end trusts exactly
+the keys in its list of nodes. No certificate authority, host name or date is involved, so there is
+nothing to renew.
 
-Peers and clients use the same port. Peers identify themselves by ALPN, so browsers are never asked for a certificate.
+Peers and clients use the same port. Peers identify themselves by ALPN, so browsers are never asked
+for a certificate.
 """
 
 import ssl
@@ -27,10 +29,18 @@ CONTEXTS_MAX = 128
 class PeerTls:
     """``keys`` returns the current public keys of all nodes. Changes apply to new connections."""
 
-    def __init__(self, private: Ed25519PrivateKey, keys: Callable[[], Mapping[NodeId, Iterable[str]]]) -> None:
+    def __init__(
+        self, private: Ed25519PrivateKey, keys: Callable[[], Mapping[NodeId, Iterable[str]]]
+    ) -> None:
         self._keys = keys
         self._key = Ed25519PrivateKey.generate()
-        unsigned = draft(common_name("gitquorum node"), self._key.public_key(), _name(private.public_key()), 3650, ca=False)
+        unsigned = draft(
+            common_name("gitquorum node"),
+            self._key.public_key(),
+            _name(private.public_key()),
+            3650,
+            ca=False,
+        )
         self._certificate = unsigned.sign(private, None).public_bytes(Encoding.PEM)
         self._context = lru_cache(CONTEXTS_MAX)(self._build)
 
@@ -40,7 +50,9 @@ class PeerTls:
 
     def server(self) -> ssl.SSLContext:
         """Returns a server context that accepts any listed node."""
-        return self._context(frozenset(key for keys in self._keys().values() for key in keys), server=True)
+        return self._context(
+            frozenset(key for keys in self._keys().values() for key in keys), server=True
+        )
 
     def _build(self, keys: frozenset[str], *, server: bool) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
@@ -57,7 +69,8 @@ class PeerTls:
         return context
 
     def _anchor(self, text: str) -> bytes:
-        """Wraps a key in a certificate, because OpenSSL can trust only certificates. The signer is irrelevant."""
+        """Wraps a key in a certificate, because OpenSSL can trust only certificates.
+        The signer is irrelevant."""
         key = Ed25519PublicKey.from_public_bytes(b64decode(text))
         unsigned = draft(_name(key), key, common_name("gitquorum node list"), 3650, ca=True)
         return unsigned.sign(self._key, None).public_bytes(Encoding.DER)

@@ -1,7 +1,9 @@
-"""A node's copy of the keys shared by all nodes: the cluster's CA, the webhook key and the SSH host keys.
+"""A node's copy of the keys shared by all nodes: the cluster's CA, the webhook key and the SSH host
+keys.
 
-A node has one key of each kind, or two during a rotation: the old key, followed by the new one. The files are the only state of
-a rotation, so any step can be repeated. Both the command and a running node change the files through ``KeyFiles``.
+A node has one key of each kind, or two during a rotation: the old key, followed by the new one. The
+files are the only state of a rotation, so any step can be repeated. Both the command and a running
+node change the files through ``KeyFiles``.
 """
 
 import os
@@ -53,13 +55,15 @@ class Holding(msgspec.Struct, frozen=True):
 
 
 class KeyChange(msgspec.Struct, frozen=True):
-    """Replaces a node's keys with ``keys``, provided that its current keys have the fingerprints in ``expected``."""
+    """Replaces a node's keys with ``keys``, provided that its current keys have the fingerprints in
+    ``expected``."""
 
     kind: Kind
     expected: tuple[str, ...]
     keys: tuple[SharedKey, ...]
     switch: bool = False
-    """Whether the node switches to a certificate from the new CA while the old CA is still trusted. Applies only to CA keys."""
+    """Whether the node switches to a certificate from the new CA while the old CA is still trusted.
+    Applies only to CA keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +83,9 @@ class KeyFiles:
         return cls(
             config.hook_key,
             config.ssh_host_keys,
-            (config.tls_certificate, config.tls_key) if config.tls_certificate and config.tls_key else None,
+            (config.tls_certificate, config.tls_key)
+            if config.tls_certificate and config.tls_key
+            else None,
             tuple(kind for kind, setting in used.items() if not setting),
             config.mutual_tls == "off" and len(config.members) > 1,
         )
@@ -91,7 +97,8 @@ class KeyFiles:
         return self.hook_key if kind == "hook" else self.ssh_host_keys
 
     def read(self) -> dict[Kind, Holding]:
-        """Reads the keys. Includes the CA only if the cluster issued the node's certificate: an external CA is never shared."""
+        """Reads the keys. Includes the CA only if the cluster issued the node's certificate: an
+        external CA is never shared."""
         try:
             has_ca = self.tls is not None and issued_by_cluster(self.tls[0].read_bytes())
         except OSError:
@@ -103,13 +110,16 @@ class KeyFiles:
         path = self.path(change.kind)
         try:
             with locked(path.parent):
-                if self._holding(change.kind).fingerprints not in (change.expected, _fingerprints(change.keys)):
+                if self._holding(change.kind).fingerprints not in (
+                    change.expected,
+                    _fingerprints(change.keys),
+                ):
                     raise KeyRefused(f"{path} was modified by another command meanwhile")
                 self._write(change)
         except OSError as error:
             raise KeyRefused(
-                f"cannot write to {path.parent}: {error.strerror}; run the command where that folder is writable "
-                "(docs/run/keys.md, Read-only key folders)"
+                f"cannot write to {path.parent}: {error.strerror}; run the command where that "
+                "folder is writable (docs/run/keys.md, Read-only key folders)"
             ) from error
 
     def _write(self, change: KeyChange) -> None:
@@ -119,14 +129,18 @@ class KeyFiles:
         elif change.kind == "ssh":
             replace_file(self.ssh_host_keys, b"".join(secrets))
         elif self.tls is not None:
-            write_authorities([Authority.decode(each) for each in secrets], *self.tls, switch=change.switch)
+            write_authorities(
+                [Authority.decode(each) for each in secrets], *self.tls, switch=change.switch
+            )
 
     def _holding(self, kind: Kind) -> Holding:
         path = self.path(kind)
         in_use = kind not in self.unused
         obstacle = _PEERS_NEED_CA if kind == "ca" and self.peers_need_ca else ""
         try:
-            return Holding(tuple(_read(kind, path)) if os.path.lexists(path) else (), "", in_use, obstacle)
+            return Holding(
+                tuple(_read(kind, path)) if os.path.lexists(path) else (), "", in_use, obstacle
+            )
         except KeyRefused as refused:
             return Holding((), str(refused), in_use, obstacle)
 
@@ -140,7 +154,11 @@ _PEERS_NEED_CA = (
 def new_key(kind: Kind, predecessors: Iterable[SharedKey] = ()) -> SharedKey:
     if kind == "ca":
         return _of_authority(Authority.new())
-    return _of_hook_key(new_hook_key(key.secret for key in predecessors)) if kind == "hook" else _of_pair(new_host_keys())
+    return (
+        _of_hook_key(new_hook_key(key.secret for key in predecessors))
+        if kind == "hook"
+        else _of_pair(new_host_keys())
+    )
 
 
 def _read(kind: Kind, path: Path) -> Iterable[SharedKey]:
@@ -148,10 +166,14 @@ def _read(kind: Kind, path: Path) -> Iterable[SharedKey]:
         return map(_of_hook_key, read_hook_keys(path))
     if kind == "ssh":
         keys = read_host_keys(path)
-        return (_of_pair(keys[first : first + len(PAIR)]) for first in range(0, len(keys), len(PAIR)))
+        return (
+            _of_pair(keys[first : first + len(PAIR)]) for first in range(0, len(keys), len(PAIR))
+        )
     authorities = read_authorities(path.parent)
     if len(authorities) > 2 or not all(issued_by_cluster(each.encode()) for each in authorities):
-        raise KeyRefused(f"{path} contains certificates other than the cluster's CA; move them to another file")
+        raise KeyRefused(
+            f"{path} contains certificates other than the cluster's CA; move them to another file"
+        )
     return map(_of_authority, authorities)
 
 
@@ -164,7 +186,9 @@ def _of_hook_key(key: bytes) -> SharedKey:
 
 
 def _of_pair(pair: tuple[HostKey, ...]) -> SharedKey:
-    return SharedKey(fingerprint_of_line(pair[0].public), "".join(key.private for key in pair).encode())
+    return SharedKey(
+        fingerprint_of_line(pair[0].public), "".join(key.private for key in pair).encode()
+    )
 
 
 def _fingerprints(keys: Iterable[SharedKey]) -> tuple[str, ...]:

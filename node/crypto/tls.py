@@ -1,7 +1,7 @@
 """TLS: this node's certificate, and how a node checks the certificates of its peers.
 
-The certificate serves clients and peers on the node's one port. The certificate's files are read again when they change; open
-connections keep the old certificate.
+The certificate serves clients and peers on the node's one port. The certificate's files are read
+again when they change; open connections keep the old certificate.
 """
 
 import math
@@ -75,7 +75,8 @@ class ServerCertificate:
         return self.validity.ends_at
 
     def problem(self, at: datetime | None = None) -> str:
-        """Describes what the operator must fix soon, as of ``at`` or now. Returns an empty string if there is nothing."""
+        """Describes what the operator must fix soon, as of ``at`` or now.
+        Returns an empty string if there is nothing."""
         found = self.validity.finding(at or datetime.now(UTC))
         if self._refusal:
             return f"{self._refusal}; the old certificate is still in use"
@@ -86,7 +87,8 @@ class ServerCertificate:
         return renewal.renew_if_due(self._certificate, self._key, now)
 
     def _reload_if_changed(self) -> None:
-        """Reloads the files if they have changed. The old pair stays in use until the new certificate and key match."""
+        """Reloads the files if they have changed.
+        The old pair stays in use until the new certificate and key match."""
         now = time.monotonic()
         if now - self._checked_at < POLL_S:
             return
@@ -107,7 +109,12 @@ class ServerCertificate:
                 log.info("new certificate in use", ends=self._validity.ends_at.isoformat())
 
     def _state(self) -> tuple[tuple[int, int, int] | None, ...]:
-        return tuple(map(state_of, (self._certificate, self._key, *map(self._certificate.with_name, (CA, CA_KEY)))))
+        return tuple(
+            map(
+                state_of,
+                (self._certificate, self._key, *map(self._certificate.with_name, (CA, CA_KEY))),
+            )
+        )
 
     def _load(self) -> tuple[ssl.SSLContext, Validity]:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -115,23 +122,33 @@ class ServerCertificate:
         try:
             x509.load_pem_x509_certificates(read_text(self._certificate, errors="replace").encode())
             with _for_openssl(self._certificate) as certificate, _for_openssl(self._key) as key:
-                context.load_cert_chain(certificate, key, password="")  # without this, OpenSSL prompts on the terminal
+                # Without this, OpenSSL prompts on the terminal.
+                context.load_cert_chain(certificate, key, password="")
             return context, Validity.of(self._certificate)
         except (InvalidFile, KeyRefused) as error:
             raise CertificateRefused(str(error)) from error
         except ssl.SSLError as error:
             mismatch = error.reason == "KEY_VALUES_MISMATCH"
-            reason = f"does not belong to {self._certificate}" if mismatch else "is not an unencrypted private key in PEM"
+            reason = (
+                f"does not belong to {self._certificate}"
+                if mismatch
+                else "is not an unencrypted private key in PEM"
+            )
             raise CertificateRefused(f"tls_key: {self._key} {reason}") from error
         except OSError as error:
-            raise CertificateRefused(f"{error.filename or self._key} cannot be read: {error.strerror}") from error
+            raise CertificateRefused(
+                f"{error.filename or self._key} cannot be read: {error.strerror}"
+            ) from error
         except ValueError as error:
-            raise CertificateRefused(f"tls_certificate: {self._certificate} is not a certificate in PEM format") from error
+            raise CertificateRefused(
+                f"tls_certificate: {self._certificate} is not a certificate in PEM format"
+            ) from error
 
 
 @contextmanager
 def _for_openssl(path: Path) -> Iterator[Path]:
-    """Yields a path that ``ssl`` can read. A file that needs decoding is served through a pipe, so no key is copied to disk."""
+    """Yields a path that ``ssl`` can read.
+    A file that needs decoding is served through a pipe, so no key is copied to disk."""
     content = read_text(path, errors="replace").encode()
     if content == path.read_bytes().replace(b"\r\n", b"\n"):
         yield path
@@ -142,7 +159,8 @@ def _for_openssl(path: Path) -> Iterator[Path]:
 
 @contextmanager
 def piped(content: bytes) -> Iterator[Path | None]:
-    """Yields a path from which ``content`` can be read once, or ``None`` if the content does not fit into a pipe."""
+    """Yields a path from which ``content`` can be read once, or ``None`` if the content does not
+    fit into a pipe."""
     reader, writer = os.pipe()
     with open(reader, "rb"):
         with open(writer, "wb", buffering=0) as pipe:
@@ -152,7 +170,8 @@ def piped(content: bytes) -> Iterator[Path | None]:
 
 
 def unverified_context() -> ssl.SSLContext:
-    """Returns a TLS context that skips certificate checks. Use it only for signed messages that are public or encrypted."""
+    """Returns a TLS context that skips certificate checks.
+    Use it only for signed messages that are public or encrypted."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -160,15 +179,17 @@ def unverified_context() -> ssl.SSLContext:
 
 
 def peer_context() -> ssl.SSLContext:
-    """Returns the context for connections to peers, which trusts the system's CAs or ``SSL_CERT_FILE``. It accepts expired
-    certificates: messages are signed by the keys in ``members``, and a missed renewal must not stop the cluster."""
+    """Returns the context for connections to peers, which trusts the system's CAs or
+    ``SSL_CERT_FILE``. It accepts expired certificates: messages are signed by the keys in
+    ``members``, and a missed renewal must not stop the cluster."""
     context = ssl.create_default_context()
     context.verify_flags |= NO_CHECK_TIME
     return context
 
 
 def expired_on(certificate: Mapping[str, Any]) -> str:
-    """Returns the date on which a peer's certificate expired, or an empty string if it has not expired."""
+    """Returns the date on which a peer's certificate expired, or an empty string if it has not
+    expired."""
     ends = certificate.get("notAfter")
     ends_at = ssl.cert_time_to_seconds(ends) if ends else math.inf
     return time.strftime("%Y-%m-%d", time.gmtime(ends_at)) if ends_at <= time.time() else ""

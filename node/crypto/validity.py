@@ -1,4 +1,5 @@
-"""The dates of a node's TLS certificate and of its CA: when to renew, when to warn, and what an operator can do."""
+"""The dates of a node's TLS certificate and of its CA: when to renew, when to warn, and what an
+operator can do."""
 
 import os
 from contextlib import suppress
@@ -54,7 +55,11 @@ class Validity:
         certificate, *others = read_certificates(file)
         with suppress(KeyRefused):
             others += read_certificates(file.with_name(CA))
-        issuers = [each for each in others if each != certificate and Authority(each, b"").has_issued(certificate)]
+        issuers = [
+            each
+            for each in others
+            if each != certificate and Authority(each, b"").has_issued(certificate)
+        ]
         issuer = max(issuers, key=lambda each: each.not_valid_after_utc, default=None)
         return cls(file, certificate, issuer, own_issuer(certificate, file.parent))
 
@@ -64,10 +69,16 @@ class Validity:
         return min(each.not_valid_after_utc for each in (self.certificate, self.issuer) if each)
 
     def is_due(self, now: Now) -> bool:
-        """Whether the node should renew the certificate. While the clocks do not agree, it must be invalid by all of them.
+        """Whether the node should renew the certificate. While the clocks do not agree, it must be
+        invalid by all of them.
 
-        Outside the CA's own dates, either the clock is wrong or no new certificate would be accepted."""
-        if self.own is None or self.own.key is None or not _is_valid(self.own.certificate, now.best):
+        Outside the CA's own dates, either the clock is wrong or no new certificate would be
+        accepted."""
+        if (
+            self.own is None
+            or self.own.key is None
+            or not _is_valid(self.own.certificate, now.best)
+        ):
             return False
         if now.agreed:
             return not _is_valid(self.certificate, now.best, RENEW_BEFORE)
@@ -75,12 +86,15 @@ class Validity:
         return not any(_is_valid(self.certificate, at) for at in times)
 
     def finding(self, at: datetime) -> Finding | None:
-        """Returns the most urgent finding. An invalid CA comes first, because no renewal helps then."""
+        """Returns the most urgent finding.
+        An invalid CA comes first, because no renewal helps then."""
         found = filter(None, (self._of_issuer(at), self._of_certificate(at)))
         return max(found, key=lambda each: each.refused, default=None)
 
     def _of_issuer(self, at: datetime) -> Finding | None:
-        if self.issuer is None or _is_valid(self.issuer, at, WARN_BEFORE_CA if self.own else WARN_BEFORE):
+        if self.issuer is None or _is_valid(
+            self.issuer, at, WARN_BEFORE_CA if self.own else WARN_BEFORE
+        ):
             return None
         refused = not _is_valid(self.issuer, at)
         if self.own is None:
@@ -88,45 +102,68 @@ class Validity:
         else:
             folder = f"-C {self._release.partition('/')[2]}-helm " if self._release else ""
             command = f"gitquorum {folder}ca rotate"
-            fix = f"{command} --now" if refused else f"{command}, and when all clients have the new {CA}: {command} --finish"
+            fix = (
+                f"{command} --now"
+                if refused
+                else f"{command}, and when all clients have the new {CA}: {command} --finish"
+            )
             fix += f", and give all clients the new {CA}" * refused + " (docs/run/keys.md)"
-        return Finding(f"the CA of {self.file} {_dates(self.issuer, at)}", _if_clock_is_right(fix, refused), refused)
+        return Finding(
+            f"the CA of {self.file} {_dates(self.issuer, at)}",
+            _if_clock_is_right(fix, refused),
+            refused,
+        )
 
     def _of_certificate(self, at: datetime) -> Finding | None:
         if _is_valid(self.certificate, at, OVERDUE_BEFORE if self.own else WARN_BEFORE):
             return None
         fix = self._other_remedy()
         advice = _if_clock_is_right(fix or RENEW, at < self.certificate.not_valid_before_utc)
-        return Finding(f"{self.file} {_dates(self.certificate, at)}", advice, not _is_valid(self.certificate, at), not fix)
+        return Finding(
+            f"{self.file} {_dates(self.certificate, at)}",
+            advice,
+            not _is_valid(self.certificate, at),
+            not fix,
+        )
 
     def _other_remedy(self) -> str:
         """Returns what to do if the certificate cannot be renewed here, or else an empty string."""
         if self.own is None and issued_by_cluster(self.certificate.public_bytes(Encoding.PEM)):
-            return f"copy {CA} and {CA_KEY} from another node, move {self.file.name} aside, and run: {RENEW}"
+            return (
+                f"copy {CA} and {CA_KEY} from another node, move {self.file.name} aside, and run: "
+                f"{RENEW}"
+            )
         if self.own is None:
             return "put a new TLS certificate from its issuer there; no restart is needed"
         if self._release:
             return helm_remedy(self._release)
         if self.own.key is None:
             return (
-                f"copy {CA_KEY} from another node to {self.file.parent}, or if it is lost, replace the CA: gitquorum ca rotate"
+                f"copy {CA_KEY} from another node to {self.file.parent}, or if it is lost, "
+                "replace the CA: gitquorum ca rotate"
             )
         if not os.access(self.file.parent, os.W_OK):
-            return "its folder is read-only here; as root, or on the container's host: gitquorum -C FOLDER renew-certificate"
+            return (
+                "its folder is read-only here; as root, or on the container's host: "
+                "gitquorum -C FOLDER renew-certificate"
+            )
         return ""
 
     @property
     def _release(self) -> str:
         """The Helm release that the certificate was made for, if any."""
-        return next(filter(None, (helm_release(str(name.value)) for name in names_in(self.certificate))), "")
+        return next(
+            filter(None, (helm_release(str(name.value)) for name in names_in(self.certificate))), ""
+        )
 
 
 def helm_remedy(release: str) -> str:
-    """Pods do not get the CA's key, so their certificate is renewed where the release's keys are kept."""
+    """Pods do not get the CA's key, so their certificate is renewed where the release's keys are
+    kept."""
     namespace, name = release.split("/")
     return (
-        f"run gitquorum init --helm {release} again with the same --nodes, then the commands that it prints, "
-        f"then: kubectl -n {namespace} rollout restart statefulset/{name}"
+        f"run gitquorum init --helm {release} again with the same --nodes, then the commands that "
+        f"it prints, then: kubectl -n {namespace} rollout restart statefulset/{name}"
     )
 
 
@@ -137,7 +174,10 @@ def _is_valid(certificate: x509.Certificate, at: datetime, margin: timedelta = t
 def _dates(certificate: x509.Certificate, at: datetime) -> str:
     if at < (starts_at := certificate.not_valid_before_utc):
         return f"is not valid before {starts_at:%Y-%m-%d}"
-    return f"{'expires' if at < (ends_at := certificate.not_valid_after_utc) else 'expired'} on {ends_at:%Y-%m-%d}"
+    return (
+        f"{'expires' if at < (ends_at := certificate.not_valid_after_utc) else 'expired'} on "
+        f"{ends_at:%Y-%m-%d}"
+    )
 
 
 def _if_clock_is_right(fix: str, in_doubt: bool) -> str:

@@ -1,8 +1,10 @@
-"""One hook's queue of repositories with undelivered events. This module does no I/O, and callers pass in the time.
+"""One hook's queue of repositories with undelivered events. This module does no I/O, and callers
+pass in the time.
 
-A repository is queued once, however often it is pushed to. After a failure, its delivery pauses for 1/30 of the time since the
-failures began. If several repositories fail and none succeeds, the receiver is considered down. The whole hook then pauses in
-the same way, and sends one event at a time.
+A repository is queued once, however often it is pushed to. After a failure, its delivery pauses for
+1/30 of the time since the failures began. If several repositories fail and none succeeds, the
+receiver is considered down. The whole hook then pauses in the same way, and sends one event at a
+time.
 """
 
 from collections import deque
@@ -17,7 +19,8 @@ from node.protocol.model.quorum import VoterSet
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
-"""Bounds on the pause between events. The minimum also follows a success, to slow a receiver that pushes on every event."""
+"""Bounds on the pause between events.
+The minimum also follows a success, to slow a receiver that pushes on every event."""
 PAUSE_SHARE = 1 / 30
 
 
@@ -35,12 +38,15 @@ class Failing:
 
     @property
     def again_at(self) -> float:
-        return self.last_at + min(PAUSE_S_MAX, max(PAUSE_S, PAUSE_SHARE * (self.last_at - self.first_at)))
+        return self.last_at + min(
+            PAUSE_S_MAX, max(PAUSE_S, PAUSE_SHARE * (self.last_at - self.first_at))
+        )
 
 
 @dataclass(slots=True, weakref_slot=True)
 class Copy:
-    """This node's copy of a repository with undelivered events. All backlogs that queue the repository share it."""
+    """This node's copy of a repository with undelivered events.
+    All backlogs that queue the repository share it."""
 
     voters: VoterSet
     holders: frozenset[NodeId]
@@ -62,7 +68,8 @@ class Waiting:
 
 
 class Backlog:
-    """One hook's queue on one node. All voters queue a changed repository, because any voter may have to send its event."""
+    """One hook's queue on one node.
+    All voters queue a changed repository, because any voter may have to send its event."""
 
     def __init__(self, name: str, hook: Hook) -> None:
         self.name = name
@@ -72,9 +79,11 @@ class Backlog:
         """The queued repositories, oldest first."""
         self.sending: set[RepoId] = set()
         self.turns: deque[tuple[RepoId, int]] = deque()
-        """The repositories whose events may be sent now, each paired with the last version to report."""
+        """The repositories whose events may be sent now, each paired with the last version to
+        report."""
         self.trouble = ""
-        """The error message of the last failed event. It is cleared when an event of the same repository has been handled."""
+        """The error message of the last failed event.
+        It is cleared when an event of the same repository has been handled."""
         self.peer_trouble = ""
         """The ``trouble`` of a peer, as of the last query."""
         self.sent_at = -inf
@@ -91,7 +100,9 @@ class Backlog:
 
     def is_idle(self, now: float) -> bool:
         """Whether nothing is waiting, and every repository may have its next event."""
-        return not (self.waiting or self.sending or any(until > now for until in self._resting.values()))
+        return not (
+            self.waiting or self.sending or any(until > now for until in self._resting.values())
+        )
 
     def moved(self, repository: RepoId, version: int, copy: Copy, now: float) -> None:
         waiting = self.waiting.setdefault(repository, Waiting(version, copy, now))
@@ -108,21 +119,28 @@ class Backlog:
             self.trouble = ""
 
     def next_page(self, limit: int) -> list[RepoId]:
-        """Returns the next page of the queue, continuing where the last call ended and wrapping around at the end. Repositories
-        that have moved to other nodes are removed from the queue."""
+        """Returns the next page of the queue, continuing where the last call ended and wrapping
+        around at the end. Repositories that have moved to other nodes are removed from the
+        queue."""
         first = self._cursor if len(self.waiting) > max(limit, self._cursor) else 0
         page = dict(islice(self.waiting.items(), first, first + limit))
-        for repository in [repository for repository, waiting in page.items() if waiting.copy.has_left]:
+        for repository in [
+            repository for repository, waiting in page.items() if waiting.copy.has_left
+        ]:
             del self.waiting[repository], page[repository]
             if repository == self._troubled:
                 self.trouble = ""
         self._cursor = first + len(page)
         return list(page)
 
-    def due(self, page: Iterable[RepoId], mine: Callable[[RepoId, VoterSet], bool], now: float) -> list[tuple[RepoId, int]]:
-        """Returns the repositories of ``page`` that are due for delivery by this node. Repositories without a failure come
-        first. The rest are ordered by their last failure, oldest first."""
-        self._resting = {repository: until for repository, until in self._resting.items() if until > now}
+    def due(
+        self, page: Iterable[RepoId], mine: Callable[[RepoId, VoterSet], bool], now: float
+    ) -> list[tuple[RepoId, int]]:
+        """Returns the repositories of ``page`` that are due for delivery by this node. Repositories
+        without a failure come first. The rest are ordered by their last failure, oldest first."""
+        self._resting = {
+            repository: until for repository, until in self._resting.items() if until > now
+        }
         away = self._failing if self._away else None
         if away and (self.sending or now < away.last_at + PAUSE_S):
             return []
@@ -132,12 +150,18 @@ class Backlog:
             for repository in page
             if (waiting := self.waiting.get(repository))
             if waiting.failing is None or (not paused and now >= waiting.failing.again_at)
-            if repository not in self._resting and repository not in self.sending and mine(repository, waiting.copy.voters)
+            if repository not in self._resting
+            and repository not in self.sending
+            and mine(repository, waiting.copy.voters)
         ]
-        return [(repository, version) for _, repository, version in sorted(found, key=lambda each: each[0])]
+        return [
+            (repository, version)
+            for _, repository, version in sorted(found, key=lambda each: each[0])
+        ]
 
     def next_turn(self) -> tuple[RepoId, int] | None:
-        """Returns the next event to send. After sending the event, the caller must remove it from ``sending``."""
+        """Returns the next event to send.
+        After sending the event, the caller must remove it from ``sending``."""
         if not self.turns or len(self.sending) >= (1 if self._away else AT_ONCE):
             return None
         turn = self.turns.popleft()

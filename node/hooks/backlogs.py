@@ -1,7 +1,9 @@
-"""The backlogs of all hooks that have undelivered events on this node. An idle hook has none, and so takes no memory.
+"""The backlogs of all hooks that have undelivered events on this node. An idle hook has none, and
+so takes no memory.
 
-A round examines a bounded number of backlogs, in rotation. Those with a recent change have a rotation of their own, so a push
-is reported promptly however many other hooks are failing. This module does no I/O, and callers pass in the time.
+A round examines a bounded number of backlogs, in rotation. Those with a recent change have a
+rotation of their own, so a push is reported promptly however many other hooks are failing. This
+module does no I/O, and callers pass in the time.
 """
 
 from collections import OrderedDict
@@ -18,12 +20,14 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
 
 EXAMINED_MAX = 1000
-"""The maximum number of waiting repositories examined per round, across all hooks. Avoids blocking the event loop."""
+"""The maximum number of waiting repositories examined per round, across all hooks.
+Avoids blocking the event loop."""
 ROTATED_MAX = 250
 """The maximum number of backlogs that each of the two rotations examines per round."""
 RECENT_S = 10.0
 COUNTED_MAX, COUNTED_TOTAL_MAX = 100, 10_000
-"""When hooks are listed, at most this many repositories with pending events are counted: per hook, and in total."""
+"""When hooks are listed, at most this many repositories with pending events are counted: per hook,
+and in total."""
 
 Value = TypeVar("Value")
 
@@ -48,7 +52,8 @@ class Backlogs:
         self._recent.clear()
 
     def located(self, repository: RepoId, voters: VoterSet | None, sequence: int) -> Copy | None:
-        """Records a repository's voters, or ``None`` if it has left this node. Returns what its queued events share."""
+        """Records a repository's voters, or ``None`` if it has left this node.
+        Returns what its queued events share."""
         copy = self._copies.get(repository)
         if voters is None:
             if copy is not None:
@@ -57,10 +62,16 @@ class Backlogs:
             return None
         if copy is None:
             copy = self._copies[repository] = Copy(voters, frozenset(), sequence)
-        copy.voters, copy.holders, copy.sequence = voters, copy.holders.union(voters.nodes), sequence
+        copy.voters, copy.holders, copy.sequence = (
+            voters,
+            copy.holders.union(voters.nodes),
+            sequence,
+        )
         return copy
 
-    def moved(self, name: str, hook: Hook, repository: RepoId, version: int, copy: Copy, now: float) -> None:
+    def moved(
+        self, name: str, hook: Hook, repository: RepoId, version: int, copy: Copy, now: float
+    ) -> None:
         hook_id = id_of(name, hook)
         if hook_id not in self._all:
             self._all[hook_id] = Backlog(name, hook)
@@ -72,13 +83,16 @@ class Backlogs:
             backlog.seen(cursor.repository, cursor.seen, now)
 
     def examine(self, access: AccessState, now: float) -> dict[Backlog, list[RepoId]]:
-        """Returns the next waiting repositories. It updates their hooks, and drops the backlogs that are no longer needed."""
+        """Returns the next waiting repositories.
+        It updates their hooks, and drops the backlogs that are no longer needed."""
         recent = _rotated(self._recent)
         for hook_id in recent:
             if self._recent[hook_id] <= now:
                 del self._recent[hook_id]
         busy = []
-        for backlog in filter(None, map(self._all.get, dict.fromkeys((*recent, *_rotated(self._all))))):
+        for backlog in filter(
+            None, map(self._all.get, dict.fromkeys((*recent, *_rotated(self._all))))
+        ):
             hook = hook_of(access, backlog.id)
             if backlog.is_idle(now) or (hook is None and not access.unreadable):
                 del self._all[backlog.id]
@@ -86,11 +100,19 @@ class Backlogs:
             elif hook and backlog.waiting:
                 backlog.hook = hook
                 busy.append(backlog)
-        return {backlog: page for backlog in busy if (page := backlog.next_page(EXAMINED_MAX // len(busy)))}
+        return {
+            backlog: page
+            for backlog in busy
+            if (page := backlog.next_page(EXAMINED_MAX // len(busy)))
+        }
 
     def first_sequence(self, default: int) -> int:
-        """Returns a journal sequence number that precedes the change of every waiting repository."""
-        return min((waiting.copy.sequence for backlog in self for waiting in backlog.waiting.values()), default=default)
+        """Returns a journal sequence number that precedes the change of every waiting
+        repository."""
+        return min(
+            (waiting.copy.sequence for backlog in self for waiting in backlog.waiting.values()),
+            default=default,
+        )
 
     def oldest_s(self, now: float) -> float:
         """Returns the seconds since this node learned of the oldest undelivered event."""
@@ -99,7 +121,11 @@ class Backlogs:
 
     def waiting(self, hook_ids: Iterable[str] | None) -> list[Backlog]:
         """Returns the backlogs with undelivered events, of these hooks or of all hooks."""
-        return [each for each in (self if hook_ids is None else map(self._all.get, hook_ids)) if each and each.waiting]
+        return [
+            each
+            for each in (self if hook_ids is None else map(self._all.get, hook_ids))
+            if each and each.waiting
+        ]
 
 
 def oldest_events(backlogs: list[Backlog], now: float) -> tuple[tuple[str, RepoId, float], ...]:

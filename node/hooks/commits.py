@@ -33,7 +33,8 @@ class PushedCommit:
 
 @dataclass(frozen=True, slots=True)
 class Added:
-    """The new commits, oldest first. If a limit is exceeded, the list is empty, as a partial list misleads path filters."""
+    """The new commits, oldest first.
+    If a limit is exceeded, the list is empty, as a partial list misleads path filters."""
 
     commits: Sequence[PushedCommit] = ()
     head: PushedCommit | None = None
@@ -41,17 +42,25 @@ class Added:
 
 
 async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) -> Added:
-    """Returns the commits added by a ref update. For a new ref, commits reachable from ``base`` do not count as added."""
+    """Returns the commits added by a ref update.
+    For a new ref, commits reachable from ``base`` do not count as added."""
     if new == ZERO_OID:
         return Added()
-    commits = await _log(reader, name, Log(new, base if old == ZERO_OID else old, COMMITS_MAX + 1, _FORMAT, paths=True))
+    commits = await _log(
+        reader,
+        name,
+        Log(new, base if old == ZERO_OID else old, COMMITS_MAX + 1, _FORMAT, paths=True),
+    )
     heads = commits or await _log(reader, name, Log(new, ZERO_OID, 1, _FORMAT))
     forced = old != ZERO_OID and bool(await _log(reader, name, Log(old, new, 1, _FORMAT)))
-    return Added(commits[::-1] if len(commits) <= COMMITS_MAX else (), heads[0] if heads else None, forced)
+    return Added(
+        commits[::-1] if len(commits) <= COMMITS_MAX else (), heads[0] if heads else None, forced
+    )
 
 
 async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[PushedCommit]:
-    """Returns an empty list if a limit is exceeded or the commits were garbage collected. The event is sent anyway."""
+    """Returns an empty list if a limit is exceeded or the commits were garbage collected.
+    The event is sent anyway."""
     output = bytearray()
     with suppress(FetchFailed, TimeoutError):
         async with asyncio.timeout(LOG_S), aclosing(reader.export(name, wanted)) as pieces:
@@ -64,15 +73,25 @@ async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[PushedCommi
 
 
 def _parsed(words: Iterator[str]) -> list[PushedCommit]:
-    """Parses the NUL-separated log. Each commit is an empty string, followed by its fields and then (status, path) pairs."""
+    """Parses the NUL-separated log.
+    Each commit is an empty string, followed by its fields and then (status, path) pairs."""
     commits: list[PushedCommit] = []
     for word in words:
         if word:
             commits[-1].paths[next(words)] = word.strip()
             continue
-        oid, tree, at, author, author_email, committer, committer_email, message = islice(words, len(_FIELDS))
+        oid, tree, at, author, author_email, committer, committer_email, message = islice(
+            words, len(_FIELDS)
+        )
         at_s = int(at) if at.isdecimal() and len(at) < 12 else 0
         commits.append(
-            PushedCommit(oid, tree, at_s, (author, author_email), (committer, committer_email), message.rstrip("\n"))
+            PushedCommit(
+                oid,
+                tree,
+                at_s,
+                (author, author_email),
+                (committer, committer_email),
+                message.rstrip("\n"),
+            )
         )
     return commits

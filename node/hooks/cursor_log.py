@@ -1,7 +1,9 @@
-"""All of a node's cursors in the order of their changes, for a cluster that is not at the level of ``Feature.OWNED_HOOKS``.
+"""All of a node's cursors in the order of their changes, for a cluster that is not at the level of
+``Feature.OWNED_HOOKS``.
 
-Earlier releases cannot ask for single cursors. They ask for all that have advanced since their last query, and count an answer
-only if it is for the same set of hooks. Such a cluster has few hooks, so the log is kept in memory.
+Earlier releases cannot ask for single cursors. They ask for all that have advanced since their last
+query, and count an answer only if it is for the same set of hooks. Such a cluster has few hooks, so
+the log is kept in memory.
 """
 
 import asyncio
@@ -27,13 +29,16 @@ class CursorLog:
         """The digest of the hooks whose cursors are loaded."""
         self._hooks: Mapping[str, Hook] = {}
         self._cursors: dict[CursorKey, tuple[int, HookCursor]] = {}
-        """The cursors, each paired with the sequence number of its last change, and sorted by that number."""
+        """The cursors, each paired with the sequence number of its last change, and sorted by that
+        number."""
         self._run = secrets.token_hex(8)
-        """A random ID for this process. Peers use it to detect a restart, which invalidates the sequence numbers."""
+        """A random ID for this process.
+        Peers use it to detect a restart, which invalidates the sequence numbers."""
         self._number = 0
 
     async def follow(self, hooks: Mapping[str, Hook], cursors: Cursors) -> bool:
-        """Drops the cursors of removed hooks. Returns whether any hook has changed since the last call."""
+        """Drops the cursors of removed hooks.
+        Returns whether any hook has changed since the last call."""
         if hooks == self._hooks:
             return False
         if not self.digest:
@@ -44,7 +49,9 @@ class CursorLog:
         ids = {id_of(*each) for each in hooks.items()}
         removed = {id_of(*each) for each in self._hooks.items()} - ids
         if removed:
-            self._cursors = {key: found for key, found in self._cursors.items() if key[0] not in removed}
+            self._cursors = {
+                key: found for key, found in self._cursors.items() if key[0] not in removed
+            }
         self._hooks, self.digest = hooks, digest_of(*sorted(ids))
         return True
 
@@ -57,7 +64,11 @@ class CursorLog:
     def page(self, asked: HookCursors) -> HookCursorPage:
         """Returns the cursors that have advanced since a peer's last query."""
         since = asked.since if asked.run == self._run else 0
-        newer = list(takewhile(lambda found: found[0] > since, reversed(self._cursors.values())))[::-1]
+        newer = list(takewhile(lambda found: found[0] > since, reversed(self._cursors.values())))[
+            ::-1
+        ]
         found = newer[:PAGE]
         reached = found[-1][0] if found else since
-        return HookCursorPage(self._run, reached, tuple(cursor for _, cursor in found), len(newer) > PAGE, self.digest)
+        return HookCursorPage(
+            self._run, reached, tuple(cursor for _, cursor in found), len(newer) > PAGE, self.digest
+        )

@@ -1,7 +1,9 @@
-"""Cursors record each hook's delivery progress for each repository. Nodes exchange them, and the higher version wins.
+"""Cursors record each hook's delivery progress for each repository. Nodes exchange them, and the
+higher version wins.
 
-A cursor is set only after the receiver has answered. So losing a cursor can repeat an event, but can never drop one. Cursors
-are read from their file on demand, and only those that have not been saved yet stay in memory.
+A cursor is set only after the receiver has answered. So losing a cursor can repeat an event, but
+can never drop one. Cursors are read from their file on demand, and only those that have not been
+saved yet stay in memory.
 """
 
 import asyncio
@@ -64,7 +66,8 @@ class Cursors:
                     self._failing = False
 
     async def prune(self, exists: Callable[[str], bool]) -> bool:
-        """Deletes the cursors of removed hooks, from where the last call ended. Returns whether more hooks remain."""
+        """Deletes the cursors of removed hooks, from where the last call ended.
+        Returns whether more hooks remain."""
         async with self._turn:
             after = self._pruned
             self._pruned = ""
@@ -110,4 +113,6 @@ def key_of(cursor: HookCursor) -> CursorKey:
 
 
 def higher(one: HookCursor, other: HookCursor) -> HookCursor:
-    return HookCursor(one.hook, one.repository, max(one.taken, other.taken), max(one.seen, other.seen))
+    return HookCursor(
+        one.hook, one.repository, max(one.taken, other.taken), max(one.seen, other.seen)
+    )

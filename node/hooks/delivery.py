@@ -1,4 +1,5 @@
-"""Delivers one webhook event: checks the hook's access rights, and then builds, signs and sends the event.
+"""Delivers one webhook event: checks the hook's access rights, and then builds, signs and sends the
+event.
 
 Only ``_post`` contacts a receiver, and it checks ``hook_targets`` each time.
 """
@@ -40,7 +41,8 @@ DELIVERED_MAX = 10_000
 
 
 class AccessRecords(Protocol):
-    """The methods of ``service/access/authorizer.py`` that webhooks need. That module belongs to a higher layer."""
+    """The methods of ``service/access/authorizer.py`` that webhooks need.
+    That module belongs to a higher layer."""
 
     state: AccessState
     refs: RefTable
@@ -87,17 +89,21 @@ class Delivery:
         self._edges = edges
         self._reader = Reader(env, cluster)
         self._delivered = BoundedDict[tuple[str, str], None](DELIVERED_MAX)
-        """Recently delivered GitHub events, by hook. Prevents resending all refs of a push when only one ref needs a retry."""
+        """Recently delivered GitHub events, by hook.
+        Prevents resending all refs of a push when only one ref needs a retry."""
 
     @property
     def key_fingerprint(self) -> str:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """Returns the hook's secret. During a key rotation, GitHub-format hooks use the old key, and others use the new key."""
+        """Returns the hook's secret.
+        During a key rotation, GitHub-format hooks use the old key, and others use the new key."""
         if hook.secret:
             return decrypt_secret(hook.secret, self._edges.keys()) or ""
-        return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
+        return signatures.secret_of(
+            self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook)
+        )
 
     def encrypted(self, secret: str) -> str:
         return encrypt_secret(secret, self._edges.keys())
@@ -108,20 +114,31 @@ class Delivery:
         return self.unlisted(hook) or (Reason.SECRET_UNREADABLE.sentence() if unreadable else "")
 
     def unlisted(self, hook: Hook) -> str:
-        """Returns an error message if ``hook_targets`` does not allow the hook's URL, or an empty string."""
+        """Returns an error message if ``hook_targets`` does not allow the hook's URL, or an empty
+        string."""
         config = self._config
-        return "" if hook.target in config.hook_targets else f"the target {hook.target} is not in hook_targets of {config.me}"
+        return (
+            ""
+            if hook.target in config.hook_targets
+            else f"the target {hook.target} is not in hook_targets of {config.me}"
+        )
 
     def ruling(self, hook: Hook, repository: RepoId, deleted_at: int = 0) -> Ruling:
         """Decides from the local records whether the hook may report this repository."""
-        return hook_rights.ruling(self._access.state, hook, repository, deleted_at, self._access.now)
+        return hook_rights.ruling(
+            self._access.state, hook, repository, deleted_at, self._access.now
+        )
 
-    async def deliver(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
-        """Sends the changes after version ``taken``, or since the hook's creation if it is 0. Returns ``None`` if none exist.
+    async def deliver(
+        self, name: str, hook: Hook, repository: RepoId, taken: int, version: int
+    ) -> DeliveryResult | None:
+        """Sends the changes after version ``taken``, or since the hook's creation if it is 0.
+        Returns ``None`` if none exist.
 
-        The caller must have read the access rights from a majority after this node reached ``version``. This method then reads
-        the repository from a majority. If the repository was not deleted between the two reads, the rights apply to this
-        repository, and not to an earlier or later one with the same name.
+        The caller must have read the access rights from a majority after this node reached
+        ``version``. This method then reads the repository from a majority. If the repository was
+        not deleted between the two reads, the rights apply to this repository, and not to an
+        earlier or later one with the same name.
 
         Raises:
             Superseded, NodeError: nothing was sent.
@@ -140,7 +157,8 @@ class Delivery:
         deleted_at = register.deleted_at_version
         if deleted_at > version or (deleted_at == version and register.exists):
             raise Superseded
-        end = version if register.exists else deleted_at  # the history may continue with voter changes after a deletion
+        # The history may continue with voter changes after a deletion.
+        end = version if register.exists else deleted_at
         if listing and listing.last and register.exists:
             since = max(start, deleted_at)
             arrival = await past.arrival(since, register.position.version, is_foreign)
@@ -148,43 +166,70 @@ class Delivery:
                 start = arrival
         if start >= end:
             return None
-        moved = await past.movement(start if taken or start >= deleted_at else 0, end, deleted_at, hook.refs)
+        moved = await past.movement(
+            start if taken or start >= deleted_at else 0, end, deleted_at, hook.refs
+        )
         if not self._cluster.catalog.lists.is_live(repository):
             if hook.format == "github" or not await self._reports_deletion(past, repository, moved):
-                return None  # the pushes that are still waiting are sent if the repository leaves the trash
+                # The pushes that are still waiting are sent if the repository leaves the trash.
+                return None
             moved.exists = False
             moved.refs = {}
             moved.changes_left_out = 0
         if self._access.state.hook(name) != hook:
             raise Superseded
-        if not (moved.is_event or hook.refs) or not self._may_read(hook, repository, 0 if register.exists else deleted_at):
+        if not (moved.is_event or hook.refs) or not self._may_read(
+            hook, repository, 0 if register.exists else deleted_at
+        ):
             return None
-        if not replace(moved, changes_left_out=0).is_event and moved.exists:  # statuses and other refs are not read again
-            return DeliveryResult(Reception(204, "there was nothing to send"), version - moved.changes_left_out)
-        if hook.format == "github":  # GitHub's format cannot report that changes were omitted, so a later event sends them
-            return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
+        # Statuses and other refs are not read again.
+        if not replace(moved, changes_left_out=0).is_event and moved.exists:
+            return DeliveryResult(
+                Reception(204, "there was nothing to send"), version - moved.changes_left_out
+            )
+        # GitHub's format cannot report that changes were omitted, so a later event sends them.
+        if hook.format == "github":
+            return DeliveryResult(
+                await self._send_each_ref(name, hook, register, moved),
+                version - moved.changes_left_out,
+            )
         shown = self._cluster.catalog.lists.shown(register)
         url = self._config.client_url
         body = (
             slack.message(slack.line(moved, shown, url))
             if hook.format == "slack"
-            else moved.body(repository, shown, url, count_without_metadata(register.refs), register.object_format)
+            else moved.body(
+                repository,
+                shown,
+                url,
+                count_without_metadata(register.refs),
+                register.object_format,
+            )
         )
-        return DeliveryResult(await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body), version)
+        return DeliveryResult(
+            await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body),
+            version,
+        )
 
     async def test(self, name: str, hook: Hook) -> Reception:
         match hook.format:
             case "github":
                 body = msgspec.json.encode(github.ping(self._config, id_of(name, hook), hook))
             case "slack":
-                body = slack.message(f"This is a test of the gitquorum webhook {name.removeprefix(PREFIX)}.")
+                body = slack.message(
+                    f"This is a test of the gitquorum webhook {name.removeprefix(PREFIX)}."
+                )
             case None:
-                body = msgspec.json.encode({"type": "hook.test", "data": {"hook": name.removeprefix(PREFIX)}})
+                body = msgspec.json.encode(
+                    {"type": "hook.test", "data": {"hook": name.removeprefix(PREFIX)}}
+                )
         return await self._post(name, hook, "ping", secrets.token_hex(16), body)
 
-    async def _reports_deletion(self, past: EventHistory, repository: RepoId, moved: Movement) -> bool:
-        """Whether to report a deletion. Each deletion is reported only once, and never after the name has been reused, because
-        receivers would then discard the new repository."""
+    async def _reports_deletion(
+        self, past: EventHistory, repository: RepoId, moved: Movement
+    ) -> bool:
+        """Whether to report a deletion. Each deletion is reported only once, and never after the
+        name has been reused, because receivers would then discard the new repository."""
         listing = self._cluster.catalog.get(repository)
         if listing is None or self._cluster.catalog.lists.holder(listing.name):
             return False
@@ -194,20 +239,25 @@ class Delivery:
         return not moved.exists or bool(moved.changes_left_out)
 
     def _is_foreign(self, hook: Hook, repository: RepoId, has_heard: bool, previous: str) -> bool:
-        """Whether the pushes made under the repository's previous name must be hidden from the hook.
+        """Whether the pushes made under the repository's previous name must be hidden from the
+        hook.
 
-        A rename updates every hook that lists the repository by name. Such a hook may see the earlier pushes in three cases:
-        the owner is unchanged, the hook already had an event for the repository, or the hook's creator may read the old
-        owner's repositories.
+        A rename updates every hook that lists the repository by name. Such a hook may see the
+        earlier pushes in three cases: the owner is unchanged, the hook already had an event for the
+        repository, or the hook's creator may read the old owner's repositories.
         """
         access = self._access
         name = self._cluster.catalog.name_of(repository).lower()
         owner = previous.lower().partition("/")[0]
         owner = access.state.present_owner(owner)
         is_same_owner = owner == access.state.present_owner(name.partition("/")[0])
-        if is_same_owner or not set(hook.repos).isdisjoint((*patterns_of(previous.lower()), f"{owner}/*")):
+        if is_same_owner or not set(hook.repos).isdisjoint(
+            (*patterns_of(previous.lower()), f"{owner}/*")
+        ):
             return False
-        creator = rules.decide(access.state, Credential(maker=hook.by), access.now, Right.READ, RepoId(owner))
+        creator = rules.decide(
+            access.state, Credential(maker=hook.by), access.now, Right.READ, RepoId(owner)
+        )
         return not (name in hook.repos and (has_heard or creator.answer is Ruling.ALLOWED))
 
     def _may_read(self, hook: Hook, repository: RepoId, deleted_at: int) -> bool:
@@ -216,32 +266,55 @@ class Delivery:
             raise ReadUnavailable("the current access rights are not known on this node")
         return ruling is Ruling.ALLOWED
 
-    async def _send_each_ref(self, name: str, hook: Hook, register: Register, moved: Movement) -> Reception:
-        """Sends a GitHub event for each branch and tag, starting with the default branch. Stops at the first failure."""
+    async def _send_each_ref(
+        self, name: str, hook: Hook, register: Register, moved: Movement
+    ) -> Reception:
+        """Sends a GitHub event for each branch and tag, starting with the default branch.
+        Stops at the first failure."""
         config = self._config
         key = register.repository
         head = register.head
-        refs = (ref for ref, (old, new) in moved.refs.items() if old != new and ref.startswith(("refs/heads/", "refs/tags/")))
+        refs = (
+            ref
+            for ref, (old, new) in moved.refs.items()
+            if old != new and ref.startswith(("refs/heads/", "refs/tags/"))
+        )
         reception = Reception(204, "there was nothing to send")
         has_tags = any(ref.startswith("refs/tags/") for ref in moved.refs)
-        branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register)) if has_tags else {}
+        branch_at = (
+            await offloaded(register.refs, partial(github.branches_by_tip, register))
+            if has_tags
+            else {}
+        )
         for ref in heapq.nsmallest(NAMES_MAX, refs, key=lambda ref: (ref != head, ref)):
             old, new = moved.refs[ref]
             pusher, at_ms = moved.last[ref]
             event = f"{key} {moved.start} {ref} {new} {at_ms}"
             if (id_of(name, hook), event) in self._delivered:
                 continue
-            if not await (await self._replicas.get(key)).write_out(register.position.version, WRITE_OUT_S, patient=True):
+            if not await (await self._replicas.get(key)).write_out(
+                register.position.version, WRITE_OUT_S, patient=True
+            ):
                 raise ReadUnavailable(f"this node cannot write the files of {key} now")
             base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
             added = await commits.added(self._storage.store.reader, register.name, old, new, base)
-            deleted = (await self._replicas.get(key)).register.deleted_at_version != register.deleted_at_version
+            deleted = (
+                await self._replicas.get(key)
+            ).register.deleted_at_version != register.deleted_at_version
             if deleted or self._access.state.hook(name) != hook or not self._may_read(hook, key, 0):
                 raise Superseded
             access = self._access.state
-            shown = github.repository(config, key, access.lists.shown(register), head, access, at_ms // 1000)
-            tagged = branch_at.get(added.head.oid) if added.head and ref.startswith("refs/tags/") else None
-            body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added, base, tagged))
+            shown = github.repository(
+                config, key, access.lists.shown(register), head, access, at_ms // 1000
+            )
+            tagged = (
+                branch_at.get(added.head.oid)
+                if added.head and ref.startswith("refs/tags/")
+                else None
+            )
+            body = msgspec.json.encode(
+                github.push(shown, github.user(config, pusher), ref, old, new, added, base, tagged)
+            )
             reception = await self._send(name, hook, event, body)
             if not reception.ok:
                 break
@@ -264,5 +337,7 @@ class Delivery:
         if as_form:
             headers["Content-Type"] = "application/x-www-form-urlencoded"
         if hook.format == "github":
-            headers |= github.headers_of(self.secret(name, hook), id_of(name, hook), kind, event, body)
+            headers |= github.headers_of(
+                self.secret(name, hook), id_of(name, hook), kind, event, body
+            )
         return await self._edges.receivers.post("".join(split_url(hook.url)), headers, body)

@@ -21,7 +21,8 @@ NAMES_MAX = 100
 """The maximum number of refs, and of accounts, that an event lists."""
 PAGE = 64
 DISORDER_MS = 600_000
-"""How far request times in history may be out of order. A large push or a slow clock can cause such disorder."""
+"""How far request times in history may be out of order.
+A large push or a slow clock can cause such disorder."""
 
 
 @dataclass(slots=True)
@@ -33,7 +34,8 @@ class Movement:
     exists: bool = True
     created: bool = False
     deleted: bool = False
-    """Whether the repository was deleted between the two versions. If so, the other fields cover only later changes."""
+    """Whether the repository was deleted between the two versions.
+    If so, the other fields cover only later changes."""
     pushes: int = 0
     by: set[str] = field(default_factory=set)
     refs: dict[RefName, tuple[Oid, Oid]] = field(default_factory=dict)
@@ -47,7 +49,9 @@ class Movement:
     @property
     def is_event(self) -> bool:
         """Whether there is anything to report: a change of refs, name or existence."""
-        return bool(self.refs or self.deleted or self.previous or self.trashed or self.changes_left_out)
+        return bool(
+            self.refs or self.deleted or self.previous or self.trashed or self.changes_left_out
+        )
 
     def apply(self, change: Change, is_reported: Callable[[str], bool]) -> None:
         self.created |= change.kind is ChangeKind.CREATE
@@ -56,7 +60,11 @@ class Movement:
         if label := change.requests[0].label:
             self._label(Event.of(label.text))
         for request in change.requests:
-            moves = [update for update in request.updates if update.old != update.new and is_reported(update.ref)]
+            moves = [
+                update
+                for update in request.updates
+                if update.old != update.new and is_reported(update.ref)
+            ]
             self.pushes += bool(moves)
             pushed = client_of(request.actor) or request.actor, request.at_ms
             if moves or request.label or change.kind is ChangeKind.DELETE:
@@ -66,16 +74,25 @@ class Movement:
                 self.last[update.ref] = pushed
 
     def _label(self, event: Event) -> None:
-        """Applies a change's label, such as ``trashed``. Ignores ``erased``, because the subsequent deletion is reported."""
+        """Applies a change's label, such as ``trashed``.
+        Ignores ``erased``, because the subsequent deletion is reported."""
         if event.action == "trashed":
             self.exists = False
             self.trashed = True
         elif event.action != "erased":
             self.exists, self.created, self.previous = True, True, self.previous or event.previous
 
-    def body(self, repository: RepoId, name: str, node_url: str, ref_count: int, object_format: ObjectFormat) -> bytes:
-        """Returns the event as JSON. If changes were left out, no refs are listed, because their final values are unknown. Refs
-        are also omitted after a rename or an undelete, because every ref would count as new."""
+    def body(
+        self,
+        repository: RepoId,
+        name: str,
+        node_url: str,
+        ref_count: int,
+        object_format: ObjectFormat,
+    ) -> bytes:
+        """Returns the event as JSON. If changes were left out, no refs are listed, because their
+        final values are unknown. Refs are also omitted after a rename or an undelete, because every
+        ref would count as new."""
         listed = [] if self.changes_left_out or self.previous else sorted(self.refs)[:NAMES_MAX]
         spelled = object_format.spelled
         data = {
@@ -89,7 +106,14 @@ class Movement:
             "to": self.end,
             "pushes": self.pushes,
             "by": sorted(self.by)[:NAMES_MAX],
-            "refs": [{"ref": ref, "before": spelled(self.refs[ref][0]), "after": spelled(self.refs[ref][1])} for ref in listed],
+            "refs": [
+                {
+                    "ref": ref,
+                    "before": spelled(self.refs[ref][0]),
+                    "after": spelled(self.refs[ref][1]),
+                }
+                for ref in listed
+            ],
             "refs_left_out": ref_count if self.previous else len(self.refs) - len(listed),
             "changes_left_out": self.changes_left_out,
         }
@@ -97,15 +121,17 @@ class Movement:
 
 
 class EventHistory:
-    """The history of one repository on this node. Methods raise ``NodeError`` if it cannot be read."""
+    """The history of one repository on this node.
+    Methods raise ``NodeError`` if it cannot be read."""
 
     def __init__(self, journal: Journal, repository: RepoId) -> None:
         self._journal = journal
         self._repository = repository
 
     async def version_at(self, at_ms: int, newest: int) -> int:
-        """Returns the repository's version at time ``at_ms``, judged by request times. These times can be slightly out of
-        order, so the page of history that precedes the search result is checked too."""
+        """Returns the repository's version at time ``at_ms``, judged by request times. These times
+        can be slightly out of order, so the page of history that precedes the search result is
+        checked too."""
         early = await self._search(at_ms - DISORDER_MS, newest)
         found = newest if early == newest else await self._search(at_ms, newest)
         async for change in self._changes(max(early, found - PAGE), found):
@@ -114,7 +140,8 @@ class EventHistory:
         return found
 
     async def _search(self, at_ms: int, newest: int) -> int:
-        """Finds the last version requested before ``at_ms``. Most repositories are idle, so ``newest`` is tried first."""
+        """Finds the last version requested before ``at_ms``.
+        Most repositories are idle, so ``newest`` is tried first."""
         low = 0
         high = newest
         tried = newest
@@ -125,16 +152,20 @@ class EventHistory:
         return low
 
     async def arrival(self, start: int, end: int, is_foreign: Callable[[str], bool]) -> int:
-        """Returns the version before the last rename away from a foreign name, or ``start`` if there is no such rename."""
+        """Returns the version before the last rename away from a foreign name, or ``start`` if
+        there is no such rename."""
         async for change in self._changes(start, end):
             label = change.requests[0].label
             if label and is_foreign(Event.of(label.text).previous):
                 start = change.base.version
         return start
 
-    async def movement(self, start: int, end: int, deleted_at: int, refs: Sequence[str] = ()) -> Movement:
-        """Returns what changed between two versions. ``deleted_at``, the version of the last deletion, is at most ``end``.
-        If there are patterns in ``refs``, the pushes to all other refs are ignored."""
+    async def movement(
+        self, start: int, end: int, deleted_at: int, refs: Sequence[str] = ()
+    ) -> Movement:
+        """Returns what changed between two versions. ``deleted_at``, the version of the last
+        deletion, is at most ``end``. If there are patterns in ``refs``, the pushes to all other
+        refs are ignored."""
         matches = lookup(dict.fromkeys(refs, "reported"))
 
         def is_reported(ref: str) -> bool:
@@ -157,8 +188,13 @@ class EventHistory:
                 yield change
 
     async def _page(self, after: int, limit: int) -> list[Change]:
-        changes = [entry.change for entry in await self._journal.history(self._repository, after, limit)]
-        if not changes or (changes[0].base.version, changes[-1].position.version) != (after, after + len(changes)):
+        changes = [
+            entry.change for entry in await self._journal.history(self._repository, after, limit)
+        ]
+        if not changes or (changes[0].base.version, changes[-1].position.version) != (
+            after,
+            after + len(changes),
+        ):
             raise ReadUnavailable(f"this node's history is incomplete after version {after}")
         return changes
 

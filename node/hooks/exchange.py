@@ -1,7 +1,8 @@
-"""Exchanges the hooks' delivery progress with other nodes. Skips nodes that are too old to support the query.
+"""Exchanges the hooks' delivery progress with other nodes. Skips nodes that are too old to support
+the query.
 
-A node asks only for the cursors of events that it is waiting for, so idle hooks cause no traffic. Below the level of
-``Feature.OWNED_HOOKS`` it reads its peers' logs instead (``cursor_log.py``).
+A node asks only for the cursors of events that it is waiting for, so idle hooks cause no traffic.
+Below the level of ``Feature.OWNED_HOOKS`` it reads its peers' logs instead (``cursor_log.py``).
 """
 
 import asyncio
@@ -30,10 +31,17 @@ log = structlog.get_logger()
 
 
 class Exchange:
-    """Asks peers for cursors and pauses, answers their queries for cursors, and applies every cursor that advances."""
+    """Asks peers for cursors and pauses, answers their queries for cursors, and applies every
+    cursor that advances."""
 
     def __init__(
-        self, env: Environment, peers: Peers, levels: LevelStore, cursors: Cursors, backlogs: Backlogs, pauses: Pauses
+        self,
+        env: Environment,
+        peers: Peers,
+        levels: LevelStore,
+        cursors: Cursors,
+        backlogs: Backlogs,
+        pauses: Pauses,
     ) -> None:
         self._env = env
         self._peers = peers
@@ -47,27 +55,38 @@ class Exchange:
 
     @property
     def able(self) -> frozenset[NodeId]:
-        """The peers that are known to support webhooks. Releases without webhooks report no version."""
-        return frozenset(peer for peer, pong in self._peers.pongs.items() if pong.version) & self._peers.others
+        """The peers that are known to support webhooks.
+        Releases without webhooks report no version."""
+        return (
+            frozenset(peer for peer, pong in self._peers.pongs.items() if pong.version)
+            & self._peers.others
+        )
 
     @property
     def uses_log(self) -> bool:
         return not self._levels.current.allows(Feature.OWNED_HOOKS)
 
     def check_all_able(self) -> None:
-        """Raises ``RecordRefused`` unless all nodes support webhooks. An older node would treat a hook's record as damaged."""
+        """Raises ``RecordRefused`` unless all nodes support webhooks.
+        An older node would treat a hook's record as damaged."""
         missing = sorted(self._peers.others - self.able)
         if missing:
-            raise RecordRefused(f"all nodes must run a version that supports webhooks: start or upgrade {', '.join(missing)}")
+            raise RecordRefused(
+                "all nodes must run a version that supports webhooks: "
+                f"start or upgrade {', '.join(missing)}"
+            )
 
     async def follow(self, access: AccessState) -> bool:
-        """Keeps the log for as long as the cluster needs it. Returns whether the log is in use, and a hook has changed."""
+        """Keeps the log for as long as the cluster needs it.
+        Returns whether the log is in use, and a hook has changed."""
         if not self.uses_log:
             if self._logged is not None:
                 self._log = CursorLog()
                 self._logged = None
             return False
-        changed = access is not self._logged and await self._log.follow(dict(access.hooks), self._cursors)
+        changed = access is not self._logged and await self._log.follow(
+            dict(access.hooks), self._cursors
+        )
         self._logged = access
         return changed
 
@@ -81,28 +100,45 @@ class Exchange:
         """Returns the cursors that a peer has asked for."""
         if not asked.hook_ids:
             return self._log.page(asked)
-        cursors = await self._cursors.of([(hook, repository) for hook, repository, _ in asked.events or ()])
-        return HookCursorPage("", 0, tuple(each for each in cursors.values() if each.seen), more=False, hooks="")
+        cursors = await self._cursors.of(
+            [(hook, repository) for hook, repository, _ in asked.events or ()]
+        )
+        return HookCursorPage(
+            "", 0, tuple(each for each in cursors.values() if each.seen), more=False, hooks=""
+        )
 
     async def ask(self, questions: Mapping[NodeId, HookCursors]) -> dict[NodeId, HookCursorPage]:
-        """Merges the peers' answers, and returns those that count. A peer that is still loading its log is omitted."""
+        """Merges the peers' answers, and returns those that count.
+        A peer that is still loading its log is omitted."""
         pages = await asyncio.gather(*(self._ask(*each) for each in questions.items()))
         return {peer: page for peer, page in zip(questions, pages, strict=True) if page}
 
-    async def ask_all(self, question: HookCursors, among: Collection[NodeId] | None = None) -> Sequence[HookCursorPage]:
+    async def ask_all(
+        self, question: HookCursors, among: Collection[NodeId] | None = None
+    ) -> Sequence[HookCursorPage]:
         """Asks all live peers the same question."""
         live = self.able - self._peers.silent
-        return list((await self.ask(dict.fromkeys(live if among is None else live.intersection(among), question))).values())
+        return list(
+            (
+                await self.ask(
+                    dict.fromkeys(live if among is None else live.intersection(among), question)
+                )
+            ).values()
+        )
 
     async def _ask(self, peer: NodeId, question: HookCursors) -> HookCursorPage | None:
         uses_log = self.uses_log
         while True:
             if uses_log:
-                question = replace(self._next.get(peer, HookCursors()), with_waiting=question.with_waiting)
+                question = replace(
+                    self._next.get(peer, HookCursors()), with_waiting=question.with_waiting
+                )
             try:
                 page = await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError as error:
-                log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
+                log.debug(
+                    "asked for hook marks again in the next round", peer=peer, error=str(error)
+                )
                 return None
             await self.merge(page.cursors)
             for pause in page.pauses:

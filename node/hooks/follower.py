@@ -1,11 +1,13 @@
 """Reads the changed repositories from the journal, and queues each of them for its own hooks.
 
-The hooks are looked up in records that a majority has confirmed after the change was read, so no hook misses a later push. A
-hook that appears with an earlier creation time, as after a restore, makes the follower read again from that time. A checkpoint
-lets a restarted node skip the repositories that have neither changed nor have an event waiting.
+The hooks are looked up in records that a majority has confirmed after the change was read, so no
+hook misses a later push. A hook that appears with an earlier creation time, as after a restore,
+makes the follower read again from that time. A checkpoint lets a restarted node skip the
+repositories that have neither changed nor have an event waiting.
 
-Voters read at different moments, so one may queue an event that the voter who must send it has passed over. The first one then
-keeps asking for the event's cursor, and that makes the second one queue it too.
+Voters read at different moments, so one may queue an event that the voter who must send it has
+passed over. The first one then keeps asking for the event's cursor, and that makes the second one
+queue it too.
 """
 
 from collections import deque
@@ -28,7 +30,8 @@ from node.replica.parts import ClusterView, Environment
 
 PAGE = 256
 READS_MAX = 1000
-"""The number of recent reads whose time is remembered. For an earlier time, the whole journal is read again."""
+"""The number of recent reads whose time is remembered.
+For an earlier time, the whole journal is read again."""
 
 
 class Follower:
@@ -50,9 +53,11 @@ class Follower:
         self._cursors = cursors
         self._backlogs = backlogs
         self._incarnation = self._sequence = 0
-        """The journal's incarnation and the last sequence number read. A rejoin reuses sequence numbers, so both are needed."""
+        """The journal's incarnation and the last sequence number read.
+        A rejoin reuses sequence numbers, so both are needed."""
         self._reads = deque[tuple[int, int]](maxlen=READS_MAX)
-        """Recent pairs of a time in milliseconds, and the sequence number that had been read by then."""
+        """Recent pairs of a time in milliseconds, and the sequence number that had been read by
+        then."""
         self._saved: Checkpoint | None = None
         self._tags: RefTable | None = None
         self._unreadable = False
@@ -61,17 +66,26 @@ class Follower:
         """The versions that peers are waiting for."""
 
     async def resume(self) -> None:
-        """Continues from the stored checkpoint, unless it belongs to another journal or to a later state of this one."""
+        """Continues from the stored checkpoint, unless it belongs to another journal or to a later
+        state of this one."""
         identity = self._journal.identity
         newest = self._journal.sequence
         self._saved = saved = await self._cursors.checkpoint()
         if saved and (saved.journal, saved.incarnation) == (identity.journal, identity.incarnation):
-            self._incarnation, self._sequence = saved.incarnation, saved.sequence if saved.sequence <= newest else 0
+            self._incarnation, self._sequence = (
+                saved.incarnation,
+                saved.sequence if saved.sequence <= newest else 0,
+            )
             self._reads.append((self._env.clock.wall_ms(), self._sequence))
 
     async def save(self) -> None:
-        """Stores a checkpoint. The journal syncs each transaction before it can be read, so a crash reuses no number."""
-        sequence = 0 if self._unreadable else min(self._sequence, self._backlogs.first_sequence(self._sequence))
+        """Stores a checkpoint.
+        The journal syncs each transaction before it can be read, so a crash reuses no number."""
+        sequence = (
+            0
+            if self._unreadable
+            else min(self._sequence, self._backlogs.first_sequence(self._sequence))
+        )
         checkpoint = Checkpoint(self._journal.identity.journal, self._incarnation, sequence)
         if checkpoint != self._saved and (sequence or self._saved):
             await self._cursors.save_checkpoint(checkpoint)
@@ -98,7 +112,8 @@ class Follower:
         more = self._sequence < journal.sequence or journal.has_queued_commits
         while more:
             sequence, rows = await journal.changed(self._sequence, PAGE)
-            await self._catalog.refresh()  # the records must be as recent as these rows; a later rename adds its own row
+            # The records must be as recent as these rows; a later rename adds its own row.
+            await self._catalog.refresh()
             self._unreadable |= bool(self._access.state.unreadable)
             await self._queue([(row, self._hooks_of(row)) for row in rows], self._sequence)
             self._sequence = sequence
@@ -111,11 +126,17 @@ class Follower:
         access = self._access.state
         old = self._tags
         new = self._access.refs
-        if (self._unreadable and not access.unreadable) or (old is not None and type(old) is not type(new)):
+        if (self._unreadable and not access.unreadable) or (
+            old is not None and type(old) is not type(new)
+        ):
             self._unreadable = False
             self.begin_again()
         elif old is not None and old is not new:
-            added = (tag for tag in new.keys_changed_since(old) if tag.startswith(tag_of(PREFIX)) and tag not in old)
+            added = (
+                tag
+                for tag in new.keys_changed_since(old)
+                if tag.startswith(tag_of(PREFIX)) and tag not in old
+            )
             times = [hook.since for hook in map(access.value, added) if isinstance(hook, Hook)]
             if times:
                 since = min(times)
@@ -128,10 +149,13 @@ class Follower:
         access = self._access.state
         if access.lists.home_id(row.repository) != row.repository:
             return {}  # pushes to an outpost are reported once they reach the home repository
-        return hook_rights.covering(access, row.repository, 0 if row.exists else row.position.version)
+        return hook_rights.covering(
+            access, row.repository, 0 if row.exists else row.position.version
+        )
 
     async def _queue_asked(self) -> None:
-        """Queues what peers are waiting for, even if the hook no longer covers it. The delivery then only sets the cursor."""
+        """Queues what peers are waiting for, even if the hook no longer covers it.
+        The delivery then only sets the cursor."""
         asked = {key: version for key, version in self._asked.items() if not self._is_queued(*key)}
         self._asked.clear()
         missed: dict[RepoId, dict[str, Hook]] = {}
@@ -139,7 +163,8 @@ class Follower:
             if cursor.seen < asked[key] and (hook := hook_of(self._access.state, cursor.hook)):
                 missed.setdefault(cursor.repository, {})[cursor.hook.rpartition("@")[0]] = hook
         for repository, hooks in missed.items():
-            before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"  # sorts directly before the ID
+            # Sorts directly before the ID.
+            before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
             rows = await self._journal.held(before, 1)
             await self._queue([(row, hooks) for row in rows if row.repository == repository], 0)
 
@@ -149,11 +174,18 @@ class Follower:
 
     async def _queue(self, rows: Sequence[tuple[Held, Mapping[str, Hook]]], sequence: int) -> None:
         me = self._env.config.me
-        cursors = await self._cursors.of([(id_of(*each), row.repository) for row, hooks in rows for each in hooks.items()])
+        cursors = await self._cursors.of(
+            [(id_of(*each), row.repository) for row, hooks in rows for each in hooks.items()]
+        )
         for row, hooks in rows:
-            voters, version = row.voters or VoterSet((me,)), row.position.version  # send the event even if the row is damaged
-            copy = self._backlogs.located(row.repository, voters if me in voters.nodes else None, sequence)
+            # Send the event even if the row is damaged.
+            voters, version = row.voters or VoterSet((me,)), row.position.version
+            copy = self._backlogs.located(
+                row.repository, voters if me in voters.nodes else None, sequence
+            )
             if copy:
                 for name, hook in hooks.items():
                     if version > cursors[id_of(name, hook), row.repository].seen:
-                        self._backlogs.moved(name, hook, row.repository, version, copy, self._env.clock.now())
+                        self._backlogs.moved(
+                            name, hook, row.repository, version, copy, self._env.clock.now()
+                        )

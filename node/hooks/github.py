@@ -1,5 +1,6 @@
-"""GitHub's ``push`` and ``ping`` events. Strictly typed receivers require every field, so the events also have fields for
-features that gitquorum lacks. In those fields, counts are zero and URLs report that the feature is unavailable."""
+"""GitHub's ``push`` and ``ping`` events. Strictly typed receivers require every field, so the
+events also have fields for features that gitquorum lacks. In those fields, counts are zero and URLs
+report that the feature is unavailable."""
 
 import hmac
 import re
@@ -37,32 +38,47 @@ _REPOSITORY_LINKS = {
 }
 """The URI templates (RFC 6570) below a repository's URL, by field."""
 _USER_LINKS = {
-    **_links("events{/privacy} followers following{/other_user} gists{/gist_id} received_events repos starred{/owner}{/repo}"),
+    **_links(
+        "events{/privacy} followers following{/other_user} gists{/gist_id} received_events repos "
+        "starred{/owner}{/repo}"
+    ),
     "organizations_url": "orgs",
     "subscriptions_url": "subscriptions",
 }
-_COUNTS = "forks forks_count open_issues open_issues_count size stargazers_count watchers watchers_count"
+_COUNTS = (
+    "forks forks_count open_issues open_issues_count size stargazers_count watchers watchers_count"
+)
 _FEATURES = "fork has_discussions has_downloads has_issues has_pages has_projects has_wiki"
 
 
 def headers_of(secret: str, hook: str, kind: str, event: str, body: bytes) -> dict[str, str]:
-    """Returns GitHub's webhook headers. The signing key is the secret's text. A resent event keeps its delivery ID."""
+    """Returns GitHub's webhook headers. The signing key is the secret's text.
+    A resent event keeps its delivery ID."""
     key = secret.encode()
     return {
         "User-Agent": "GitHub-Hookshot/gitquorum",
         "X-GitHub-Event": kind,
         "X-GitHub-Hook-ID": str(number_of(hook)),
-        "X-GitHub-Delivery": str(UUID(bytes=hmac.digest(key, f"id {event}".encode(), "sha256")[:16], version=4)),
+        "X-GitHub-Delivery": str(
+            UUID(bytes=hmac.digest(key, f"id {event}".encode(), "sha256")[:16], version=4)
+        ),
         "X-Hub-Signature": f"sha1={hmac.digest(key, body, 'sha1').hex()}",
         "X-Hub-Signature-256": f"sha256={hmac.digest(key, body, 'sha256').hex()}",
     }
 
 
 def push(
-    repository: Json, sender: Json, ref: RefName, old: Oid, new: Oid, added: Added, base: Oid, base_ref: RefName | None
+    repository: Json,
+    sender: Json,
+    ref: RefName,
+    old: Oid,
+    new: Oid,
+    added: Added,
+    base: Oid,
+    base_ref: RefName | None,
 ) -> Json:
-    """Builds a ``push`` event. ``base`` is the tip of the default branch, or ``ZERO_OID``. For a tag, ``base_ref`` names a
-    branch that points to the same commit."""
+    """Builds a ``push`` event. ``base`` is the tip of the default branch, or ``ZERO_OID``. For a
+    tag, ``base_ref`` names a branch that points to the same commit."""
     url = repository["html_url"]
     before, after = RefUpdate(ref, old, new).spelled
     return {
@@ -83,25 +99,47 @@ def push(
 
 
 def branches_by_tip(register: Register) -> dict[str, RefName]:
-    """Maps each branch tip to its branch. If branches share a tip, prefers the default branch, and then the first by name."""
+    """Maps each branch tip to its branch.
+    If branches share a tip, prefers the default branch, and then the first by name."""
     names = (ref for ref in register.refs if ref.startswith("refs/heads/"))
-    return {register.refs[ref].oid: ref for ref in sorted(names, key=lambda ref: (ref != register.head, ref), reverse=True)}
+    return {
+        register.refs[ref].oid: ref
+        for ref in sorted(names, key=lambda ref: (ref != register.head, ref), reverse=True)
+    }
 
 
 def described(hook_id: str, hook: Hook) -> Json:
     """Describes a hook without its ``config``, which may contain secrets."""
     dates = dict.fromkeys(("created_at", "updated_at"), _time(hook.since // 1000))
-    return {"type": "Repository", "id": number_of(hook_id), "name": "web", "active": hook.active, "events": ["push"], **dates}
+    return {
+        "type": "Repository",
+        "id": number_of(hook_id),
+        "name": "web",
+        "active": hook.active,
+        "events": ["push"],
+        **dates,
+    }
 
 
 def ping(config: Config, hook_id: str, hook: Hook) -> Json:
     shown = described(hook_id, hook)
-    shown["config"] = {"content_type": hook.content_type or "form", "insecure_ssl": "0", "url": hook.target}
+    shown["config"] = {
+        "content_type": hook.content_type or "form",
+        "insecure_ssl": "0",
+        "url": hook.target,
+    }
     sender = user(config, hook.by)
-    return {"zen": "This is a test event from gitquorum.", "hook_id": shown["id"], "hook": shown, "sender": sender}
+    return {
+        "zen": "This is a test event from gitquorum.",
+        "hook_id": shown["id"],
+        "hook": shown,
+        "sender": sender,
+    }
 
 
-def repository(config: Config, key: str, name: str, head: RefName, access: AccessState, pushed_at_s: int) -> Json:
+def repository(
+    config: Config, key: str, name: str, head: RefName, access: AccessState, pushed_at_s: int
+) -> Json:
     url = f"{config.client_url}/{name}"
     api = f"{config.client_url}/api/v3/repos/{name}"
     login, _, short = name.partition("/")
@@ -132,7 +170,8 @@ def repository(config: Config, key: str, name: str, head: RefName, access: Acces
 
 
 def user(config: Config, login: str) -> Json:
-    """Describes a user. For a repository token, such as ``acme/web/ci``, the URLs point to the repository's owner."""
+    """Describes a user.
+    For a repository token, such as ``acme/web/ci``, the URLs point to the repository's owner."""
     owner = login.partition("/")[0]
     api = f"{config.client_url}/api/v3/users/{owner}"
     return {
@@ -151,12 +190,14 @@ def user(config: Config, login: str) -> Json:
 
 
 def organization(config: Config, login: str) -> Json:
-    """Describes an organization. ``node_id`` encodes the name, because there may be no stored record of the organization."""
+    """Describes an organization.
+    ``node_id`` encodes the name, because there may be no stored record of the organization."""
     return user(config, login) | {"type": "Organization", "node_id": f"O_{login.lower()}"}
 
 
 def owner(config: Config, login: str, access: AccessState) -> Json:
-    """Describes an owner. Without an account it is an organization: gh uses the caller's account if the owner is a user."""
+    """Describes an owner. Without an account it is an organization: gh uses the caller's account if
+    the owner is a user."""
     return user(config, login) if access.user(login.lower()) else organization(config, login)
 
 
@@ -180,7 +221,10 @@ def _commit(url: str, commit: PushedCommit) -> Json:
         "url": f"{url}/commit/{commit.oid}",
         "author": {"name": commit.author[0], "email": commit.author[1]},
         "committer": {"name": commit.committer[0], "email": commit.committer[1]},
-        **{word: [path for path, letter in commit.paths.items() if letter in letters[word]] for word in letters},
+        **{
+            word: [path for path, letter in commit.paths.items() if letter in letters[word]]
+            for word in letters
+        },
     }
 
 

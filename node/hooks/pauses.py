@@ -1,6 +1,8 @@
-"""The pauses that receivers have asked for: ``Retry-After`` pauses a hook for the given time, and 410 until a test succeeds.
+"""The pauses that receivers have asked for: ``Retry-After`` pauses a hook for the given time, and
+410 until a test succeeds.
 
-Events wait meanwhile. Nodes report pauses to each other, and keep them in memory only. A forgotten pause costs one request.
+Events wait meanwhile. Nodes report pauses to each other, and keep them in memory only. A forgotten
+pause costs one request.
 """
 
 from collections.abc import Iterable
@@ -25,18 +27,36 @@ class Pauses:
         if (pause := self._pauses.get(hook)) is None:
             return ""
         longest_ms = 1000 * RETRY_AFTER_S_MAX + AGREE_MS  # only a fast clock sets a later end
-        return pause.reason if pause.until_ms is None or 0 < pause.until_ms - now_ms <= longest_ms else ""
+        return (
+            pause.reason
+            if pause.until_ms is None or 0 < pause.until_ms - now_ms <= longest_ms
+            else ""
+        )
 
     def of(self, hooks: Iterable[str] | None) -> tuple[HookPause, ...]:
         """Returns the pauses of these hooks, or of all hooks."""
-        return tuple(self._pauses[hook] for hook in (self._pauses if hooks is None else hooks) if hook in self._pauses)
+        return tuple(
+            self._pauses[hook]
+            for hook in (self._pauses if hooks is None else hooks)
+            if hook in self._pauses
+        )
 
     def refused(self, hook: str, reception: Reception, now_ms: int) -> None:
         """Starts a pause if the refusal asks for one."""
         if reception.status == HTTPStatus.GONE:
-            self._set(hook, now_ms, None, f"{reception.summary}: paused until gitquorum hook test succeeds")
+            self._set(
+                hook,
+                now_ms,
+                None,
+                f"{reception.summary}: paused until gitquorum hook test succeeds",
+            )
         elif seconds := reception.retry_after_s:
-            self._set(hook, now_ms, now_ms + int(1000 * seconds), f"{reception.summary}, and asked to wait {seconds:.0f} s")
+            self._set(
+                hook,
+                now_ms,
+                now_ms + int(1000 * seconds),
+                f"{reception.summary}, and asked to wait {seconds:.0f} s",
+            )
 
     def end(self, hook: str, now_ms: int) -> None:
         self._set(hook, now_ms, 0, "")

@@ -1,13 +1,15 @@
 """HTTP to the receivers of webhooks. It follows no redirect and keeps no cookie.
 
-An event goes through the environment's proxy, if one applies. If that fails, it is sent directly: the variables may be meant
-for an issuer or a bucket, and name a proxy that cannot reach internal receivers. Either way the target is one of
-``hook_targets``. That setting lists origins, not resolved addresses, so it means the same if the proxy resolves the name.
+An event goes through the environment's proxy, if one applies. If that fails, it is sent directly:
+the variables may be meant for an issuer or a bucket, and name a proxy that cannot reach internal
+receivers. Either way the target is one of ``hook_targets``. That setting lists origins, not
+resolved addresses, so it means the same if the proxy resolves the name.
 
-A proxy that refuses the target has not failed. It enforces a policy, so the event is not sent directly.
+A proxy that refuses the target has not failed. It enforces a policy, so the event is not sent
+directly.
 
-Only the status and ``Retry-After`` of a response are used. aiohttp's errors quote the URL and the response, so their texts are
-never passed on.
+Only the status and ``Retry-After`` of a response are used. aiohttp's errors quote the URL and the
+response, so their texts are never passed on.
 """
 
 import asyncio
@@ -24,7 +26,8 @@ from node.common.proxies import BadProxy, ProxyOptions, proxy_options
 from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
 
 ANSWER_S = 10.0
-"""The time for one attempt. The direct attempt that follows a proxy's failure gets as much again."""
+"""The time for one attempt.
+The direct attempt that follows a proxy's failure gets as much again."""
 
 _ALLOW = "the proxy must allow the receiver, or NO_PROXY must list it"
 
@@ -38,7 +41,8 @@ class HttpReceivers:
         self._answer_s = answer_s
         self._session: aiohttp.ClientSession | None = None
         self._bypassed: set[str] = set()
-        """The targets for which a failure of the proxy has been logged. ``hook_targets`` bounds their number."""
+        """The targets for which a failure of the proxy has been logged.
+        ``hook_targets`` bounds their number."""
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
         try:
@@ -53,32 +57,44 @@ class HttpReceivers:
             except _TunnelForbidden as error:
                 return Reception(0, f"the proxy refused the tunnel with {error.status}; {_ALLOW}")
             if proxy and url.startswith("http:") and first.status == 403:
-                return Reception(403, f"the receiver or the proxy answered 403; {_ALLOW}", first.retry_after_s)
+                return Reception(
+                    403, f"the receiver or the proxy answered 403; {_ALLOW}", first.retry_after_s
+                )
             if not proxy or not _may_be_the_proxys(first, url):
                 return first
         direct = await self._send(url, headers, body, {})
         if not direct.status:
-            return Reception(first.status, f"through the proxy, {first.summary}; without it, {direct.summary}")
+            return Reception(
+                first.status, f"through the proxy, {first.summary}; without it, {direct.summary}"
+            )
         if direct.ok and (target := split_url(url)[0]) not in self._bypassed:
             self._bypassed.add(target)
             log.warning("hook proxy bypassed", target=target, reason=first.summary)
         return direct
 
-    async def _send(self, url: str, headers: Mapping[str, str], body: bytes, proxy: ProxyOptions) -> Reception:
+    async def _send(
+        self, url: str, headers: Mapping[str, str], body: bytes, proxy: ProxyOptions
+    ) -> Reception:
         if url.startswith("http:"):
             headers = {**headers, **proxy.get("proxy_headers", {})}
         try:
             target = URL(url, encoded=True)
             async with (
                 asyncio.timeout(self._answer_s),
-                self._opened().post(target, data=body, headers=headers, allow_redirects=False, **proxy) as answer,
+                self._opened().post(
+                    target, data=body, headers=headers, allow_redirects=False, **proxy
+                ) as answer,
             ):
                 redirect = ", and redirects are not followed" if 300 <= answer.status < 400 else ""
                 return Reception(
-                    answer.status, f"the receiver answered {answer.status}{redirect}", _retry_after_s(answer.headers)
+                    answer.status,
+                    f"the receiver answered {answer.status}{redirect}",
+                    _retry_after_s(answer.headers),
                 )
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            if isinstance(error, aiohttp.ClientHttpProxyError) and not _is_proxy_failure(error.status):
+            if isinstance(error, aiohttp.ClientHttpProxyError) and not _is_proxy_failure(
+                error.status
+            ):
                 raise _TunnelForbidden(error.status) from None
             return Reception(0, self._reason(error, proxied=bool(proxy)))
 
@@ -91,7 +107,11 @@ class HttpReceivers:
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(force_close=True),
                 cookie_jar=aiohttp.DummyCookieJar(),
-                headers={"Content-Type": "application/json", "User-Agent": "gitquorum", "Accept-Encoding": "identity"},
+                headers={
+                    "Content-Type": "application/json",
+                    "User-Agent": "gitquorum",
+                    "Accept-Encoding": "identity",
+                },
                 auto_decompress=False,
                 trust_env=False,
             )
@@ -106,7 +126,10 @@ class HttpReceivers:
             case aiohttp.ClientProxyConnectionError():
                 return "the connection to the proxy failed"
             case aiohttp.ClientConnectorCertificateError():
-                return "the receiver's certificate is not trusted; set SSL_CERT_FILE on the nodes to trust its CA"
+                return (
+                    "the receiver's certificate is not trusted; "
+                    "set SSL_CERT_FILE on the nodes to trust its CA"
+                )
             case aiohttp.ClientSSLError():
                 return "TLS with the receiver failed"
             case aiohttp.ClientConnectorDNSError() if proxied:
@@ -127,18 +150,23 @@ class _TunnelForbidden(Exception):
 
 
 def _is_proxy_failure(status: int) -> bool:
-    """Whether a proxy's status says that it lacks a valid password or cannot reach the target, which forbids no target."""
+    """Whether a proxy's status says that it lacks a valid password or cannot reach the target,
+    which forbids no target."""
     return status == 407 or status >= 500
 
 
 def _may_be_the_proxys(reception: Reception, url: str) -> bool:
-    """Whether the proxy may have caused a failure. Without a tunnel, its errors look like the receiver's."""
+    """Whether the proxy may have caused a failure.
+    Without a tunnel, its errors look like the receiver's."""
     failed = _is_proxy_failure(reception.status)
-    return not reception.status or (url.startswith("http:") and failed and not reception.retry_after_s)
+    return not reception.status or (
+        url.startswith("http:") and failed and not reception.retry_after_s
+    )
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float:
-    """Parses ``Retry-After`` (RFC 9110, 10.2.3) as seconds, or as a date on the receiver's clock. Returns 0 if unusable."""
+    """Parses ``Retry-After`` (RFC 9110, 10.2.3) as seconds, or as a date on the receiver's clock.
+    Returns 0 if unusable."""
     value = headers.get("Retry-After", "").strip()
     if value.isascii() and value.isdigit():
         seconds = float(value)

@@ -1,9 +1,10 @@
-"""Sends the events of all hooks, in rounds. On a node without hooks the sender sleeps until a hook is added.
+"""Sends the events of all hooks, in rounds. On a node without hooks the sender sleeps until a hook
+is added.
 
-A round queues the changed repositories (``follower.py``), and asks their voters for the delivery progress (cursors). Each
-repository's preferred voter (C7) sends the remaining events, once a majority of the voters has reported its cursors. If two
-nodes both consider themselves preferred, an event is sent twice. Cursors are keyed by id, whereas hook patterns apply to the
-current name.
+A round queues the changed repositories (``follower.py``), and asks their voters for the delivery
+progress (cursors). Each repository's preferred voter (C7) sends the remaining events, once a
+majority of the voters has reported its cursors. If two nodes both consider themselves preferred, an
+event is sent twice. Cursors are keyed by id, whereas hook patterns apply to the current name.
 """
 
 import asyncio
@@ -37,9 +38,11 @@ from node.replica.replicas import Replicas
 
 ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
-"""The maximum number of concurrent deliveries. Failing hooks have a lower limit, so hanging receivers cannot use every slot."""
+"""The maximum number of concurrent deliveries.
+Failing hooks have a lower limit, so hanging receivers cannot use every slot."""
 UPKEEP_S = 60.0
-"""The interval at which a node stores its checkpoint, and looks for the cursors of removed hooks."""
+"""The interval at which a node stores its checkpoint, and looks for the cursors of removed
+hooks."""
 
 log = structlog.get_logger()
 
@@ -61,8 +64,12 @@ class Sender:
         self.backlogs = Backlogs()
         self._cursors = Cursors(edges.file)
         self._pauses = Pauses()
-        self.exchange = Exchange(env, cluster.peers, storage.journal.levels, self._cursors, self.backlogs, self._pauses)
-        self._follower = Follower(env, storage.journal, cluster, access, self._cursors, self.backlogs)
+        self.exchange = Exchange(
+            env, cluster.peers, storage.journal.levels, self._cursors, self.backlogs, self._pauses
+        )
+        self._follower = Follower(
+            env, storage.journal, cluster, access, self._cursors, self.backlogs
+        )
         self._records_changed = records_changed
         self._env = env
         self._cluster = cluster
@@ -71,7 +78,8 @@ class Sender:
         self._receivers = edges.receivers
         self._tasks = Tasks()
         self._ready: list[Backlog] = []
-        """The backlogs with events that may be sent in this round. The hook that sent most recently comes last."""
+        """The backlogs with events that may be sent in this round.
+        The hook that sent most recently comes last."""
         self._sending: list[Backlog] = []
         """The backlog of each delivery in progress."""
         self._has_hooks = False
@@ -118,15 +126,25 @@ class Sender:
 
     async def statuses(self, hook_ids: Sequence[str]) -> Sequence[HookCursorPage]:
         """Like ``status``, but asks all live peers. Requires cluster level 2."""
-        return await self.exchange.ask_all(HookCursors(with_waiting=True, hook_ids=tuple(hook_ids))) if hook_ids else ()
+        return (
+            await self.exchange.ask_all(HookCursors(with_waiting=True, hook_ids=tuple(hook_ids)))
+            if hook_ids
+            else ()
+        )
 
     async def copy_cursors(self, repository: RepoId, voters: Collection[NodeId]) -> bool:
-        """Fetches the cursors of a repository that is moving to this node. Returns whether any of the ``voters`` answered."""
+        """Fetches the cursors of a repository that is moving to this node.
+        Returns whether any of the ``voters`` answered."""
         deleted_at = (await self._replicas.get(repository)).register.deleted_at_version
-        hook_ids = tuple(id_of(*each) for each in hook_rights.covering(self._access.state, repository, deleted_at).items())
+        hook_ids = tuple(
+            id_of(*each)
+            for each in hook_rights.covering(self._access.state, repository, deleted_at).items()
+        )
         if not hook_ids:
             return True
-        question = HookCursors(hook_ids=hook_ids, events=tuple((hook_id, repository, 0) for hook_id in hook_ids))
+        question = HookCursors(
+            hook_ids=hook_ids, events=tuple((hook_id, repository, 0) for hook_id in hook_ids)
+        )
         answered = await self.exchange.ask_all(question, voters)
         await self._cursors.save()
         return bool(answered)
@@ -148,19 +166,32 @@ class Sender:
     def _with_status(self, page: HookCursorPage, asked: HookCursors) -> HookCursorPage:
         hook_ids = asked.hook_ids or None
         backlogs = self.backlogs.waiting(hook_ids)
-        troubles = ((backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble) for backlog in backlogs)
-        page = structs.replace(page, troubles=tuple(each for each in troubles if each[1]), pauses=self._pauses.of(hook_ids))
-        return structs.replace(page, waiting=oldest_events(backlogs, self._env.clock.now())) if asked.with_waiting else page
+        troubles = (
+            (backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble)
+            for backlog in backlogs
+        )
+        page = structs.replace(
+            page,
+            troubles=tuple(each for each in troubles if each[1]),
+            pauses=self._pauses.of(hook_ids),
+        )
+        return (
+            structs.replace(page, waiting=oldest_events(backlogs, self._env.clock.now()))
+            if asked.with_waiting
+            else page
+        )
 
     # ------------------------------------------------------------ between rounds
 
     async def _follow_hooks(self) -> bool:
-        """Returns whether the cluster has any hook. It opens the file for the first hook, and empties it after the last."""
+        """Returns whether the cluster has any hook.
+        It opens the file for the first hook, and empties it after the last."""
         has_hooks = any(self._access.state.find(Term.KIND, "hook"))
         if has_hooks and not self._has_hooks:
             await self._follower.resume()
         if await self.exchange.follow(self._access.state):
-            self._follower.begin_again()  # the queries of earlier releases do not name the events that a peer is waiting for
+            # The queries of earlier releases do not name the events that a peer is waiting for.
+            self._follower.begin_again()
         if self._has_hooks and not has_hooks:
             self.backlogs.clear()
             self._follower.begin_again()
@@ -197,17 +228,23 @@ class Sender:
         pages = await self.exchange.ask(self._questions(examined, alive))
         troubles = [dict(page.troubles) for page in pages.values()]
         for backlog in examined:
-            backlog.peer_trouble = next(filter(None, (each.get(backlog.id) for each in troubles)), "")
+            backlog.peer_trouble = next(
+                filter(None, (each.get(backlog.id) for each in troubles)), ""
+            )
         due = self._due(examined, alive, pages.keys())
-        if due and await self._access.try_refresh():  # refresh after reading the journal (``Delivery.deliver``)
+        # Refresh after reading the journal (``Delivery.deliver``).
+        if due and await self._access.try_refresh():
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._ready = sorted(due, key=lambda backlog: backlog.sent_at)
             self._start()
 
-    def _questions(self, examined: Mapping[Backlog, list[RepoId]], alive: frozenset[NodeId]) -> dict[NodeId, HookCursors]:
-        """Asks for each event's cursor. In a large cluster, only the repository's voters are asked, and its former voters, who
-        may have delivered the event. While a hook is paused, all peers are asked, because a test through any node ends that."""
+    def _questions(
+        self, examined: Mapping[Backlog, list[RepoId]], alive: frozenset[NodeId]
+    ) -> dict[NodeId, HookCursors]:
+        """Asks for each event's cursor. In a large cluster, only the repository's voters are asked,
+        and its former voters, who may have delivered the event. While a hook is paused, all peers
+        are asked, because a test through any node ends that."""
         events = defaultdict[NodeId, list[tuple[str, RepoId, int]]](list)
         hooks = defaultdict[NodeId, set[str]](set)
         large = self._cluster.peers.heartbeats.large
@@ -219,17 +256,37 @@ class Sender:
                     hooks[peer].add(backlog.id)
             for peer in alive if self.paused(backlog.id) else ():
                 hooks[peer].add(backlog.id)
-        return {peer: HookCursors(hook_ids=tuple(sorted(ids)), events=tuple(events[peer])) for peer, ids in hooks.items()}
+        return {
+            peer: HookCursors(hook_ids=tuple(sorted(ids)), events=tuple(events[peer]))
+            for peer, ids in hooks.items()
+        }
 
     def _due(
-        self, examined: Mapping[Backlog, list[RepoId]], alive: frozenset[NodeId], answered: Collection[NodeId]
+        self,
+        examined: Mapping[Backlog, list[RepoId]],
+        alive: frozenset[NodeId],
+        answered: Collection[NodeId],
     ) -> dict[Backlog, list[tuple[RepoId, int]]]:
         mine = partial(self._is_mine, alive, answered)
         now = self._env.clock.now()
-        free = (each for each in examined if not self.paused(each.id) and not self.delivery.obstacle(each.hook))
-        return {backlog: turns for backlog in free if (turns := backlog.due(examined[backlog], mine, now))}
+        free = (
+            each
+            for each in examined
+            if not self.paused(each.id) and not self.delivery.obstacle(each.hook)
+        )
+        return {
+            backlog: turns
+            for backlog in free
+            if (turns := backlog.due(examined[backlog], mine, now))
+        }
 
-    def _is_mine(self, alive: frozenset[NodeId], answered: Collection[NodeId], repository: RepoId, voters: VoterSet) -> bool:
+    def _is_mine(
+        self,
+        alive: frozenset[NodeId],
+        answered: Collection[NodeId],
+        repository: RepoId,
+        voters: VoterSet,
+    ) -> bool:
         me = self._env.config.me
         has_majority = sum(node in answered for node in voters.nodes) + 1 >= voters.majority
         return has_majority and preferred(repository, voters, (me, *alive)) == me
@@ -239,7 +296,11 @@ class Sender:
         while len(self._sending) < AT_ONCE:
             room = sum(backlog.fails for backlog in self._sending) < FAILING_AT_ONCE
             for backlog in self._ready:
-                if (room or not backlog.fails) and not self.paused(backlog.id) and (turn := backlog.next_turn()):
+                if (
+                    (room or not backlog.fails)
+                    and not self.paused(backlog.id)
+                    and (turn := backlog.next_turn())
+                ):
                     break
             else:
                 return
@@ -254,12 +315,26 @@ class Sender:
         try:
             await self._send(backlog, repository, version)
         except Superseded:
-            log.debug("hook event is made again in the next round", hook=backlog.name, repository=repository)
+            log.debug(
+                "hook event is made again in the next round",
+                hook=backlog.name,
+                repository=repository,
+            )
         except Exception as error:
             ours = not isinstance(error, NodeError)
             if ours or not backlog.trouble:
-                log.warning("hook event not made", hook=backlog.name, repository=repository, error=str(error), exc_info=ours)
-            backlog.failed(repository, f"{self._env.config.me} cannot build an event; see its log", self._env.clock.now())
+                log.warning(
+                    "hook event not made",
+                    hook=backlog.name,
+                    repository=repository,
+                    error=str(error),
+                    exc_info=ours,
+                )
+            backlog.failed(
+                repository,
+                f"{self._env.config.me} cannot build an event; see its log",
+                self._env.clock.now(),
+            )
         finally:
             backlog.sending.discard(repository)
             self._sending.remove(backlog)
@@ -270,14 +345,23 @@ class Sender:
         if cursor.seen >= version:
             self.backlogs.seen(cursor, self._env.clock.now())
             return
-        result = await self.delivery.deliver(backlog.name, backlog.hook, repository, cursor.taken, version)
+        result = await self.delivery.deliver(
+            backlog.name, backlog.hook, repository, cursor.taken, version
+        )
         if result is None:
             await self.exchange.merge([HookCursor(backlog.id, repository, cursor.taken, version)])
         elif (reception := result.reception).ok:
             backlog.accepted()
-            await self.exchange.merge([HookCursor(backlog.id, repository, result.version, result.version)])
+            await self.exchange.merge(
+                [HookCursor(backlog.id, repository, result.version, result.version)]
+            )
         else:
             if not backlog.trouble:
-                log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.summary)
+                log.warning(
+                    "hook event not taken",
+                    hook=backlog.name,
+                    repository=repository,
+                    reason=reception.summary,
+                )
             backlog.refused(repository, reception.summary, self._env.clock.now())
             self._pauses.refused(backlog.id, reception, self._now_ms())

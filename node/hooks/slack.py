@@ -13,18 +13,26 @@ LISTED_MAX = 5
 
 
 def message(text: str) -> bytes:
-    """Returns the body, escaped and without markup, so that a branch named ``<!channel>`` notifies nobody.
-    Characters that would reorder the text or control a terminal are escaped too."""
-    return msgspec.json.encode({"text": escape(printable(text), quote=False), "mrkdwn": False, "unfurl_links": False})
+    """Returns the body, escaped and without markup, so that a branch named ``<!channel>`` notifies
+    nobody. Characters that would reorder the text or control a terminal are escaped too."""
+    return msgspec.json.encode(
+        {"text": escape(printable(text), quote=False), "mrkdwn": False, "unfurl_links": False}
+    )
 
 
 def line(moved: Movement, name: str, node_url: str) -> str:
     who = _listed(sorted(moved.by), len(moved.by)) or "somebody"
     if not moved.exists:
         return f"{name}: {who} deleted the repository"
-    what = _listed([_update(ref, *moved.refs[ref]) for ref in sorted(moved.refs)[:LISTED_MAX]], len(moved.refs))
+    what = _listed(
+        [_update(ref, *moved.refs[ref]) for ref in sorted(moved.refs)[:LISTED_MAX]], len(moved.refs)
+    )
     if moved.previous:
-        named = "undeleted the repository" if moved.previous == name else f"renamed it from {moved.previous}"
+        named = (
+            "undeleted the repository"
+            if moved.previous == name
+            else f"renamed it from {moved.previous}"
+        )
         what = f"{named}, {what}" if what else named
     if moved.changes_left_out:
         what = f"made {moved.end - moved.start:,} changes"
@@ -32,11 +40,21 @@ def line(moved: Movement, name: str, node_url: str) -> str:
 
 
 def _update(ref: str, old: Oid, new: Oid) -> str:
-    short = f"tag {ref.removeprefix('refs/tags/')}" if ref.startswith("refs/tags/") else ref.removeprefix("refs/heads/")
+    short = (
+        f"tag {ref.removeprefix('refs/tags/')}"
+        if ref.startswith("refs/tags/")
+        else ref.removeprefix("refs/heads/")
+    )
     if new == ZERO_OID:
         return f"deleted {short}"
-    return f"created {short} ({new[:7]})" if old == ZERO_OID else f"pushed {short} ({old[:7]}..{new[:7]})"
+    return (
+        f"created {short} ({new[:7]})"
+        if old == ZERO_OID
+        else f"pushed {short} ({old[:7]}..{new[:7]})"
+    )
 
 
 def _listed(items: Sequence[str], count: int) -> str:
-    return ", ".join(items[:LISTED_MAX]) + (f" and {count - LISTED_MAX:,} more" if count > LISTED_MAX else "")
+    return ", ".join(items[:LISTED_MAX]) + (
+        f" and {count - LISTED_MAX:,} more" if count > LISTED_MAX else ""
+    )

@@ -1,8 +1,9 @@
 """Collects the large files that the cluster lacks.
 
-git-lfs does the downloads, because it knows the user's passwords, proxies and SSH keys. But it does not decide which files are
-needed, and its exit code is ignored. The needed files are found in the history (``pointers.py``), and then checked on disk. So
-a missing, old or oddly configured git-lfs can make an import fail, but cannot make it lose a file.
+git-lfs does the downloads, because it knows the user's passwords, proxies and SSH keys. But it does
+not decide which files are needed, and its exit code is ignored. The needed files are found in the
+history (``pointers.py``), and then checked on disk. So a missing, old or oddly configured git-lfs
+can make an import fail, but cannot make it lose a file.
 """
 
 import hashlib
@@ -29,33 +30,50 @@ _WEB = "http://", "https://"
 
 
 def absent_from(url: str, name: str, pointers: Sequence[Pointer]) -> list[Pointer]:
-    """Returns the large files that are missing from the repository. Raises ``CommandError`` and ``NodeSilent``."""
+    """Returns the large files that are missing from the repository.
+    Raises ``CommandError`` and ``NodeSilent``."""
     absent: set[str] = set()
     for first in range(0, len(pointers), BATCH_FILES):
         batch = pointers[first : first + BATCH_FILES]
-        # Prefer an upload query, which also reveals files that the nodes have lost. Archived repositories allow only downloads.
+        # Prefer an upload query, which also reveals files that the nodes have lost. Archived
+        # repositories allow only downloads.
         answer = _ask(url, name, "upload", batch)
         if answer.ok:
             absent.update(
-                each["oid"] for each in answer.body_as(dict[str, Any])["objects"] if "actions" in each or "error" in each
+                each["oid"]
+                for each in answer.body_as(dict[str, Any])["objects"]
+                if "actions" in each or "error" in each
             )
         elif answer.status == 403 and (answer := _ask(url, name, "download", batch)).ok:
-            absent.update(each["oid"] for each in answer.body_as(dict[str, Any])["objects"] if "error" in each)
+            absent.update(
+                each["oid"] for each in answer.body_as(dict[str, Any])["objects"] if "error" in each
+            )
         else:
             raise refuse(answer, f"the large files of {name} cannot be listed")
     return [pointer for pointer in pointers if pointer.sha256 in absent]
 
 
 def _ask(url: str, name: str, operation: str, pointers: Sequence[Pointer]) -> NodeAnswer:
-    body = {"operation": operation, "objects": [{"oid": each.sha256, "size": each.size_bytes} for each in pointers]}
+    body = {
+        "operation": operation,
+        "objects": [{"oid": each.sha256, "size": each.size_bytes} for each in pointers],
+    }
     headers = dict.fromkeys(("Content-Type", "Accept"), "application/vnd.git-lfs+json")
-    return request(url, "POST", f"/{name}.git/info/lfs/objects/batch", body=body, headers=headers, timeout_s=BATCH_S)
+    return request(
+        url,
+        "POST",
+        f"/{name}.git/info/lfs/objects/batch",
+        body=body,
+        headers=headers,
+        timeout_s=BATCH_S,
+    )
 
 
 def collect(
     source: Remote, folder: Workspace, wanted: Sequence[Pointer], servers: Iterable[str]
 ) -> tuple[dict[str, Path], str]:
-    """Returns the paths of the available files, keyed by SHA-256. Also returns the reason why any other files are missing.
+    """Returns the paths of the available files, keyed by SHA-256. Also returns the reason why any
+    other files are missing.
 
     ``servers`` lists the URLs from committed ``.lfsconfig`` files."""
     files = {each.sha256: file for each in wanted if (file := _in_source_folder(source.url, each))}
@@ -64,38 +82,66 @@ def collect(
             Remote(source.url, quiet=True).git("lfs", "version")
     except CommandError:
         return files, "git-lfs is not installed or does not start (apt-get install git-lfs)"
-    # First let git-lfs pick the server, as in a clone. Then try other servers, in case the one in .lfsconfig is gone.
+    # First let git-lfs pick the server, as in a clone. Then try other servers, in case the one in
+    # .lfsconfig is gone.
     named = list(dict.fromkeys(server for server in servers if server.startswith(_WEB)))
     for server in ("", _endpoint(source.url), *named[:SERVERS_MAX]):
         lacking = [each for each in wanted if each.sha256 not in files]
         if lacking:
             with suppress(CommandError):
                 _fetch(source, folder, lacking, server)
-            files |= {each.sha256: each.file_in(folder.large_files) for each in lacking if _is_intact(folder.large_files, each)}
+            files |= {
+                each.sha256: each.file_in(folder.large_files)
+                for each in lacking
+                if _is_intact(folder.large_files, each)
+            }
     return files, "not available from the source"
 
 
 def _fetch(source: Remote, folder: Workspace, wanted: Sequence[Pointer], server: str) -> None:
-    """Makes git-lfs fetch exactly these files. To do so, it creates a commit that contains only their pointers."""
+    """Makes git-lfs fetch exactly these files.
+    To do so, it creates a commit that contains only their pointers."""
     local = LocalRepository(folder.copy)
     tree = local.run("mktree", given=(f"100644 blob {each.blob}\t{each.sha256}" for each in wanted))
-    commit = local.run("-c", "user.name=gitquorum", "-c", "user.email=gitquorum@localhost", "commit-tree", "-m", "files", tree)
-    fixed = f"lfs.storage={folder.large_files}", "lfs.fetchinclude=", "lfs.fetchexclude=", "lfs.fetchrecentalways=false"
+    commit = local.run(
+        "-c",
+        "user.name=gitquorum",
+        "-c",
+        "user.email=gitquorum@localhost",
+        "commit-tree",
+        "-m",
+        "files",
+        tree,
+    )
+    fixed = (
+        f"lfs.storage={folder.large_files}",
+        "lfs.fetchinclude=",
+        "lfs.fetchexclude=",
+        "lfs.fetchrecentalways=false",
+    )
     options = [f"--git-dir={folder.copy}", *(word for setting in fixed for word in ("-c", setting))]
     settings = [(f"remote.{REMOTE}.url", source.url), *([("lfs.url", server)] if server else [])]
     source.git("lfs", "fetch", REMOTE, commit, options=options, settings=settings)
 
 
 def _endpoint(source: str) -> str:
-    """Returns the LFS server for a Git URL. For protocols other than HTTP, git-lfs derives the server itself."""
-    return f"{source.rstrip('/').removesuffix('.git')}.git/info/lfs" if source.startswith(_WEB) else source
+    """Returns the LFS server for a Git URL. For protocols other than HTTP, git-lfs derives the
+    server itself."""
+    return (
+        f"{source.rstrip('/').removesuffix('.git')}.git/info/lfs"
+        if source.startswith(_WEB)
+        else source
+    )
 
 
 def _in_source_folder(source: str, pointer: Pointer) -> Path | None:
-    """Returns the path of the large file if the source repository is on this machine and has an intact copy."""
+    """Returns the path of the large file if the source repository is on this machine and has an
+    intact copy."""
     path = Path(unquote(urlsplit(source).path) if source.startswith("file://") else source)
     storages = (path / "lfs", path / ".git" / "lfs") if path.is_absolute() else ()
-    return next((pointer.file_in(storage) for storage in storages if _is_intact(storage, pointer)), None)
+    return next(
+        (pointer.file_in(storage) for storage in storages if _is_intact(storage, pointer)), None
+    )
 
 
 def _is_intact(storage: Path, pointer: Pointer) -> bool:

@@ -1,4 +1,5 @@
-"""Decides which refs an import writes and deletes. Without ``--prune``, no commit ever becomes unreachable."""
+"""Decides which refs an import writes and deletes.
+Without ``--prune``, no commit ever becomes unreachable."""
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -33,7 +34,8 @@ def plan(
     is_imported: Callable[[str], bool],
     is_ancestor: Callable[[str, str], bool],
 ) -> Plan:
-    """``there`` is the source's refs, and ``here`` is the cluster's refs. ``is_imported`` tests if the import covers a ref."""
+    """``there`` is the source's refs, and ``here`` is the cluster's refs.
+    ``is_imported`` tests if the import covers a ref."""
     found = Plan()
     extra = here.keys() - there.keys()
     clashing = {ref for ref in extra if any(folder in there for folder in _folders(ref))}
@@ -46,10 +48,16 @@ def plan(
     for ref, oid in there.items():
         if (old := here.get(ref)) == oid:
             continue
-        if prune or (ref not in blocked if old is None else not ref.startswith("refs/tags/") and is_ancestor(old, oid)):
+        if prune or (
+            ref not in blocked
+            if old is None
+            else not ref.startswith("refs/tags/") and is_ancestor(old, oid)
+        ):
             found.writes[ref] = oid
     if prune:
-        for ref in sorted(ref for ref in extra if is_imported(ref) and not ref.startswith(KEPT_PREFIXES)):
+        for ref in sorted(
+            ref for ref in extra if is_imported(ref) and not ref.startswith(KEPT_PREFIXES)
+        ):
             (found.in_the_way if ref in clashing else found.deletions).append(ref)
     return found
 

@@ -1,4 +1,5 @@
-"""Finds the large files referenced by any commit of any ref in a local repository. It does not need git-lfs."""
+"""Finds the large files referenced by any commit of any ref in a local repository.
+It does not need git-lfs."""
 
 import re
 from collections.abc import Iterable
@@ -35,7 +36,10 @@ class Pointer:
 
 def pointers_in(local: LocalRepository, tips: Iterable[str]) -> list[Pointer]:
     """Returns one pointer for each large file that is reachable from ``tips``."""
-    listing = map(str.split, local.lines("cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"))
+    listing = map(
+        str.split,
+        local.lines("cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"),
+    )
     small = (oid for oid, kind, size in listing if kind == "blob" and int(size) in SIZES)
     files: dict[str, tuple[str, int]] = {}
     with local.reading("cat-file", "--buffer", "--batch", given=small) as output:
@@ -46,7 +50,10 @@ def pointers_in(local: LocalRepository, tips: Iterable[str]) -> list[Pointer]:
                 files[header[0].decode()] = sha256, int(size[1])
     found: dict[str, Pointer] = {}
     if files:  # skip the history walk if there are no pointers, as in most repositories
-        for oid, _, path in (line.partition(" ") for line in local.lines("rev-list", "--objects", "--stdin", given=tips)):
+        for oid, _, path in (
+            line.partition(" ")
+            for line in local.lines("rev-list", "--objects", "--stdin", given=tips)
+        ):
             if oid in files:
                 readable = path.encode(errors="surrogateescape").decode(errors="backslashreplace")
                 found.setdefault(files[oid][0], Pointer(*files[oid], oid, readable))

@@ -12,7 +12,8 @@ from node.protocol.model.names import STANDARD_NAMESPACES
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result of an import. Comparisons are based on the cluster's state after the last write."""
+    """The result of an import.
+    Comparisons are based on the cluster's state after the last write."""
 
     repo_id: str
     source: str
@@ -41,10 +42,16 @@ class Report:
             if not (self.written or self.deleted or self.uploaded):
                 return f"{self.repo_id} is {'unchanged' if self.problem else 'up to date'}"
             uploaded = f", {counted(self.uploaded, 'large file')} uploaded" if self.uploaded else ""
-            return f"updated {self.repo_id}: {counted(self.written, 'ref')} written, {self.deleted:,} deleted{uploaded}"
+            return (
+                f"updated {self.repo_id}: {counted(self.written, 'ref')} written, "
+                f"{self.deleted:,} deleted{uploaded}"
+            )
         counts = self._counts()
         files = self.large_files - len(self.missing_files)
-        told = f"imported {self.repo_id}: {counted(counts['heads'], 'branch', 'branches')}, {counted(counts['tags'], 'tag')}"
+        told = (
+            f"imported {self.repo_id}: {counted(counts['heads'], 'branch', 'branches')}, "
+            f"{counted(counts['tags'], 'tag')}"
+        )
         told += f", {counted(counts['notes'], 'note')}"
         told += f", {counted(counts['other_refs'], 'other ref')}" if counts["other_refs"] else ""
         return told + (f", {counted(files, 'large file')}" if files else "")
@@ -68,7 +75,10 @@ class Report:
         }
 
     def _counts(self) -> dict[str, int]:
-        counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in self.refs) for what in STANDARD_NAMESPACES}
+        counts = {
+            what.split("/")[1]: sum(ref.startswith(what) for ref in self.refs)
+            for what in STANDARD_NAMESPACES
+        }
         return counts | {"other_refs": len(self.refs) - sum(counts.values())}
 
 
@@ -78,6 +88,6 @@ def announce_losses(losses: Sequence[str], reporter: Reporter) -> None:
 
 def divergence(name: str, refs: list[str]) -> str:
     return (
-        f"{name} differs from the source in {counted(len(refs), 'ref')}; merge the changes into the source, "
-        f"or overwrite them here with --update --prune:{some_of(refs)}"
+        f"{name} differs from the source in {counted(len(refs), 'ref')}; merge the changes into "
+        f"the source, or overwrite them here with --update --prune:{some_of(refs)}"
     )

@@ -1,15 +1,20 @@
 """Imports or updates one repository. Several threads may do so at once, for different repositories.
 
-1. Stock git lists the source, with this user's own settings and passwords. ``selection.py`` chooses the refs.
-2. The repository is created, so that a bad name or a missing right is reported before a long download.
-3. Stock git creates or updates a local copy (``workspace.py``). Nothing is written until the whole source has been read.
-4. The large files that the cluster lacks are collected (``large_files.py``) and uploaded, before any ref points to them.
+1. Stock git lists the source, with this user's own settings and passwords. ``selection.py`` chooses
+   the refs.
+2. The repository is created, so that a bad name or a missing right is reported before a long
+   download.
+3. Stock git creates or updates a local copy (``workspace.py``). Nothing is written until the whole
+   source has been read.
+4. The large files that the cluster lacks are collected (``large_files.py``) and uploaded, before
+   any ref points to them.
 5. The refs are written (``plan.py``), in pieces if necessary (``pieces.py``). Branches come last.
 6. The refs and large files in the cluster are read again, and compared with the source's.
 
-Unless the import is quick, the repository is marked as incomplete until step 5 ends, so that no client clones it empty.
-A new repository is deleted if the import is refused. After an interruption it keeps what has arrived, and the next run
-continues (``resumption.py``). A repository that existed before the run is never deleted.
+Unless the import is quick, the repository is marked as incomplete until step 5 ends, so that no
+client clones it empty. A new repository is deleted if the import is refused. After an interruption
+it keeps what has arrived, and the next run continues (``resumption.py``). A repository that existed
+before the run is never deleted.
 """
 
 import os
@@ -40,7 +45,12 @@ from node.importing.lfsconfig import redirects_in, warnings_about
 from node.importing.plan import Plan, plan
 from node.importing.pointers import Pointer, pointers_in, some_of
 from node.importing.report import Report, announce_losses, divergence
-from node.importing.resumption import check_related, check_resumable, check_same_import, unfinished_transfer
+from node.importing.resumption import (
+    check_related,
+    check_resumable,
+    check_same_import,
+    unfinished_transfer,
+)
 from node.importing.selection import Selection, select
 from node.importing.settings import set_settings, unarchived
 from node.importing.source import Remote, Settings, branch_in, download, shown
@@ -52,9 +62,11 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
 QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
-"""An import uses one push and no marker ref if it has no large files and its download stays within this time and size."""
+"""An import uses one push and no marker ref if it has no large files and its download stays within
+this time and size."""
 UNKNOWN_TIPS_MAX = 200
-"""At most this many refs are fetched from the cluster into the local copy. Their history then need not be sent again."""
+"""At most this many refs are fetched from the cluster into the local copy.
+Their history then need not be sent again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,11 +80,13 @@ class Job:
     head: str | None = None
     """The default branch, as a full ref name. Defaults to the source's default branch."""
     about: str | None = None
-    """``about``, ``public`` and ``archived`` are applied at the end of the import. ``None`` leaves a setting unchanged."""
+    """``about``, ``public`` and ``archived`` are applied at the end of the import.
+    ``None`` leaves a setting unchanged."""
     public: bool | None = None
     archived: bool | None = None
     allow_unrelated: bool = False
-    """Whether to write to an existing repository even if it does not seem to come from this source."""
+    """Whether to write to an existing repository even if it does not seem to come from this
+    source."""
     git_settings: Settings = ()
     """Settings for git and git-lfs when they read the source."""
     quiet: bool = False
@@ -88,14 +102,16 @@ class _FilesMissing(CommandError):
 
 @linearizable_reads()
 def import_repository(url: str, job: Job, reporter: Reporter) -> Report:
-    """Raises ``CommandError`` and ``NodeSilent``. Diverged refs raise no error; they are reported in ``Report.problem``."""
+    """Raises ``CommandError`` and ``NodeSilent``.
+    Diverged refs raise no error; they are reported in ``Report.problem``."""
     with _prepared(url, job, reporter) as prepared:
         return prepared.run()
 
 
 @linearizable_reads()
 def pruned_refs(url: str, job: Job, reporter: Reporter) -> list[str]:
-    """Describes the refs that ``--prune`` would delete or overwrite. Only the local copy of the source changes."""
+    """Describes the refs that ``--prune`` would delete or overwrite.
+    Only the local copy of the source changes."""
     with _prepared(url, job, reporter) as prepared:
         return prepared.preview()
 
@@ -104,11 +120,15 @@ def pruned_refs(url: str, job: Job, reporter: Reporter) -> list[str]:
 def _prepared(url: str, job: Job, reporter: Reporter) -> Iterator["_Import"]:
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
     with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
-        yield _Import(url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, reporter)
+        yield _Import(
+            url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, reporter
+        )
 
 
 class _Import:
-    def __init__(self, url: str, job: Job, source: Remote, folder: Workspace, reporter: Reporter) -> None:
+    def __init__(
+        self, url: str, job: Job, source: Remote, folder: Workspace, reporter: Reporter
+    ) -> None:
         self._url = url
         self._job = job
         self._source = source
@@ -122,7 +142,8 @@ class _Import:
         self._created_version: int | None = None
         """The version at which this run created the repository."""
         self._changes = 0
-        """The number of changes that this run has committed to mark the repository as incomplete or to upload files."""
+        """The number of changes that this run has committed to mark the repository as incomplete or
+        to upload files."""
         self._limits = PushLimits()
         self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
@@ -130,22 +151,32 @@ class _Import:
         """What an earlier run has left unfinished."""
 
     def run(self) -> Report:
-        was_kept, self._folder.keep = self._folder.keep, True  # if the source is unreachable, keep what was downloaded before
+        # If the source is unreachable, keep what was downloaded before.
+        was_kept, self._folder.keep = self._folder.keep, True
         listing = self._source.listing()
         # Validate the source's refs before creating the repository.
         selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)
-        head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None)
+        head = next(
+            (ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None
+        )
         if not (self._job.update and get(self._url, self._path).ok):
             self._create(head, selected.object_format)
         found = get(self._url, self._path).require(self._name, Repository)
         present = found.get("repo_id", self._name)
         if present.lower() != self._repository.key:
-            raise CommandError(f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND)
+            raise CommandError(
+                f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND
+            )
         self._limits = found.get("limits", {})
-        selection = select(listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
+        selection = select(
+            listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs
+        )
         self._format = selection.object_format or format_in(found)
         if self._format is not format_in(found) and found.get("object_format_fixed", True):
-            formats = f"{self._name} has the object format {format_in(found).value}, and the source has {self._format.value}"
+            formats = (
+                f"{self._name} has the object format {format_in(found).value}, "
+                f"and the source has {self._format.value}"
+            )
             raise CommandError(f"{formats}; import into a new name")
         here = {} if self._created_version is not None else self._existing_refs(selection, head)
         self._folder.keep = was_kept
@@ -162,24 +193,37 @@ class _Import:
         selection = select(listing, level, skip_invalid=self._job.skip_invalid_refs)
         here = self._existing_refs(selection, None)
         there = self._download_checked(selection, here)
-        steps = plan(there, here, prune=True, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
+        steps = plan(
+            there, here, prune=True, is_imported=selection.accepts, is_ancestor=self._is_ancestor
+        )
         return steps.losses(here, self._is_ancestor)
 
     def _create(self, head: str | None, object_format: ObjectFormat | None) -> None:
         body = {"repo_id": str(self._repository), **({"head": head} if head else {})}
         body |= format_field(None if object_format is ObjectFormat.SHA1 else object_format)
-        answer = write(self._url, "POST", "/repos", body, check_with=self._check_with, key=creation_key(self._source.url))
+        answer = write(
+            self._url,
+            "POST",
+            "/repos",
+            body,
+            check_with=self._check_with,
+            key=creation_key(self._source.url),
+        )
         if answer.status != 409:
             created = settled(answer, f"{self._name} was not created", Created)
             self._created_version = created["version"]
             show_notes(created, self._reporter)
 
     def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
-        """Returns the refs of a pre-existing repository. Raises ``CommandError`` if the import must not modify it."""
+        """Returns the refs of a pre-existing repository.
+        Raises ``CommandError`` if the import must not modify it."""
         here = refs_of(self._url, self._name)
         self._earlier = unfinished_transfer(self._url, self._repository, here)
         if self._earlier and self._earlier.kind == "restore":
-            raise CommandError(f"{self._name} is half restored; run gitquorum restore again, or import into a new name")
+            raise CommandError(
+                f"{self._name} is half restored; run gitquorum restore again, "
+                "or import into a new name"
+            )
         if not self._job.update:
             there = {str(recovered_ref(ref)): oid for ref, oid in selection.refs.items()}
             if self._earlier is None:
@@ -201,38 +245,67 @@ class _Import:
                 self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig from HEAD
             elif there:
                 head = None
-                left_out.append("HEAD: it names no imported branch, so the node chooses the default branch")
+                left_out.append(
+                    "HEAD: it names no imported branch, so the node chooses the default branch"
+                )
             pointers = pointers_in(self._local, there.values())
             redirects = redirects_in(self._local, there, head)
             absent = absent_from(self._url, self._name, pointers)
             files, reason = self._collect(absent, [each.url for each in redirects])
         if not live and (files or self._local.packed_bytes() > QUICK_BYTES):
             self._mark_incomplete()
-        self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._reporter, purpose="import", live=live)
-        steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
+        self._sender = sender = Sender(
+            self._url, self._name, self._folder.copy, self._reporter, purpose="import", live=live
+        )
+        steps = plan(
+            there,
+            sender.refs,
+            prune=job.prune,
+            is_imported=selection.accepts,
+            is_ancestor=self._is_ancestor,
+        )
         if job.prune:
             announce_losses(steps.losses(sender.refs, self._is_ancestor), self._reporter)
         sender.missing_files = len(files) < len(absent)
-        moves_head = head is not None and get(self._url, self._path).body_as(Repository).get("head", head) != head
+        moves_head = (
+            head is not None
+            and get(self._url, self._path).body_as(Repository).get("head", head) != head
+        )
         may_be_archived = job.archived is not None and self._created_version is None
-        with unarchived(self._url, self._name) if may_be_archived and (steps or files or moves_head) else nullcontext():
+        with (
+            unarchived(self._url, self._name)
+            if may_be_archived and (steps or files or moves_head)
+            else nullcontext()
+        ):
             upload_all(self._url, self._name, files, self._reporter, self._count_upload)
             problem = self._write(sender, steps, head, moves_head=moves_head)
         shutil.rmtree(self._folder.large_files, ignore_errors=True)
 
-        here = {ref: oid for ref, oid in refs_of(self._url, self._name).items() if not ref.startswith(TEMPORARY_PREFIXES)}
+        here = {
+            ref: oid
+            for ref, oid in refs_of(self._url, self._name).items()
+            if not ref.startswith(TEMPORARY_PREFIXES)
+        }
         differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
         missing = [str(each) for each in absent_from(self._url, self._name, pointers)]
         left_out += (f"large file {line}: {reason}" for line in missing)
         if missing and not job.missing_files:
-            problem = f"{self._name} lacks {counted(len(missing), 'large file')}; run the command again"
+            problem = (
+                f"{self._name} lacks {counted(len(missing), 'large file')}; run the command again"
+            )
         about = job.about
         warnings = warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
-        most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(self._limits.get("level", LOWEST)) else SHORT_ABOUT_MAX
+        most = (
+            ABOUT_MAX
+            if Feature.LONG_DESCRIPTIONS.allowed_at(self._limits.get("level", LOWEST))
+            else SHORT_ABOUT_MAX
+        )
         if about and len(about) > most:
             about = f"{about[: most - 1]}…"
             warnings.append(f"the description is cut to {most} characters")
-        set_settings(self._url, self._name, {"about": about, "public": job.public, "archived": job.archived})
+        set_settings(
+            self._url, self._name, {"about": about, "public": job.public, "archived": job.archived}
+        )
         return Report(
             repo_id=str(self._repository),
             source=shown(job.source),
@@ -262,7 +335,8 @@ class _Import:
             timer.join()
 
     def _mark_incomplete(self) -> None:
-        """Marks the repository as incomplete. If the marker is refused, the repository stays empty until refs arrive."""
+        """Marks the repository as incomplete.
+        If the marker is refused, the repository stays empty until refs arrive."""
         empty = LocalRepository(self._folder.path / "mark.git")
         with suppress(CommandError, NodeSilent):
             empty.create(self._format)
@@ -273,12 +347,15 @@ class _Import:
         shutil.rmtree(empty.path, ignore_errors=True)
 
     def _download_checked(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
-        """Like ``_download``, but raises ``CommandError`` if the source seems to be the wrong one."""
+        """Like ``_download``, but raises ``CommandError`` if the source seems to be the wrong
+        one."""
         job = self._job
         live = bool(here) and self._earlier is None
         there = self._download(selection, here if live else {})
         if job.prune and live and not there:
-            raise CommandError("the source has no refs, so --prune would delete everything; check the source")
+            raise CommandError(
+                "the source has no refs, so --prune would delete everything; check the source"
+            )
         if live and job.update and not job.allow_unrelated:
             check_related(self._url, self._repository, self._source.url, self._local, there, here)
         if self._earlier and not job.allow_unrelated:
@@ -286,10 +363,16 @@ class _Import:
         return there
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
-        """Downloads the source, and returns its refs under the names that the cluster will use. If the cluster already has some
-        history, that part is fetched from the cluster, which is usually closer. A failure there only causes more traffic."""
-        headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
-        cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
+        """Downloads the source, and returns its refs under the names that the cluster will use. If
+        the cluster already has some history, that part is fetched from the cluster, which is
+        usually closer. A failure there only causes more traffic."""
+        headers = [
+            (f"http.{self._url}.extraHeader", f"{name}: {value}")
+            for name, value in authorization(self._url).items()
+        ]
+        cluster = Remote(
+            clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True
+        )
         if here and not self._folder.copy.exists():
             self._reporter.progress(f"reading {self._name}, to find out what is new")
             with suppress(CommandError):
@@ -297,7 +380,9 @@ class _Import:
         self._reporter.progress(f"reading {shown(self._job.source)}")
         refs = download(self._source, self._folder.copy, selection)
         if any(ref.startswith(CONFLICTS_PREFIX) for ref in refs):
-            self._reporter.progress(f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}")
+            self._reporter.progress(
+                f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}"
+            )
         known = self._local.present(here.values())
         unknown = [ref for ref, oid in here.items() if oid not in known and ref in refs]
         if unknown:
@@ -308,8 +393,11 @@ class _Import:
     def _is_ancestor(self, old: str, new: str) -> bool:
         return self._local.succeeds("merge-base", "--is-ancestor", old, new)
 
-    def _collect(self, wanted: Sequence[Pointer], servers: list[str]) -> tuple[dict[str, Path], str]:
-        """Returns the large files that can be uploaded, and the reason why the remaining files are unavailable."""
+    def _collect(
+        self, wanted: Sequence[Pointer], servers: list[str]
+    ) -> tuple[dict[str, Path], str]:
+        """Returns the large files that can be uploaded, and the reason why the remaining files are
+        unavailable."""
         if wanted:
             self._reporter.progress(f"reading {counted(len(wanted), 'large file')}")
         files, reason = collect(self._source, self._folder, wanted, servers)
@@ -317,17 +405,23 @@ class _Import:
             size = path.stat().st_size
             if size > (limit := self._limits.get("lfs_file_bytes_max", size)):
                 raise CommandError(
-                    f"large file {sha256} has {size:,} bytes, and the limit is {limit:,}; raise lfs_file_bytes_max on the nodes"
+                    f"large file {sha256} has {size:,} bytes, and the limit is {limit:,}; "
+                    "raise lfs_file_bytes_max on the nodes"
                 )
         lacking = [str(each) for each in wanted if each.sha256 not in files]
         if lacking:
             try:
                 self._source.listing()
             except CommandError as error:
-                raise _FilesMissing(f"the source stopped answering before it had sent all large files: {error}") from error
+                raise _FilesMissing(
+                    f"the source stopped answering before it had sent all large files: {error}"
+                ) from error
             if not self._job.missing_files:
                 what = f"{counted(len(lacking), 'large file')} cannot be read: {reason}"
-                raise _FilesMissing(f"{what}; to continue without those files, add --missing-files:{some_of(lacking)}")
+                raise _FilesMissing(
+                    f"{what}; to continue without those files, "
+                    f"add --missing-files:{some_of(lacking)}"
+                )
         return files, reason
 
     def _count_upload(self, version: int) -> None:
@@ -336,15 +430,22 @@ class _Import:
             self._changes += version == self._created_version + self._changes + 1
 
     def _write(self, sender: Sender, steps: Plan, head: str | None, *, moves_head: bool) -> str:
-        """Writes the refs. Returns an error message if the default branch could not be changed, or else an empty string."""
+        """Writes the refs. Returns an error message if the default branch could not be changed, or
+        else an empty string."""
         problem = ""
         sender.delete(steps.in_the_way)
         sender.write(steps.writes, head)
         if moves_head and head in sender.refs:
-            answer = write(self._url, "PATCH", self._path, {"head": head}, check_with=self._check_with)
+            answer = write(
+                self._url, "PATCH", self._path, {"head": head}, check_with=self._check_with
+            )
             try:
-                settled(answer, f"the default branch of {self._name} was not changed to {head}", Edited)
-                self._reporter.progress(f"the default branch of {self._name} is now {head}, as in the source")
+                settled(
+                    answer, f"the default branch of {self._name} was not changed to {head}", Edited
+                )
+                self._reporter.progress(
+                    f"the default branch of {self._name} is now {head}, as in the source"
+                )
             except CommandError as error:
                 problem = str(error)
         sender.delete(steps.deletions)
@@ -353,7 +454,8 @@ class _Import:
 
     @contextmanager
     def _cleaning_up(self, *, was_empty: bool) -> Iterator[None]:
-        """After a failure, keeps any data that is useful for a rerun, and tells the user what remains."""
+        """After a failure, keeps any data that is useful for a rerun, and tells the user what
+        remains."""
         try:
             yield
         except (CommandError, NodeSilent, OSError) as error:
@@ -372,7 +474,11 @@ class _Import:
             left = f"{self._name} was left as it is, see: {self._check_with}"
             left = "run the command again to continue" if code is Exit.UNAVAILABLE else left
             what = "updated" if self._job.update and self._created_version is None else "imported"
-            message = str(error) if removed else ("\n" if "\n" in str(error) else "; ").join((str(error), left))
+            message = (
+                str(error)
+                if removed
+                else ("\n" if "\n" in str(error) else "; ").join((str(error), left))
+            )
             raise CommandError(f"{self._name} was not {what}: {message}", code) from error
         except KeyboardInterrupt:
             self._folder.keep = True
@@ -380,26 +486,38 @@ class _Import:
             raise
         finally:
             if self._folder.keep and not self._job.update and self._folder.copy.exists():
-                self._reporter.warning(f"the download stays in {self._folder.path} for the next run")
+                self._reporter.warning(
+                    f"the download stays in {self._folder.path} for the next run"
+                )
 
     def _unmark(self) -> None:
-        """Clears the incomplete marker after a refused import. It stays if any of the source's refs have been written."""
+        """Clears the incomplete marker after a refused import.
+        It stays if any of the source's refs have been written."""
         with suppress(CommandError, NodeSilent):
             sender = Sender(self._url, self._name, self._folder.copy, Silent(), purpose="import")
-            if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):
+            if self._sender is None or all(
+                ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs
+            ):
                 sender.finish()
 
     def _remove(self, *, interrupted: bool) -> bool:
-        """Deletes a repository that this run created. Keeps it if another client has written to it, or a rerun can resume."""
+        """Deletes a repository that this run created.
+        Keeps it if another client has written to it, or a rerun can resume."""
         written = self._changes + (self._sender.changes if self._sender else 0)
         if self._created_version is None or (interrupted and written):
             return False
         try:
             found = get(self._url, self._path)
-            untouched = found.ok and found.body_as(Repository).get("version") == self._created_version + written
+            untouched = (
+                found.ok
+                and found.body_as(Repository).get("version") == self._created_version + written
+            )
             has_trash = untouched and Feature.REPOSITORY_LIST.allowed_at(
                 found.body_as(Repository).get("limits", {}).get("level", LOWEST)
             )
-            return untouched and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
+            return (
+                untouched
+                and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
+            )
         except (NodeSilent, CommandError):
             return False

@@ -1,11 +1,13 @@
-"""Recognizes the repository of an interrupted import, so that rerunning the same command can finish the import.
+"""Recognizes the repository of an interrupted import, so that rerunning the same command can finish
+the import.
 
-An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that marker, an import can
-resume in two cases. In the first, the repository has exactly the source's refs, so nothing is overwritten. In the second, it
-was created with the source's default branch (``repo create`` sets none), refs were only added, and each ref matches the source.
+An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that
+marker, an import can resume in two cases. In the first, the repository has exactly the source's
+refs, so nothing is overwritten. In the second, it was created with the source's default branch
+(``repo create`` sets none), refs were only added, and each ref matches the source.
 
-An update or a resumed import must not mix two projects. So the repository must either record this source as its origin
-(``import_source.py``), or share history with the source.
+An update or a resumed import must not mix two projects. So the repository must either record this
+source as its origin (``import_source.py``), or share history with the source.
 """
 
 from collections.abc import Iterable, Mapping
@@ -24,8 +26,11 @@ from node.protocol.model.object_format import ObjectFormat
 HISTORY_PAGE = 256
 
 
-def unfinished_transfer(url: str, repository: RepositoryName, refs: Mapping[str, str]) -> Transfer | None:
-    """Returns the restore or import that has marked the repository with these refs as incomplete."""
+def unfinished_transfer(
+    url: str, repository: RepositoryName, refs: Mapping[str, str]
+) -> Transfer | None:
+    """Returns the restore or import that has marked the repository with these refs as
+    incomplete."""
     if is_half("restore", refs):
         return Transfer("restore", "", "content")
     if is_half("import", refs):
@@ -40,9 +45,14 @@ def is_half(kind: Kind, refs: Iterable[str]) -> bool:
 
 
 def check_resumable(
-    url: str, repository: RepositoryName, head: str | None, there: Mapping[str, str], here: Mapping[str, str]
+    url: str,
+    repository: RepositoryName,
+    head: str | None,
+    there: Mapping[str, str],
+    here: Mapping[str, str],
 ) -> None:
-    """Raises ``CommandError`` unless a repository without a marker is recognized as an import of this source."""
+    """Raises ``CommandError`` unless a repository without a marker is recognized as an import of
+    this source."""
     if here == there:
         return
     if head is not None and here.items() <= there.items():
@@ -50,49 +60,76 @@ def check_resumable(
         updates = sum(request["update_count"] for change in later for request in change["requests"])
         if created and created["head"] == head and updates == len(here):
             return
-    raise CommandError(f"{repository} exists already; import into a new name, or add --update to bring it up to date")
+    raise CommandError(
+        f"{repository} exists already; import into a new name, "
+        "or add --update to bring it up to date"
+    )
 
 
 def check_related(
-    url: str, repository: RepositoryName, source: str, local: LocalRepository, there: Mapping[str, str], here: Mapping[str, str]
+    url: str,
+    repository: RepositoryName,
+    source: str,
+    local: LocalRepository,
+    there: Mapping[str, str],
+    here: Mapping[str, str],
 ) -> None:
-    """Raises ``CommandError`` unless the repository shares a commit with the source, or was imported from the source."""
+    """Raises ``CommandError`` unless the repository shares a commit with the source, or was
+    imported from the source."""
 
     def roots(refs: Mapping[str, str]) -> set[str]:
-        return set(local.lines("rev-list", "--max-parents=0", "--stdin", given=local.present(refs.values())))
+        return set(
+            local.lines(
+                "rev-list", "--max-parents=0", "--stdin", given=local.present(refs.values())
+            )
+        )
 
-    if not set(there.values()).isdisjoint(here.values()) or not roots(there).isdisjoint(roots(here)):
+    if not set(there.values()).isdisjoint(here.values()) or not roots(there).isdisjoint(
+        roots(here)
+    ):
         return
     if _source_of(url, repository) != source_digest(source):
         raise CommandError(
-            "the repository has no commit in common with the source, and was not imported from it; check the name, "
-            "or update this one repository with --allow-unrelated-histories"
+            "the repository has no commit in common with the source, and was not imported from it; "
+            "check the name, or update this one repository with --allow-unrelated-histories"
         )
 
 
 def check_same_import(
-    earlier: Transfer, repository: RepositoryName, source: str, local: LocalRepository, here: Mapping[str, str]
+    earlier: Transfer,
+    repository: RepositoryName,
+    source: str,
+    local: LocalRepository,
+    here: Mapping[str, str],
 ) -> None:
-    """Raises ``CommandError`` if the unfinished import used another source, unless this source has every imported ref."""
+    """Raises ``CommandError`` if the unfinished import used another source, unless this source has
+    every imported ref."""
     if earlier.source == source_digest(source):
         return
     arrived = {oid for oid in here.values() if oid != ObjectFormat.of(oid).empty_tree}
     present = local.present(arrived)
-    if present and all(oid in present for ref, oid in here.items() if not ref.startswith(TEMPORARY_PREFIXES)):
+    if present and all(
+        oid in present for ref, oid in here.items() if not ref.startswith(TEMPORARY_PREFIXES)
+    ):
         return
     if earlier.source or arrived:
         raise CommandError(
-            "the repository holds an unfinished import of another source; finish that import, choose another name, "
-            "add --allow-unrelated-histories if only the source's address has changed, "
-            f"or discard the unfinished import with: gitquorum repo delete {repository}"
+            "the repository holds an unfinished import of another source; finish that import, "
+            "choose another name, add --allow-unrelated-histories if only the source's address has "
+            f"changed, or discard the unfinished import with: gitquorum repo delete {repository}"
         )
 
 
 def came_from(url: str, repository: RepositoryName, sources: Iterable[str]) -> str | None:
-    """Returns the one of ``sources`` that the repository was imported from. Most others cost only one request."""
+    """Returns the one of ``sources`` that the repository was imported from.
+    Most others cost only one request."""
     by_digest = {source_digest(source): source for source in sources}
     first = get_even_if_incomplete(url, f"{path_of(repository)}/history?limit={HISTORY_PAGE}")
-    creations = (change for change in first.body_as(HistoryAnswer).get("changes", ()) if change["kind"] == "create")
+    creations = (
+        change
+        for change in first.body_as(HistoryAnswer).get("changes", ())
+        if change["kind"] == "create"
+    )
     if not any(change["requests"][0].get("import_source") in by_digest for change in creations):
         return None
     return by_digest.get(_source_of(url, repository) or "")
@@ -105,9 +142,14 @@ def _source_of(url: str, repository: RepositoryName) -> str | None:
 
 
 def _changes(url: str, repository: RepositoryName) -> tuple[Submission | None, list[Entry]]:
-    """Returns the latest creation and all later changes. Earlier changes are handovers, or belong to an erased repository."""
+    """Returns the latest creation and all later changes.
+    Earlier changes are handovers, or belong to an erased repository."""
     path = f"{path_of(repository)}/history?limit={HISTORY_PAGE}"
-    pages = all_pages(url, path, "since", "the repository exists already, and cannot be read", HistoryAnswer)
+    pages = all_pages(
+        url, path, "since", "the repository exists already, and cannot be read", HistoryAnswer
+    )
     changes = [change for page in pages for change in page["changes"]]
-    start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=None)
+    start = max(
+        (at for at, change in enumerate(changes) if change["kind"] == "create"), default=None
+    )
     return (None, []) if start is None else (changes[start]["requests"][0], changes[start + 1 :])

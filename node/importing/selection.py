@@ -18,7 +18,8 @@ from node.protocol.model.outpost_refs import recovered_ref
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
 INTERNAL = frozenset({"pull-requests", "keep-around", "pipelines", "environments", "tmp"})
-"""Ref namespaces used by other Git hosts for internal state. Imports skip them, although ordinary pushes may write to them."""
+"""Ref namespaces used by other Git hosts for internal state.
+Imports skip them, although ordinary pushes may write to them."""
 INVALID_SHOWN = 10
 
 
@@ -46,7 +47,8 @@ class Selection:
 
 
 def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
-    """Selects the refs to import at the cluster's ``level``. Raises ``CommandError`` if the source cannot be imported."""
+    """Selects the refs to import at the cluster's ``level``.
+    Raises ``CommandError`` if the source cannot be imported."""
     selection = Selection(level)
     skipped = Counter[tuple[str, str]]()
     invalid = []
@@ -54,11 +56,17 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
         if not ref.startswith("refs/") or ref.endswith("^{}"):
             continue
         if ref.startswith(INCOMPLETE_PREFIXES):
-            raise CommandError("the source is itself half imported or half restored; finish its import or restore first")
+            raise CommandError(
+                "the source is itself half imported or half restored; "
+                "finish its import or restore first"
+            )
         reason = _refusal(ref, level)
         if value.startswith("ref: "):
             if not reason:
-                selection.left_out.append(f"{ref}: now an ordinary ref that no longer follows {value.removeprefix('ref: ')}")
+                selection.left_out.append(
+                    f"{ref}: now an ordinary ref that no longer follows "
+                    f"{value.removeprefix('ref: ')}"
+                )
         elif not reason:
             selection.refs[ref] = value
         elif ref.startswith(STANDARD_NAMESPACES):
@@ -67,10 +75,16 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
         else:
             skipped[_readable(_pattern(ref)), reason] += 1
     if invalid and not skip_invalid:
-        problem = f"{counted(len(invalid), 'ref name')} cannot be stored; rename in the source, or add --skip-invalid-refs"
+        problem = (
+            f"{counted(len(invalid), 'ref name')} cannot be stored; rename in the source, "
+            "or add --skip-invalid-refs"
+        )
         raise CommandError("\n  ".join([problem, *invalid[:INVALID_SHOWN]]))
     selection.left_out += invalid
-    selection.left_out += (f"{pattern} ({counted(count, 'ref')}): {reason}" for (pattern, reason), count in skipped.items())
+    selection.left_out += (
+        f"{pattern} ({counted(count, 'ref')}): {reason}"
+        for (pattern, reason), count in skipped.items()
+    )
     return selection
 
 
@@ -82,7 +96,11 @@ def _refusal(ref: str, level: int) -> str:
         check_ref_level(ref, level)
     except NameRefused as error:
         return str(error)
-    return "" if storable(name) else f"each part of a ref name is limited to {COMPONENT_BYTES_MAX} bytes"
+    return (
+        ""
+        if storable(name)
+        else f"each part of a ref name is limited to {COMPONENT_BYTES_MAX} bytes"
+    )
 
 
 def _pattern(ref: str) -> str:

@@ -1,4 +1,5 @@
-"""Reads and changes the settings of an imported repository. Functions raise ``CommandError`` and ``NodeSilent``."""
+"""Reads and changes the settings of an imported repository.
+Functions raise ``CommandError`` and ``NodeSilent``."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -14,7 +15,12 @@ def set_settings(url: str, name: str, settings: Mapping[str, object]) -> None:
     wanted = {key: value for key, value in settings.items() if value is not None}
     if wanted:
         failed = f"the settings of {name} were not changed"
-        change(url, {repository_name(name).key: wanted}, failed, check_with=f"gitquorum repo access {name}")
+        change(
+            url,
+            {repository_name(name).key: wanted},
+            failed,
+            check_with=f"gitquorum repo access {name}",
+        )
 
 
 def visibility_of(url: str, name: str) -> Visibility:

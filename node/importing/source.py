@@ -1,4 +1,5 @@
-"""Reads the source repository of an import, with stock git and the user's own settings and passwords."""
+"""Reads the source repository of an import, with stock git and the user's own settings and
+passwords."""
 
 import os
 import re
@@ -18,9 +19,17 @@ from node.protocol.model.ids import RefName
 Settings = Sequence[tuple[str, str]]
 
 _LOCATIONS = frozenset(
-    {"GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_COMMON_DIR", "GIT_NAMESPACE"}
+    {
+        "GIT_DIR",
+        "GIT_WORK_TREE",
+        "GIT_INDEX_FILE",
+        "GIT_OBJECT_DIRECTORY",
+        "GIT_COMMON_DIR",
+        "GIT_NAMESPACE",
+    }
 )
-"""These environment variables would redirect git to another repository. Git sets some of them when it runs hooks."""
+"""These environment variables would redirect git to another repository.
+Git sets some of them when it runs hooks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +40,8 @@ class Remote:
     settings: Settings = ()
     """The settings are passed in git's environment, where ``ps`` does not show them."""
     quiet: bool = False
-    """If true, git neither prompts nor prints, and the end of its output becomes part of the error."""
+    """If true, git neither prompts nor prints, and the end of its output becomes part of the
+    error."""
     retry: Callable[[int], bool] = lambda failures: False
     """Decides whether to repeat a failed listing or clone. It may wait before it returns."""
 
@@ -39,19 +49,27 @@ class Remote:
         return self._repeating("ls-remote", "--symref", "--", self.url)
 
     def clone(self, copy: Path, patterns: Iterable[str] = ()) -> None:
-        """Creates a bare clone with branches, tags and the refs that match ``patterns``. It replaces an existing ``copy``."""
+        """Creates a bare clone with branches, tags and the refs that match ``patterns``.
+        It replaces an existing ``copy``."""
         new = copy.with_suffix(".new")
         shutil.rmtree(new, ignore_errors=True)
         others = [f"--config=remote.origin.fetch=+{pattern}:{pattern}" for pattern in patterns]
         # Without --no-local, git would copy a local repository file by file.
         arguments = "--bare", "--no-local", "--template=", *others, "--", self.url, str(new)
         self._repeating("clone", *arguments, options=("-c", "clone.defaultRemoteName=origin"))
-        LocalRepository(new).run("config", "--remove-section", "remote.origin")  # the URL may contain a password
+        # The URL may contain a password.
+        LocalRepository(new).run("config", "--remove-section", "remote.origin")
         shutil.rmtree(copy, ignore_errors=True)
         new.rename(copy)
 
     def fetch(self, copy: Path, refspecs: Iterable[str]) -> None:
-        options = f"--git-dir={copy}", "-c", "gc.autoDetach=false", "-c", "maintenance.autoDetach=false"
+        options = (
+            f"--git-dir={copy}",
+            "-c",
+            "gc.autoDetach=false",
+            "-c",
+            "maintenance.autoDetach=false",
+        )
         # Without --update-shallow, git would skip the refs of a shallow source, and still succeed.
         self.git(
             "fetch",
@@ -75,12 +93,17 @@ class Remote:
                 if not self.retry(failures):
                     raise
 
-    def git(self, command: str, *arguments: str, options: Sequence[str] = (), settings: Settings = ()) -> str:
-        """Returns git's output. Unless ``quiet`` is set, progress and prompts stay on the terminal."""
+    def git(
+        self, command: str, *arguments: str, options: Sequence[str] = (), settings: Settings = ()
+    ) -> str:
+        """Returns git's output.
+        Unless ``quiet`` is set, progress and prompts stay on the terminal."""
         kept = {name: value for name, value in os.environ.items() if name not in _LOCATIONS}
         if any(name.endswith(".sslCAInfo") for name, _ in self.settings):
             kept.pop("GIT_SSL_CAINFO", None)  # git prefers this variable to any setting
-        kept |= settings_environment([*self.settings, *settings], kept) | ({"GIT_TERMINAL_PROMPT": "0"} if self.quiet else {})
+        kept |= settings_environment([*self.settings, *settings], kept) | (
+            {"GIT_TERMINAL_PROMPT": "0"} if self.quiet else {}
+        )
         try:
             done = subprocess.run(
                 ["git", *options, command, *arguments],
@@ -94,13 +117,18 @@ class Remote:
         except FileNotFoundError as error:
             raise CommandError(NO_GIT) from error
         if done.returncode:
-            reason = f": {' '.join(shown(done.stderr)[-ERROR_BYTES_MAX:].split())}" if self.quiet else ", for the reason above"
+            reason = (
+                f": {' '.join(shown(done.stderr)[-ERROR_BYTES_MAX:].split())}"
+                if self.quiet
+                else ", for the reason above"
+            )
             raise CommandError(f"git {command} failed{reason}")
         return done.stdout
 
 
 def branch_in(listing: str) -> str | None:
-    """Returns the default branch from ``git ls-remote --symref`` output. Falls back to a branch that matches HEAD's commit."""
+    """Returns the default branch from ``git ls-remote --symref`` output.
+    Falls back to a branch that matches HEAD's commit."""
     refs = {}
     pointed = None
     for line in filter(None, listing.split("\n")):
@@ -111,27 +139,41 @@ def branch_in(listing: str) -> str | None:
             refs[ref] = value
     if pointed in refs:
         return pointed
-    same = [RefName(ref) for ref, oid in refs.items() if ref.startswith("refs/heads/") and oid == refs.get("HEAD")]
+    same = [
+        RefName(ref)
+        for ref, oid in refs.items()
+        if ref.startswith("refs/heads/") and oid == refs.get("HEAD")
+    ]
     return choose_default(same) or min(same, default=None)
 
 
 def download(source: Remote, copy: Path, selection: Selection) -> dict[str, str]:
     """Creates or updates the local copy, and returns the selected refs with their values."""
     patterns = ["refs/heads/*", "refs/tags/*", *selection.patterns]
-    if not (copy.exists() and _fetched(source, copy, [*(f"+{each}:{each}" for each in patterns), *selection.exclusions])):
+    if not (
+        copy.exists()
+        and _fetched(
+            source, copy, [*(f"+{each}:{each}" for each in patterns), *selection.exclusions]
+        )
+    ):
         source.clone(copy, selection.patterns)
     if (copy / "shallow").exists():
         shutil.rmtree(copy)
-        raise CommandError("the source is a shallow clone; run git fetch --unshallow there, or import its origin")
+        raise CommandError(
+            "the source is a shallow clone; run git fetch --unshallow there, or import its origin"
+        )
     # Filter the refs, because an earlier run may have fetched other namespaces into the copy.
     namespaces = tuple(pattern.removesuffix("*") for pattern in patterns)
     return {
-        ref: oid for ref, oid in LocalRepository(copy).refs().items() if ref.startswith(namespaces) and selection.accepts(ref)
+        ref: oid
+        for ref, oid in LocalRepository(copy).refs().items()
+        if ref.startswith(namespaces) and selection.accepts(ref)
     }
 
 
 def _fetched(source: Remote, copy: Path, refspecs: Sequence[str]) -> bool:
-    """Returns whether the fetch succeeded. A failure is not fatal, because a killed run may just have left lock files."""
+    """Returns whether the fetch succeeded.
+    A failure is not fatal, because a killed run may just have left lock files."""
     try:
         source.fetch(copy, refspecs)
     except CommandError:

@@ -1,7 +1,9 @@
-"""The folder for an import's local copy of the source. Rerunning the same command uses the same folder.
+"""The folder for an import's local copy of the source. Rerunning the same command uses the same
+folder.
 
-An interrupted import leaves the folder in TMPDIR, so that a rerun does not download the source again. ``--update`` keeps the
-folder in the user's cache, so that the next update downloads only what is new. Deleting the folder is always safe.
+An interrupted import leaves the folder in TMPDIR, so that a rerun does not download the source
+again. ``--update`` keeps the folder in the user's cache, so that the next update downloads only
+what is new. Deleting the folder is always safe.
 """
 
 import fcntl
@@ -44,7 +46,9 @@ def workspace(source: str, name: str, *, lasting: bool) -> Iterator[Workspace]:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            raise CommandError(f"another import of {name} is running on this machine; wait until it has finished") from error
+            raise CommandError(
+                f"another import of {name} is running on this machine; wait until it has finished"
+            ) from error
         folder = Workspace(path, keep=lasting)
         try:
             yield folder
@@ -58,15 +62,23 @@ def workspace(source: str, name: str, *, lasting: bool) -> Iterator[Workspace]:
 def _parent(*, lasting: bool) -> Path:
     if lasting:
         with suppress(OSError):  # a service account may have no home folder
-            return _private(Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")) / "gitquorum" / "imports")
+            return _private(
+                Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"))
+                / "gitquorum"
+                / "imports"
+            )
     return _private(Path(tempfile.gettempdir()) / f"gitquorum-imports-{os.getuid()}")
 
 
 def _private(path: Path) -> Path:
-    """Creates a private folder. It checks the owner, because another user could have created the folder in TMPDIR first."""
+    """Creates a private folder.
+    It checks the owner, because another user could have created the folder in TMPDIR first."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     found = path.lstat()
     if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid():
-        raise CommandError(f"{path} is a link or belongs to another user; remove it, or set TMPDIR and XDG_CACHE_HOME")
+        raise CommandError(
+            f"{path} is a link or belongs to another user; remove it, "
+            "or set TMPDIR and XDG_CACHE_HOME"
+        )
     path.chmod(0o700)
     return path.absolute()

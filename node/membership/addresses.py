@@ -1,8 +1,10 @@
-"""Finds peers that have returned to a former address, and records provisional addresses in the list of nodes.
+"""Finds peers that have returned to a former address, and records provisional addresses in the list
+of nodes.
 
-Changing the list takes a majority, which nodes with wrong addresses cannot form. So a node first uses an address provisionally
-(``Nodes.use_address``), and records it when a majority is connected. The address comes from ``node update`` or from this node's
-own ``members`` setting. It never comes from the peer, or a staging copy could draw production's traffic to itself.
+Changing the list takes a majority, which nodes with wrong addresses cannot form. So a node first
+uses an address provisionally (``Nodes.use_address``), and records it when a majority is connected.
+The address comes from ``node update`` or from this node's own ``members`` setting. It never comes
+from the peer, or a staging copy could draw production's traffic to itself.
 """
 
 import asyncio
@@ -28,7 +30,8 @@ from node.replica.parts import ClusterView
 CHECK_S = 2.0
 
 Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
-"""Sends one empty heartbeat to a node whose address and key are not in the node list yet. Raises ``TransportError``."""
+"""Sends one empty heartbeat to a node whose address and key are not in the node list yet.
+Raises ``TransportError``."""
 
 log = structlog.get_logger()
 
@@ -40,7 +43,8 @@ class AddressFinder:
         self._keeper = keeper
         self._probe = probe
         self._sought: set[NodeId] = set()
-        """The peers that have been silent since this node last lacked a majority. No other peer is looked for elsewhere."""
+        """The peers that have been silent since this node last lacked a majority.
+        No other peer is looked for elsewhere."""
         self._changed = asyncio.Event()
 
     def on_nodes_changed(self) -> None:
@@ -73,17 +77,22 @@ class AddressFinder:
         await asyncio.gather(*map(self._look_for, sorted(self._sought)))
 
     async def _look_for(self, node: NodeId) -> None:
-        """Asks the address in use last, because a peer that has just restarted may answer at both."""
+        """Asks the address in use last, because a peer that has just restarted may answer at
+        both."""
         record = self._nodes.records[node]
         url = self._nodes.other_urls.get(node)
-        if url is None or not await self._answers(node, replace(record, url=url)) or await self._answers(node, record):
+        if (
+            url is None
+            or not await self._answers(node, replace(record, url=url))
+            or await self._answers(node, record)
+        ):
             return
         if self._nodes.records[node] == record:
             self._nodes.use_address(node, url, SYSTEM)
 
     async def _answers(self, node: NodeId, record: NodeRecord) -> bool:
-        """Whether the peer itself answers. A copy of it, left behind at a former address, has the same key and cluster ID, but
-        its list of nodes lacks the move."""
+        """Whether the peer itself answers. A copy of it, left behind at a former address, has the
+        same key and cluster ID, but its list of nodes lacks the move."""
         with suppress(TransportError, RecordRefused):
             pong = await self._probe(node, record)
             own = self._nodes.current
@@ -95,7 +104,11 @@ class AddressFinder:
 
     async def _record(self) -> None:
         def edit(node: NodeId, address: ProvisionalAddress, nodes: NodeList) -> NodeList:
-            return node_edits.move(nodes, node, address.url, address.replaces) if address.fits(nodes.nodes.get(node)) else nodes
+            return (
+                node_edits.move(nodes, node, address.url, address.replaces)
+                if address.fits(nodes.nodes.get(node))
+                else nodes
+            )
 
         await self._keeper.refresh()
         for node, address in tuple(self._nodes.provisional.items()):
@@ -104,5 +117,8 @@ class AddressFinder:
 
 
 def is_foreign(cluster: ClusterView, pong: Pong) -> bool:
-    """Whether the answer to a probe comes from another cluster that has the same names and keys (I1)."""
-    return pong.member_record is not None and foreign(cluster.peers.identity.founders, pong.member_record.founders)
+    """Whether the answer to a probe comes from another cluster that has the same names and keys
+    (I1)."""
+    return pong.member_record is not None and foreign(
+        cluster.peers.identity.founders, pong.member_record.founders
+    )

@@ -1,17 +1,23 @@
 """Decides whether this node may serve repositories (R4). ``states.py`` has the table of its states.
 
-Other components read ``refusal``: the reason why the node refuses all requests, or an empty string. It depends on:
+Other components read ``refusal``: the reason why the node refuses all requests, or an empty string.
+It depends on:
 
-    the journal's record        the node is new until its cluster is founded, and rejoining until it has relearned lost data
-    the peers, at startup       before this node serves, each peer has one second to report what it has seen of this node
-    the peers, at any time      every heartbeat reports what its sender has seen of this node. If that is newer than this node's
-                                journal, the node writes a rejoin flag, drops its state machines and rejoins without a restart
-    the journal's files         written data must be readable again. If the files are gone, the flag cannot be stored, so
-                                this object shuts down, and the process starts over with another journal (``serve.py``)
+    the journal's record        the node is new until its cluster is founded, and rejoining until it
+                                has relearned lost data
+    the peers, at startup       before this node serves, each peer has one second to report what it
+                                has seen of this node
+    the peers, at any time      every heartbeat reports what its sender has seen of this node. If
+                                that is newer than this node's journal, the node writes a rejoin
+                                flag, drops its state machines and rejoins without a restart
+    the journal's files         written data must be readable again. If the files are gone, the flag
+                                cannot be stored, so this object shuts down, and the process starts
+                                over with another journal (``serve.py``)
 
-Of two processes with one identity (a cloned disk), the peers keep the one at the node's URL, and tell the other to stop (I9).
-If they cannot tell, the two replace each other in turn: one learns that it is outdated and takes a newer incarnation, which
-makes the other outdated. A process that has rejoined once and is outdated again stops for good, so exactly one is left.
+Of two processes with one identity (a cloned disk), the peers keep the one at the node's URL, and
+tell the other to stop (I9). If they cannot tell, the two replace each other in turn: one learns
+that it is outdated and takes a newer incarnation, which makes the other outdated. A process that
+has rejoined once and is outdated again stops for good, so exactly one is left.
 """
 
 import asyncio
@@ -47,15 +53,18 @@ log = structlog.get_logger()
 HELLO_S = 1.0
 """How long a starting node waits for each peer to report which epoch of this node it last saw."""
 HELLOS_AT_ONCE = 6
-"""With more peers than this, the second round of founding queries gets a longer timeout, as all founders send them at once."""
+"""With more peers than this, the second round of founding queries gets a longer timeout, as all
+founders send them at once."""
 RELAY_S = 0.5
 """How long a peer waits for answers when it queries other nodes on behalf of a starting node."""
 AGAIN_S = 5.0
 """Pause before rejoining starts again after an internal error."""
 FLAG_PAUSE_S = 1.0
-"""The pause before retrying the write of a rejoin flag after a disk error. The node answers no request meanwhile."""
+"""The pause before retrying the write of a rejoin flag after a disk error.
+The node answers no request meanwhile."""
 FLAG_WAIT_S = 0.1
-"""After a voucher reveals a rollback, the reply is delayed this long so that the rejoin flag can be written."""
+"""After a voucher reveals a rollback, the reply is delayed this long so that the rejoin flag can be
+written."""
 CLUSTER_POLL_S = 0.1
 
 
@@ -70,7 +79,8 @@ class View:
 
 
 class Membership:
-    """Tracks one node's membership, and decides whether the node is fenced (``peers/fencing.py``)."""
+    """Tracks one node's membership, and decides whether the node is fenced
+    (``peers/fencing.py``)."""
 
     def __init__(
         self,
@@ -83,7 +93,8 @@ class Membership:
         show: ShowVoucher | None = None,
         grace_s: float = 0.0,
     ) -> None:
-        """For ``grace_s`` after startup, the node waits for vouchers. Meanwhile it does not found a cluster or serve alone."""
+        """For ``grace_s`` after startup, the node waits for vouchers.
+        Meanwhile it does not found a cluster or serve alone."""
         self.vouchers = Vouchers(env, cluster, self._rolled_back, show)
         self._identity = cluster.peers.identity
         self._grace_s = grace_s
@@ -101,13 +112,15 @@ class Membership:
         self._known_incarnation = 0
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self._other_lists: dict[NodeId, tuple[NodeId, ...]] = {}
-        """Peers whose ``members`` setting differs from this node's. A new node does not found a cluster with these peers."""
+        """Peers whose ``members`` setting differs from this node's.
+        A new node does not found a cluster with these peers."""
         self._peers_queried = False
         self._flagging = False
         """Whether the rejoin flag is being written."""
         self._flag_reason = ""
         self._before_learning = False
-        """Whether the callback passed to ``lose`` has yet to finish. While this is true, even a manual rejoin is refused."""
+        """Whether the callback passed to ``lose`` has yet to finish.
+        While this is true, even a manual rejoin is refused."""
         self._stopped = False
         self._stop_reason = ""
         self.wants = "a new journal"
@@ -158,7 +171,11 @@ class Membership:
             return ""
         view = self.view()
         reason = f": {view.reason}" if view.reason else ""
-        since = f" since {datetime.fromtimestamp(view.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC" if view.since_ms else ""
+        since = (
+            f" since {datetime.fromtimestamp(view.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+            if view.since_ms
+            else ""
+        )
         waits = f"; it waits for {view.waits_for}" if view.waits_for else ""
         return f"this node is {view.member_state}{since}{reason}{waits}"
 
@@ -203,18 +220,26 @@ class Membership:
         return ", ".join(awaited) or "the answers of all members to a second round"
 
     def on_heartbeat(self, peer: NodeId, message: Ping | Pong) -> None:
-        """Handles a peer's heartbeat, which contains the peer's own state and the peer's view of this node."""
+        """Handles a peer's heartbeat, which contains the peer's own state and the peer's view of
+        this node."""
         if isinstance(message, Pong) and message.copy:
             self._stop_as_copy(peer)
             return
         self.upgrade.observe(peer, message.levels)
-        self._known_incarnation = max(self._known_incarnation, message.granted, message.seen.incarnation if message.seen else 0)
+        self._known_incarnation = max(
+            self._known_incarnation,
+            message.granted,
+            message.seen.incarnation if message.seen else 0,
+        )
         if message.seen is not None:
             self._on_outdated(peer, self._epochs.epoch.behind(message.seen))
         if message.granted > self._epochs.epoch.incarnation:
-            # Peers now ignore this node's answers until it rejoins, even if no process ever used the newer incarnation.
+            # Peers now ignore this node's answers until it rejoins, even if no process ever used
+            # the newer incarnation.
             mine = self._epochs.epoch.incarnation
-            self._on_outdated(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
+            self._on_outdated(
+                peer, f"incarnation {message.granted} of it was granted, this one is {mine}"
+            )
         if isinstance(message, Pong) and message.others:
             self._seen.learn(each for each in message.others if each[0] != self._env.config.me)
         if message.epoch is None or message.member_record is None:
@@ -229,14 +254,17 @@ class Membership:
             self._other_lists[peer] = message.members
         before = self._heard.get(peer)
         self._heard[peer] = (message.epoch.journal, message.member_record)
-        if isinstance(message, Ping) and (before is None or before[1].state is not message.member_record.state):
+        if isinstance(message, Ping) and (
+            before is None or before[1].state is not message.member_record.state
+        ):
             self._cluster.peers.doubt(peer)  # its state changed, so send a heartbeat now
         self._consider()
 
     # ------------------------------------------------------------ the start
 
     async def start(self) -> None:
-        """Queries every peer once, directly or through other peers. Returns when each has answered or timed out."""
+        """Queries every peer once, directly or through other peers.
+        Returns when each has answered or timed out."""
         await self._identity.save()
         if self._epochs.member_record.state is MemberState.REJOINING:
             self._begin(None)
@@ -244,8 +272,17 @@ class Membership:
         pongs = await self._hello_all()
         unreached = tuple(peer for peer in self._others if not pongs.get(peer))
         if unreached and self._epochs.member_record.state is MemberState.MEMBER:
-            relays = (peer for peer, pong in pongs.items() if pong and pong.levels.allows(Feature.RELAYED_EPOCHS))
-            await asyncio.gather(*(self._hello(peer, structs.replace(ping(peer), unreached=unreached)) for peer in relays))
+            relays = (
+                peer
+                for peer, pong in pongs.items()
+                if pong and pong.levels.allows(Feature.RELAYED_EPOCHS)
+            )
+            await asyncio.gather(
+                *(
+                    self._hello(peer, structs.replace(ping(peer), unreached=unreached))
+                    for peer in relays
+                )
+            )
         self._grace_ends_at = self._env.clock.now() + self._grace_s
         if self._grace_s and not self._others:
             self._tasks.spawn(self._start_alone())
@@ -282,19 +319,32 @@ class Membership:
         return pong
 
     async def query_on_behalf(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
-        """Asks the ``unreached`` peers what they know about a starting node that cannot reach them directly."""
+        """Asks the ``unreached`` peers what they know about a starting node that cannot reach them
+        directly."""
         ping = self._cluster.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
-        await asyncio.gather(*(self._hello(peer, structs.replace(ping(peer), about=starting), RELAY_S) for peer in peers))
+        await asyncio.gather(
+            *(
+                self._hello(peer, structs.replace(ping(peer), about=starting), RELAY_S)
+                for peer in peers
+            )
+        )
 
     def seen_of_others(self, ping: Ping) -> Seen | Unset:
-        """Returns the value of ``Pong.others``: the epochs of other nodes, as last seen by this node."""
+        """Returns the value of ``Pong.others``: the epochs of other nodes, as last seen by this
+        node."""
         if not self._storage.journal.levels.current.allows(Feature.RELAYED_EPOCHS):
             return UNSET
-        return self._seen.among((ping.about,) if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)) or UNSET
+        return (
+            self._seen.among(
+                (ping.about,) if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)
+            )
+            or UNSET
+        )
 
     def _consider(self) -> None:
-        """Decides whether this node founds the cluster, or whether the cluster was already founded without this journal."""
+        """Decides whether this node founds the cluster, or whether the cluster was already founded
+        without this journal."""
         if (
             self._epochs.member_record.state is not MemberState.NEW
             or self._deciding
@@ -303,14 +353,22 @@ class Membership:
         ):
             return
         nodes = self._cluster.nodes
-        if self._other_lists or (nodes.joined and not (nodes.from_list and self._env.config.me in nodes.members)):
+        if self._other_lists or (
+            nodes.joined and not (nodes.from_list and self._env.config.me in nodes.members)
+        ):
             return
-        verdict = founding(self._epochs.epoch.journal, self._identity.founders, self._others, self._heard)
+        verdict = founding(
+            self._epochs.epoch.journal, self._identity.founders, self._others, self._heard
+        )
         if isinstance(verdict, Found) and not nodes.joined:
             self._deciding = True
             self._tasks.spawn(self._found(verdict))
         elif isinstance(verdict, Lost):
-            self.lose(Reason.ADDED.sentence() if nodes.state(self._env.config.me) == "joining" else verdict.reason)
+            self.lose(
+                Reason.ADDED.sentence()
+                if nodes.state(self._env.config.me) == "joining"
+                else verdict.reason
+            )
 
     async def _found(self, verdict: Found) -> None:
         try:
@@ -329,26 +387,42 @@ class Membership:
             return
         finally:
             self._deciding = False
-        log.info("the cluster is founded", members=len(verdict.founders), cluster_id=self._identity.id)
+        log.info(
+            "the cluster is founded", members=len(verdict.founders), cluster_id=self._identity.id
+        )
         self._open()
 
     async def _confirmed(self, verdict: Found) -> bool:
-        """Confirms the verdict by querying all members again. Their first answers may come from journals lost since (I2)."""
+        """Confirms the verdict by querying all members again.
+        Their first answers may come from journals lost since (I2)."""
         await self._grace()
         pongs = await self._hello_all(HELLO_S * max(1.0, len(self._others) / HELLOS_AT_ONCE))
-        fresh = {peer: (pong.journal, pong.member_record) for peer, pong in pongs.items() if pong and pong.member_record}
-        return founding(self._epochs.epoch.journal, self._identity.founders, self._others, fresh) == verdict
+        fresh = {
+            peer: (pong.journal, pong.member_record)
+            for peer, pong in pongs.items()
+            if pong and pong.member_record
+        }
+        return (
+            founding(self._epochs.epoch.journal, self._identity.founders, self._others, fresh)
+            == verdict
+        )
 
     def _open(self) -> None:
         if not self.refusal:
             self._storage.fence.lift()
             for peer in self._others:
-                self._cluster.peers.doubt(peer)  # the ping tells the peer at once that this node is a member
+                # The ping tells the peer at once that this node is a member.
+                self._cluster.peers.doubt(peer)
 
     # ------------------------------------------------------------ loss
 
     def _on_outdated(self, peer: NodeId, reason: str) -> None:
-        if not reason or self._flagging or self._stopped or self._epochs.member_record.state is MemberState.REJOINING:
+        if (
+            not reason
+            or self._flagging
+            or self._stopped
+            or self._epochs.member_record.state is MemberState.REJOINING
+        ):
             return
         if self._rejoined:
             self._stop(peer, reason)
@@ -356,18 +430,21 @@ class Membership:
             self.lose(f"{peer} has seen more of it: {reason}")
 
     async def _rolled_back(self, reason: str) -> bool:
-        """Starts a rejoin. Returns false if the rejoin flag is not saved yet, in which case the next voucher causes a retry."""
+        """Starts a rejoin. Returns false if the rejoin flag is not saved yet, in which case the
+        next voucher causes a retry."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self.lose(reason)
             await asyncio.sleep(FLAG_WAIT_S)
         return self._epochs.member_record.state is not MemberState.MEMBER
 
     def _stop(self, peer: NodeId, reason: str) -> None:
-        """Stops this node permanently. Otherwise two processes with the same identity would keep evicting each other."""
+        """Stops this node permanently.
+        Otherwise two processes with the same identity would keep evicting each other."""
         self._stop_for_good(
             f"it has rejoined once since its start, and {peer} says again that {reason}: "
             f"another process uses the identity {self._env.config.me} (then stop one of them), "
-            "or this disk was rolled back again, or an operator accepted a loss; then restart this node, and it rejoins"
+            "or this disk was rolled back again, or an operator accepted a loss; "
+            "then restart this node, and it rejoins"
         )
 
     def _stop_as_copy(self, peer: NodeId) -> None:
@@ -375,8 +452,9 @@ class Membership:
         if self._stopped:
             return
         self._stop_for_good(
-            f"another process uses the identity {self._env.config.me}, and {peer} reaches that one at the node's URL: "
-            "this process runs on a copy of its data; if it is meant to take over, stop the other one, and restart this one"
+            f"another process uses the identity {self._env.config.me}, and {peer} reaches that one "
+            "at the node's URL: this process runs on a copy of its data; "
+            "if it is meant to take over, stop the other one, and restart this one"
         )
 
     def _stop_for_good(self, reason: str) -> None:
@@ -386,14 +464,16 @@ class Membership:
         self._tasks.spawn(self._end())
 
     async def _end(self) -> None:
-        """Also leaves the broker, which would give this process half of the other one's messages."""
+        """Also leaves the broker, which would give this process half of the other one's
+        messages."""
         await self._storage.fence.engage(self._stop_reason)
         await self.close()
         await self._cluster.peers.outbox.stop()
 
     def lose(self, reason: str, first: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs after the flag is written and
-        before any data is relearned. If the node is already rejoining, ``first`` does not run."""
+        """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs
+        after the flag is written and before any data is relearned. If the node is already
+        rejoining, ``first`` does not run."""
         if not BEHAVIOR[self.state].flags_loss:
             return
         self._flagging = True
@@ -411,7 +491,11 @@ class Membership:
             except Exception as error:
                 if self._storage.journal.gone:
                     return
-                log.error("need to rejoin not recorded", error=str(error), exc_info=not isinstance(error, StorageError))
+                log.error(
+                    "need to rejoin not recorded",
+                    error=str(error),
+                    exc_info=not isinstance(error, StorageError),
+                )
                 await asyncio.sleep(FLAG_PAUSE_S)
             else:
                 break
@@ -419,11 +503,13 @@ class Membership:
             await first()
         self._flagging = False
         self._before_learning = False
-        if self._task is None:  # an operator may have started a rejoin meanwhile, and only one may run
+        # An operator may have started a rejoin meanwhile, and only one may run.
+        if self._task is None:
             self._begin(None)
 
     async def abandon_journal(self) -> bool:
-        """Stops all use of the journal after its files have disappeared. Returns false if this node has stopped permanently."""
+        """Stops all use of the journal after its files have disappeared.
+        Returns false if this node has stopped permanently."""
         log.error("journal gone", reason=self._storage.journal.gone)
         await self.close()
         await self._storage.fence.engage(f"this node is rejoining: {self._storage.journal.gone}")
@@ -439,44 +525,66 @@ class Membership:
             raise RejoinRefused(f"{gone}; this node waits for {self.wants}")
         member = state is MemberState.MEMBER and not self._flagging
         if member and not self.restorer.left:
-            raise RejoinRefused("this node is a member and has lost nothing; there is nothing to restore")
+            raise RejoinRefused(
+                "this node is a member and has lost nothing; there is nothing to restore"
+            )
         if self._before_learning:
             raise RejoinRefused(
-                "this node's journal must be repaired before the rejoin begins; try again when the repair has finished"
+                "this node's journal must be repaired before the rejoin begins; "
+                "try again when the repair has finished"
             )
         strangers = sources - set(self._others)
         if strangers:
             raise RejoinRefused(f"{', '.join(sorted(strangers))} is not a peer of this node")
         others = sources.intersection(self._identity.conflicts(self._env.clock.now()))
         if others:
-            raise RejoinRefused(f"{', '.join(sorted(others))} belongs to another cluster; run gitquorum doctor for advice")
+            raise RejoinRefused(
+                f"{', '.join(sorted(others))} belongs to another cluster; "
+                "run gitquorum doctor for advice"
+            )
         if member:
             return self._plan_rest(sources, accept_loss=accept_loss)
         members = grantors(self._cluster.nodes)
         majority = members.majority
         voters = len(members.nodes)
-        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.from_list):  # a majority may include no voter
-            raise RejoinRefused("the given nodes are a majority, so this node will rejoin automatically once they answer")
+        # A majority may include no voter.
+        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.from_list):
+            raise RejoinRefused(
+                "the given nodes are a majority, "
+                "so this node will rejoin automatically once they answer"
+            )
         if not accept_loss:
             raise RejoinRefused(
-                f"{len(sources)} of {voters} members are not a majority ({majority}): acknowledged pushes stored only on other "
-                "nodes would be lost permanently; if those nodes will not return, confirm with --accept-loss"
+                f"{len(sources)} of {voters} members are not a majority ({majority}): "
+                "acknowledged pushes stored only on other nodes would be lost permanently; "
+                "if those nodes will not return, confirm with --accept-loss"
             )
-        taken = f"it restores everything from {', '.join(sorted(sources))}" if sources else "it starts with nothing"
-        return f"{me} becomes a member again in a new incarnation; {taken}; whatever only other nodes held is lost"
+        taken = (
+            f"it restores everything from {', '.join(sorted(sources))}"
+            if sources
+            else "it starts with nothing"
+        )
+        return (
+            f"{me} becomes a member again in a new incarnation; {taken}; "
+            "whatever only other nodes held is lost"
+        )
 
     def _plan_rest(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
         waiting = f"{self._env.config.me} waits for {self.restorer.waits_for}"
         if not accept_loss:
             raise RejoinRefused(
-                f"{waiting}: acknowledged pushes stored only on absent nodes would be lost permanently; "
-                "if those nodes will not return, confirm with --accept-loss"
+                f"{waiting}: acknowledged pushes stored only on absent nodes would be lost "
+                "permanently; if those nodes will not return, confirm with --accept-loss"
             )
         named = f", which must include {', '.join(sorted(sources))}" if sources else ""
-        return f"{waiting}; it restores them from the nodes that answer{named}; whatever only other nodes held is lost"
+        return (
+            f"{waiting}; it restores them from the nodes that answer{named}; "
+            "whatever only other nodes held is lost"
+        )
 
     async def rejoin_from(self, sources: frozenset[NodeId]) -> None:
-        """Rejoins from members chosen by an operator, even if they are a minority. Data missing from those members is lost.
+        """Rejoins from members chosen by an operator, even if they are a minority. Data missing
+        from those members is lost.
 
         Raises:
             RejoinRefused, StorageError: the flag could not be written.
@@ -498,7 +606,8 @@ class Membership:
             self._begin(sources)
 
     async def _save_flag_again(self) -> None:
-        """Rewrites the rejoin flag, because the cancelled attempt may have queued a write that clears the flag."""
+        """Rewrites the rejoin flag, because the cancelled attempt may have queued a write that
+        clears the flag."""
         try:
             await self._epochs.mark_rejoining("an operator decided", self._env.clock.wall_ms())
         except BaseException:
@@ -530,7 +639,10 @@ class Membership:
                 await self._rejoining.run()
             except Exception as error:
                 log.exception("rejoining failed")  # an interrupted rejoin starts over (R4)
-                self._obstacle = f"its next attempt; the last one failed with an internal error, see this node's log: {error!r}"
+                self._obstacle = (
+                    "its next attempt; the last one failed with an internal error, "
+                    f"see this node's log: {error!r}"
+                )
                 await asyncio.sleep(AGAIN_S)
                 self._obstacle = ""
             else:

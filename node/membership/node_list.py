@@ -1,7 +1,9 @@
-"""Reads and writes the list of nodes in ``gitquorum/access``, and makes the automatic changes to that list.
+"""Reads and writes the list of nodes in ``gitquorum/access``, and makes the automatic changes to
+that list.
 
-The first active node that is alive makes these changes. It activates nodes that join or return, and marks silent nodes as gone.
-Two nodes may safely do this at once, because the states are only hints for placing copies. Each node publishes its own keys.
+The first active node that is alive makes these changes. It activates nodes that join or return, and
+marks silent nodes as gone. Two nodes may safely do this at once, because the states are only hints
+for placing copies. Each node publishes its own keys.
 """
 
 import asyncio
@@ -40,7 +42,9 @@ class Writer(Protocol):
 
 
 class NodeListKeeper:
-    def __init__(self, env: Environment, fence: Fence, cluster: ClusterView, writer: Writer) -> None:
+    def __init__(
+        self, env: Environment, fence: Fence, cluster: ClusterView, writer: Writer
+    ) -> None:
         self._env = env
         self._fence = fence
         self._cluster = cluster
@@ -59,15 +63,18 @@ class NodeListKeeper:
             self._changed.set()
 
     async def refresh(self) -> None:
-        """Loads the list, including every change that was acknowledged before this call. Raises ``NodeError``."""
+        """Loads the list, including every change that was acknowledged before this call.
+        Raises ``NodeError``."""
         await self._cluster.catalog.refresh()
         await self._adopt()
 
     async def change(self, actor: str, edit: Callable[[NodeList], NodeList]) -> None:
-        """Edits the list by compare-and-set, so ``edit`` may run several times. Raises ``NodeError`` or ``edit``'s errors."""
+        """Edits the list by compare-and-set, so ``edit`` may run several times.
+        Raises ``NodeError`` or ``edit``'s errors."""
 
         def write(lists: Lists) -> Mapping[str, bytes]:
-            # After an operator has accepted a loss of history, the stored list may be older than the list learned from peers.
+            # After an operator has accepted a loss of history, the stored list may be older than
+            # the list learned from peers.
             stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
             before = self._nodes.current if self._nodes.current.supersedes(stored) else stored
             after = edit(before)
@@ -75,7 +82,9 @@ class NodeListKeeper:
                 return {}
             blob = encode_nodes(replace(after, version=max(before.version, stored.version) + 1))
             if len(blob) > LIST_BYTES_MAX:
-                raise NodeChangeRefused(f"the list of nodes is full: it can have {LIST_BYTES_MAX} bytes")
+                raise NodeChangeRefused(
+                    f"the list of nodes is full: it can have {LIST_BYTES_MAX} bytes"
+                )
             return {NODES_KEY: blob}
 
         await self._writer.update(actor, write)
@@ -92,7 +101,9 @@ class NodeListKeeper:
 
         async def query(peer: NodeId) -> None:
             with suppress(TransportError):
-                pongs[peer] = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
+                pongs[peer] = await peers.request(
+                    peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S
+                )
 
         await asyncio.gather(*map(query, self._nodes.others))
         return pongs
@@ -100,7 +111,9 @@ class NodeListKeeper:
     def obstacle(self, node: NodeId, pongs: Mapping[NodeId, Pong]) -> str:
         """Returns why a peer cannot accept repositories, or an empty string."""
         if (pong := pongs.get(node)) is None:
-            reason = next((each.reason for each in self._cluster.peers.states() if each.node == node), "")
+            reason = next(
+                (each.reason for each in self._cluster.peers.states() if each.node == node), ""
+            )
             return f"unreachable ({reason})" if reason else "unreachable"
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             return f"it is {pong.member_record.state.value}"
@@ -138,30 +151,59 @@ class NodeListKeeper:
         current = self._nodes.current
         now = self._env.clock.now()
         heard = self._cluster.peers.heartbeats.heard
-        # No node is marked as gone if all peers, or all nodes in its region, are silent. That suggests a network partition.
-        reached = {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
-        silent = {node for node in self._nodes.others if node not in heard and current.region_of(node) in reached}
+        # No node is marked as gone if all peers, or all nodes in its region, are silent. That
+        # suggests a network partition.
+        reached = (
+            {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
+        )
+        silent = {
+            node
+            for node in self._nodes.others
+            if node not in heard and current.region_of(node) in reached
+        }
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
-        if min(set(current.within(current.home, "active")) - self._cluster.peers.silent, default=None) != self._env.config.me:
+        if (
+            min(
+                set(current.within(current.home, "active")) - self._cluster.peers.silent,
+                default=None,
+            )
+            != self._env.config.me
+        ):
             return
         for node in current.having("joining", "gone"):
             if node in heard and not self.obstacle(node, await self.survey()):
                 await self.change(SYSTEM, partial(node_edits.activate, node=node))
         for node, since in sorted(self._silent_since.items()):
             edit = partial(node_edits.mark_gone, node=node)
-            if now - since >= self._env.config.replace_after_s > 0 and edit(self._nodes.current) != self._nodes.current:
+            if (
+                now - since >= self._env.config.replace_after_s > 0
+                and edit(self._nodes.current) != self._nodes.current
+            ):
                 pongs = await self.survey()
                 if all(node in pong.unheard for pong in pongs.values()):
                     await self.change(SYSTEM, edit)
                     log.warning("node marked as gone", peer=node)
 
     async def _publish_keys(self) -> None:
-        """Copies this node's rotated keys from ``members`` to the node list, because some peers' settings omit this node.
-        Also commits the keys that were replaced while there was no majority (I8)."""
+        """Copies this node's rotated keys from ``members`` to the node list, because some peers'
+        settings omit this node. Also commits the keys that were replaced while there was no
+        majority (I8)."""
         me = self._env.config.me
         listed = self._nodes.current.nodes.get(me)
         own = self._nodes.records[me]
-        if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):
-            await self.change(SYSTEM, lambda now: node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now)
-        elif self._blob and (stored := decode_nodes(self._blob)).with_new_keys_of(self._nodes.current) != stored:
+        if (
+            listed is not None
+            and listed.public_keys
+            and listed != (wanted := replace(own, url=listed.url))
+        ):
+            await self.change(
+                SYSTEM,
+                lambda now: (
+                    node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now
+                ),
+            )
+        elif (
+            self._blob
+            and (stored := decode_nodes(self._blob)).with_new_keys_of(self._nodes.current) != stored
+        ):
             await self.change(SYSTEM, lambda now: now.with_new_keys_of(self._nodes.current))

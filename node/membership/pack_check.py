@@ -1,7 +1,9 @@
-"""Checks, before the rejoin flag is removed, that all packs recorded in the journal are really on disk (R4.4).
+"""Checks, before the rejoin flag is removed, that all packs recorded in the journal are really on
+disk (R4.4).
 
-``rm -rf data`` takes a while. The node notices that its journal is missing and rejoins, while ``rm`` goes on to remove the
-newly learned data. Without this check the node would count as a copy until the next scrub, hours later.
+``rm -rf data`` takes a while. The node notices that its journal is missing and rejoins, while
+``rm`` goes on to remove the newly learned data. Without this check the node would count as a copy
+until the next scrub, hours later.
 """
 
 import asyncio
@@ -23,21 +25,24 @@ log = structlog.get_logger()
 
 
 async def check_packs(config: Config, storage: Storage) -> None:
-    """Sets aside each replica that lacks a pack, and repeats until no more such replicas are found. The scrub repairs these
-    replicas as soon as the node is a member. Raises ``StorageError``."""
+    """Sets aside each replica that lacks a pack, and repeats until no more such replicas are found.
+    The scrub repairs these replicas as soon as the node is a member. Raises ``StorageError``."""
     found: set[RepoId] = set()
     while await _round(config, storage, found):  # noqa: ASYNC110  (no event signals a removed file)
         await asyncio.sleep(AGAIN_S)
 
 
 async def report_missing_packs(config: Config, storage: Storage, nodes: Nodes) -> None:
-    """Reports missing packs on a node that is already in service. The affected replicas stay in use during the repair."""
+    """Reports missing packs on a node that is already in service.
+    The affected replicas stay in use during the repair."""
     after = ""
     while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:
             lack = await _lack(config, storage, repository)
             if lack:
-                storage.damage_signs.add((await storage.journal.load(repository, nodes.founders)).register, lack)
+                storage.damage_signs.add(
+                    (await storage.journal.load(repository, nodes.founders)).register, lack
+                )
         after = page[-1]
 
 

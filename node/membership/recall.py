@@ -1,7 +1,9 @@
-"""Compares the journal with the files in the data directory and the key folder. Runs at startup, before any message is sent.
+"""Compares the journal with the files in the data directory and the key folder. Runs at startup,
+before any message is sent.
 
-An operator may have emptied the data directory, restored an old copy of it, or failed to mount it. The key usually lives on
-another volume, so the files beside the key reveal what the data directory has lost (I3, I5).
+An operator may have emptied the data directory, restored an old copy of it, or failed to mount it.
+The key usually lives on another volume, so the files beside the key reveal what the data directory
+has lost (I3, I5).
 """
 
 from contextlib import suppress
@@ -34,15 +36,21 @@ async def recall(
         record = nodes = None
         await _drop_list(data)
     if key_record and foreign(own, key_record.founders):
-        log.warning("cluster changed", before=cluster_id(key_record.founders), cluster_id=cluster_id(own))
+        log.warning(
+            "cluster changed", before=cluster_id(key_record.founders), cluster_id=cluster_id(own)
+        )
         key_record = key_nodes = None
         await _drop_list(key)
     founders = own or (key_record.founders if key_record else ())
     known = _merged(record, key_record)
     state = epochs.member_record.state
     if state is MemberState.NEW and not epochs.member_record.founders and (record or key_record):
-        await epochs.mark_rejoining((Reason.EMPTIED if founders else Reason.RESET).sentence(cluster_id(founders)), now_ms)
-    elif state is MemberState.MEMBER and _lacks_growth(config, epochs.epoch, known.grown_at, nodes, key_nodes):
+        await epochs.mark_rejoining(
+            (Reason.EMPTIED if founders else Reason.RESET).sentence(cluster_id(founders)), now_ms
+        )
+    elif state is MemberState.MEMBER and _lacks_growth(
+        config, epochs.epoch, known.grown_at, nodes, key_nodes
+    ):
         log.error("this node must rejoin", reason=OLDER_THAN_GROWTH)
         await epochs.mark_rejoining(OLDER_THAN_GROWTH, now_ms)
     if founders and not epochs.member_record.founders:
@@ -65,7 +73,8 @@ async def recall(
 
 
 def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) -> FoundingRecord:
-    """Merges two founding records. The copy in the key folder is the newer one, unless that folder is read-only."""
+    """Merges two founding records.
+    The copy in the key folder is the newer one, unless that folder is read-only."""
     first = record or FoundingRecord()
     second = key_record or FoundingRecord()
     grown_at = second.grown_at.later(first.grown_at) if second.grown_at else first.grown_at
@@ -73,10 +82,15 @@ def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) ->
 
 
 def _lacks_growth(
-    config: Config, epoch: JournalEpoch, grown_at: JournalEpoch | None, nodes: NodeList | None, key_nodes: NodeList | None
+    config: Config,
+    epoch: JournalEpoch,
+    grown_at: JournalEpoch | None,
+    nodes: NodeList | None,
+    key_nodes: NodeList | None,
 ) -> bool:
-    """Whether the journal predates the cluster's growth. Also compares the node lists, as earlier releases lack ``grown_at``.
-    The key folder's list is written last, so extra nodes in that list prove that the data directory was rolled back."""
+    """Whether the journal predates the cluster's growth. Also compares the node lists, as earlier
+    releases lack ``grown_at``. The key folder's list is written last, so extra nodes in that list
+    prove that the data directory was rolled back."""
     if grown_at and epoch.behind(grown_at):
         return True
     if key_nodes and nodes:
@@ -93,6 +107,7 @@ async def _save_nodes(data: NodeFolder, key: NodeFolder, nodes: NodeList) -> Non
 
 
 async def _drop_list(folder: NodeFolder) -> None:
-    """Removes another cluster's node list. Call this before replacing the founding record, which identifies that cluster."""
+    """Removes another cluster's node list.
+    Call this before replacing the founding record, which identifies that cluster."""
     if folder.writable:
         await folder.save_nodes(None)

@@ -1,4 +1,5 @@
-"""Queries all other nodes for their acceptor records of the given repositories, since any node may now be a voter (P14)."""
+"""Queries all other nodes for their acceptor records of the given repositories, since any node may
+now be a voter (P14)."""
 
 import asyncio
 from collections.abc import Iterator, Mapping
@@ -22,7 +23,8 @@ from node.protocol.recovery.rejoin_repository import Wait, decide
 from node.replica.parts import ClusterView
 
 NAMED_MAX = 1024
-"""With ``Feature.LONG_SURVEYS``, one query may name this many repositories. Older releases are limited to ``RECORDS_PAGE``."""
+"""With ``Feature.LONG_SURVEYS``, one query may name this many repositories.
+Older releases are limited to ``RECORDS_PAGE``."""
 
 log = structlog.get_logger()
 
@@ -35,7 +37,8 @@ async def survey(
     first_voters: Mapping[RepoId, VoterSet],
     sources: frozenset[NodeId] | None,
 ) -> dict[RepoId, Restore | Wait]:
-    """Returns a verdict for each repository. Waits for a slow node only if a verdict depends on that node's answer.
+    """Returns a verdict for each repository. Waits for a slow node only if a verdict depends on
+    that node's answer.
 
     If ``sources`` is given, an operator has decided that the answers of these nodes are enough.
 
@@ -58,7 +61,9 @@ async def survey(
 
     asking = {asyncio.create_task(query(node)) for node in cluster.nodes.others if first_voters}
     try:
-        while asking and any(isinstance(verdict, Wait) for _, verdict in _verdicts(me, first_voters, pages)):
+        while asking and any(
+            isinstance(verdict, Wait) for _, verdict in _verdicts(me, first_voters, pages)
+        ):
             done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
             await asyncio.gather(*done)
     finally:
@@ -71,26 +76,44 @@ async def survey(
 
 
 def _verdicts(
-    me: NodeId, first_voters: Mapping[RepoId, VoterSet], pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
+    me: NodeId,
+    first_voters: Mapping[RepoId, VoterSet],
+    pages: Mapping[NodeId, AcceptorPage],
+    *,
+    accept_loss: bool = False,
 ) -> Iterator[tuple[RepoId, Restore | Wait]]:
-    """Yields the result of ``decide`` for each repository. If no node has a record of a repository, the verdict depends only on
-    its first voters and on which nodes answered. Such verdicts are computed once and reused."""
-    records = {node: {each.repository: each for each in page.records} for node, page in pages.items()}
+    """Yields the result of ``decide`` for each repository. If no node has a record of a repository,
+    the verdict depends only on its first voters and on which nodes answered. Such verdicts are
+    computed once and reused."""
+    records = {
+        node: {each.repository: each for each in page.records} for node, page in pages.items()
+    }
     unanswered = {node: set(page.unrestored or ()) for node, page in pages.items()}
     shared: dict[tuple[VoterSet, tuple[NodeId, ...]], Restore | Wait] = {}
     for repository, first in first_voters.items():
         answered = tuple(node for node in pages if repository not in unanswered[node])
-        held = {node: (records[node][repository],) for node in answered if repository in records[node]}
+        held = {
+            node: (records[node][repository],) for node in answered if repository in records[node]
+        }
         if held or (verdict := shared.get((first, answered))) is None:
-            own = {node: structs.replace(pages[node], records=held.get(node, ()), unrestored=()) for node in answered}
+            own = {
+                node: structs.replace(pages[node], records=held.get(node, ()), unrestored=())
+                for node in answered
+            }
             verdict = decide(me, repository, first, own, accept_loss=accept_loss)
             if not held:
                 shared[first, answered] = verdict
-        yield repository, replace(verdict, repository=repository) if isinstance(verdict, Restore) else verdict
+        yield (
+            repository,
+            replace(verdict, repository=repository) if isinstance(verdict, Restore) else verdict,
+        )
 
 
-async def _remember(config: Config, journal: Journal, peers: Peers, pages: Mapping[NodeId, AcceptorPage]) -> None:
-    """Stores the incarnations and epochs reported by the sources. The only other copy may have been in the lost journal."""
+async def _remember(
+    config: Config, journal: Journal, peers: Peers, pages: Mapping[NodeId, AcceptorPage]
+) -> None:
+    """Stores the incarnations and epochs reported by the sources.
+    The only other copy may have been in the lost journal."""
     epochs = journal.epochs
     for node, incarnation in merged(*(page.incarnations for page in pages.values())):
         if node != config.me and incarnation > newest(epochs.incarnations, node):

@@ -1,8 +1,9 @@
-"""Drives the state machine of a rejoining node (``protocol/recovery/rejoin.py``), and executes the machine's effects.
+"""Drives the state machine of a rejoining node (``protocol/recovery/rejoin.py``), and executes the
+machine's effects.
 
-Attempts are repeated until the machine is done or the task is cancelled. Meanwhile ``membership.py`` refuses all requests for
-repositories. In a cluster that has the repository list, this module restores only ``gitquorum/access``, and ``restorer.py``
-restores the other repositories.
+Attempts are repeated until the machine is done or the task is cancelled. Meanwhile
+``membership.py`` refuses all requests for repositories. In a cluster that has the repository list,
+this module restores only ``gitquorum/access``, and ``restorer.py`` restores the other repositories.
 """
 
 import asyncio
@@ -43,13 +44,15 @@ from node.replica.replicas import Replicas
 log = structlog.get_logger()
 
 INTERNAL_ERROR = "internal error, see this node's log"
-"""The failure reason passed to the state machine after an internal error. It makes the machine restart instead of hanging."""
+"""The failure reason passed to the state machine after an internal error.
+It makes the machine restart instead of hanging."""
 RESTORE_PAUSE_S = 0.5
 """The pause before retrying a repository that could not be restored."""
 
 
 class Rejoining:
-    """One run of the rejoin state machine. An operator may choose the ``sources`` to rejoin from, even a minority."""
+    """One run of the rejoin state machine.
+    An operator may choose the ``sources`` to rejoin from, even a minority."""
 
     def __init__(
         self,
@@ -62,7 +65,8 @@ class Rejoining:
         known: Callable[[], int],
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """The ``known`` callback returns this node's newest incarnation, according to the peers' heartbeats."""
+        """The ``known`` callback returns this node's newest incarnation, according to the peers'
+        heartbeats."""
         self._env = env
         self._storage = storage
         self._cluster = cluster
@@ -85,7 +89,9 @@ class Rejoining:
             self._env.config.me,
             self._members,
             incarnation=epochs.epoch.incarnation,
-            tried=max(epochs.member_record.tried, self._known() if self._cluster.nodes.from_list else 0),
+            tried=max(
+                epochs.member_record.tried, self._known() if self._cluster.nodes.from_list else 0
+            ),
             spread=self._env.entropy.uniform(1.0),
             sources=self._sources,
         )
@@ -100,9 +106,10 @@ class Rejoining:
             self._feed(Begin())
             while self._machine.step is not RejoinStep.DONE:
                 self._feed(await self._next())
-                if self._machine.step in (RejoinStep.WAITING, RejoinStep.ASKING) and self._members != grantors(
-                    self._cluster.nodes
-                ):
+                if self._machine.step in (
+                    RejoinStep.WAITING,
+                    RejoinStep.ASKING,
+                ) and self._members != grantors(self._cluster.nodes):
                     self._members = grantors(self._cluster.nodes)
                     self._machine = self._new_machine()
                     self._feed(Begin())
@@ -110,7 +117,9 @@ class Rejoining:
             await self._tasks.end()
 
     async def _next(self) -> RejoinEvent:
-        timeout_s = None if self._wake_at is None else max(0.0, self._wake_at - self._env.clock.now())
+        timeout_s = (
+            None if self._wake_at is None else max(0.0, self._wake_at - self._env.clock.now())
+        )
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._events.get()
@@ -148,7 +157,11 @@ class Rejoining:
         except TransportError as error:
             log.debug("no answer to a rejoining node", peer=to, error=str(error))
             return
-        if isinstance(message, AcceptorRecords) and isinstance(answer, AcceptorPage) and not message.after:
+        if (
+            isinstance(message, AcceptorRecords)
+            and isinstance(answer, AcceptorPage)
+            and not message.after
+        ):
             self._contradiction = self._other_members(to, answer)
             if self._contradiction:
                 return
@@ -156,16 +169,20 @@ class Rejoining:
             self._events.put_nowait(Answered(to, answer))
 
     def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
-        """Checks the ``members`` setting against a peer's records, because this node has no data of its own yet."""
+        """Checks the ``members`` setting against a peer's records, because this node has no data of
+        its own yet."""
         voters = self._env.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
         if not stored or voters in stored or self._cluster.nodes.from_list:
             return ""
-        return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
+        return (
+            f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
+        )
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:
-        """Whether the answer counts. An answer from an outdated epoch counts only after ``--accept-loss``.
-        Also records the epochs that the sender reports, because their only other copy may have been in the lost journal."""
+        """Whether the answer counts. An answer from an outdated epoch counts only after
+        ``--accept-loss``. Also records the epochs that the sender reports, because their only other
+        copy may have been in the lost journal."""
         if isinstance(answer, AcceptorPage):
             members = self._cluster.nodes.others
             self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
@@ -188,7 +205,8 @@ class Rejoining:
             self._events.put_nowait(Kept(incarnation, epoch, problem))
 
     async def _end_restores(self) -> None:
-        """Stops the restores of an abandoned attempt. Otherwise a late restore could drop data fetched by the next attempt."""
+        """Stops the restores of an abandoned attempt.
+        Otherwise a late restore could drop data fetched by the next attempt."""
         await cancel_all(self._restores)
 
     async def _restore(self, wanted: Restore) -> None:
@@ -205,7 +223,8 @@ class Rejoining:
         except Exception:
             await self._restored(wanted, INTERNAL_ERROR)
             raise
-        await self._restored(wanted, problem)  # skipped on cancellation, because the attempt is then over
+        # Skipped on cancellation, because the attempt is then over.
+        await self._restored(wanted, problem)
 
     async def _restored(self, wanted: Restore, problem: str) -> None:
         if problem:
@@ -215,20 +234,29 @@ class Rejoining:
     async def _clear(self, effect: Clear) -> None:
         problem = INTERNAL_ERROR
         try:
-            listed = effect.by_repository or await may_be_complete(self._storage.journal, self._cluster.nodes)
+            listed = effect.by_repository or await may_be_complete(
+                self._storage.journal, self._cluster.nodes
+            )
             if listed and (
                 failure := await restore_lists(
-                    self._env, self._storage, self._cluster, self._activity, effect.incarnation, self._sources
+                    self._env,
+                    self._storage,
+                    self._cluster,
+                    self._activity,
+                    effect.incarnation,
+                    self._sources,
                 )
             ):
                 problem = failure
                 return
             for damage in list(self._storage.journal.damages):
-                if damage.repository is not None and damage.part is DamagedPart.RECORD:  # no other node has this record
+                # No other node has this record.
+                if damage.repository is not None and damage.part is DamagedPart.RECORD:
                     await self._storage.journal.epochs.forget(damage.repository)
                     self._storage.journal.repaired(damage)
             await self._replicas.replay_once()
-            await self._storage.journal.integrity.erase_deleted()  # the restore may have brought back deleted small packs (K3)
+            # The restore may have brought back deleted small packs (K3).
+            await self._storage.journal.integrity.erase_deleted()
             await check_packs(self._env.config, self._storage)
             await self._seen.keep_all()
             await self._storage.journal.epochs.clear_rejoining(

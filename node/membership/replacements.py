@@ -1,6 +1,7 @@
 """Lets a new machine take over the name and the address of a lost node, with a key of its own (I8).
 
-The invitation is kept only in this process, because a cluster that needs one may have no majority to store it.
+The invitation is kept only in this process, because a cluster that needs one may have no majority
+to store it.
 """
 
 from dataclasses import dataclass
@@ -39,42 +40,60 @@ class Replacements:
         self._keeper = keeper
         self._invitations: dict[NodeId, _Invitation] = {}
 
-    async def invite(self, node: NodeId, public_key: str, valid_s: float, *, accepts_loss: bool) -> None:
+    async def invite(
+        self, node: NodeId, public_key: str, valid_s: float, *, accepts_loss: bool
+    ) -> None:
         await self._check_lost(node)
         keys = self._nodes.records[node].public_keys
-        self._invitations[node] = _Invitation(public_key, keys, self._clock.now() + valid_s, accepts_loss)
+        self._invitations[node] = _Invitation(
+            public_key, keys, self._clock.now() + valid_s, accepts_loss
+        )
 
     def admits(self, request: JoinRequest) -> bool:
-        """Whether the request has a valid invitation. The machine that has redeemed it may do so again."""
+        """Whether the request has a valid invitation.
+        The machine that has redeemed it may do so again."""
         node = NodeId(request.node_id)
         invitation = self._invitations.get(node)
         if invitation is None or self._clock.now() >= invitation.expires_at:
             return False
-        unspent = self._nodes.records[node].public_keys in (invitation.replaces, (request.public_key,))
+        unspent = self._nodes.records[node].public_keys in (
+            invitation.replaces,
+            (request.public_key,),
+        )
         return unspent and request.signed_by(invitation.public_key)
 
     async def redeem(self, request: JoinRequest) -> None:
-        """Retires the lost node's keys in favor of the requester's. Raises ``NodeChangeRefused`` or ``NodeError``."""
+        """Retires the lost node's keys in favor of the requester's.
+        Raises ``NodeChangeRefused`` or ``NodeError``."""
         node = NodeId(request.node_id)
         invitation = self._invitations[node]
         if self._nodes.records[node].public_keys == (request.public_key,):
             return
         await self._check_lost(node)
-        edit = partial(node_edits.replace_keys, node=node, key=request.public_key, former=invitation.replaces)
+        edit = partial(
+            node_edits.replace_keys, node=node, key=request.public_key, former=invitation.replaces
+        )
         try:
             await self._keeper.refresh()
             await self._keeper.change(f"operator/{node}", edit)
         except NodeError:
             if not invitation.accepts_loss:
                 raise
-            while self._nodes.current.nodes[node].public_keys != (request.public_key,):  # another list may be adopted first
-                await self._nodes.adopt(replace(edit(self._nodes.current), version=self._nodes.version + 1))
+            # Another list may be adopted first.
+            while self._nodes.current.nodes[node].public_keys != (request.public_key,):
+                await self._nodes.adopt(
+                    replace(edit(self._nodes.current), version=self._nodes.version + 1)
+                )
         log.warning("node replaced", peer=node)
 
     async def _check_lost(self, node: NodeId) -> None:
         if node_edits.member(self._nodes.current, node).state == "joining":
-            raise NodeChangeRefused(f"{node} is still joining; to cancel the join: gitquorum node remove {node}")
+            raise NodeChangeRefused(
+                f"{node} is still joining; to cancel the join: gitquorum node remove {node}"
+            )
         pongs = await self._keeper.survey()
         reached = (node in pong.members and node not in pong.unheard for pong in pongs.values())
         if node == self._nodes.me or node in pongs or any(reached):
-            raise NodeChangeRefused(f"{node} is running; only a node that is switched off for good can be replaced")
+            raise NodeChangeRefused(
+                f"{node} is running; only a node that is switched off for good can be replaced"
+            )

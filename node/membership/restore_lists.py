@@ -1,7 +1,9 @@
-"""Restores ``gitquorum/access``, and records which repositories remain. This is the first step of a per-repository rejoin (P6).
+"""Restores ``gitquorum/access``, and records which repositories remain. This is the first step of a
+per-repository rejoin (P6).
 
-A repository is listed before any node votes on it (N1), so the lost journal held only listed repositories. A node that is still
-listed as ``joining`` has never been a voter, and has nothing to restore.
+A repository is listed before any node votes on it (N1), so the lost journal held only listed
+repositories. A node that is still listed as ``joining`` has never been a voter, and has nothing to
+restore.
 """
 
 import asyncio
@@ -38,13 +40,22 @@ async def restore_lists(
     """Returns why the step failed, or an empty string. Raises ``StorageError``."""
     founders = cluster.nodes.founders
     for _ in range(TRIES_MAX):
-        verdict = (await survey(env.config, storage.journal, cluster, incarnation, {ACCESS_REPOSITORY.key: founders}, sources))[
-            ACCESS_REPOSITORY.key
-        ]
+        verdict = (
+            await survey(
+                env.config,
+                storage.journal,
+                cluster,
+                incarnation,
+                {ACCESS_REPOSITORY.key: founders},
+                sources,
+            )
+        )[ACCESS_REPOSITORY.key]
         if not isinstance(verdict, Restore):
             problem = verdict.reason
         elif not (
-            problem := await Restoring(env, storage, cluster, activity, verdict, founders, lossy=sources is not None).restore()
+            problem := await Restoring(
+                env, storage, cluster, activity, verdict, founders, lossy=sources is not None
+            ).restore()
         ):
             await _record_unrestored(env.config, storage, cluster.nodes, verdict)
             return ""
@@ -53,13 +64,17 @@ async def restore_lists(
 
 
 async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
-    """Whether the local copy, or its in-doubt change, marks the lists as complete. The peers may not have that change."""
+    """Whether the local copy, or its in-doubt change, marks the lists as complete.
+    The peers may not have that change."""
     loaded = await journal.load(ACCESS_REPOSITORY.key, nodes.founders)
     return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
 
 
-async def _record_unrestored(config: Config, storage: Storage, nodes: Nodes, restored: Restore) -> None:
-    """Records the unrestored repositories page by page. After a crash the rejoin flag is still set, so the rejoin restarts."""
+async def _record_unrestored(
+    config: Config, storage: Storage, nodes: Nodes, restored: Restore
+) -> None:
+    """Records the unrestored repositories page by page.
+    After a crash the rejoin flag is still set, so the rejoin restarts."""
     journal = storage.journal
     accepted = restored.accepted
     register = (await journal.load(ACCESS_REPOSITORY.key, nodes.founders)).register
@@ -77,7 +92,8 @@ async def _record_unrestored(config: Config, storage: Storage, nodes: Nodes, res
 
 
 async def _is_joining(config: Config, store: ObjectStore, nodes: Nodes, register: Register) -> bool:
-    """Whether the restored list shows this node as joining. The list from heartbeats may be older."""
+    """Whether the restored list shows this node as joining.
+    The list from heartbeats may be older."""
     me = config.me
     if nodes.state(me) != "joining" or (ref := register.refs.get(NODES_TAG)) is None:
         return False
@@ -86,4 +102,8 @@ async def _is_joining(config: Config, store: ObjectStore, nodes: Nodes, register
 
 
 def _tags(change: Change | None) -> set[RefName]:
-    return {update.ref for request in change.requests for update in request.updates} if change else set()
+    return (
+        {update.ref for request in change.requests for update in request.updates}
+        if change
+        else set()
+    )

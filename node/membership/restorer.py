@@ -1,8 +1,10 @@
-"""Restores a rejoined node's repositories one at a time (P6, P14). Used only in clusters that have the repository list.
+"""Restores a rejoined node's repositories one at a time (P6, P14). Used only in clusters that have
+the repository list.
 
-The node is already a member during this work, but the fence blocks each repository until it is restored. Requested repositories
-come first, and the others follow in batches. The journal records which repositories remain, so a restart resumes the work.
-Usually most repositories in a batch belong on other nodes and need no work. A single write marks all of those as restored.
+The node is already a member during this work, but the fence blocks each repository until it is
+restored. Requested repositories come first, and the others follow in batches. The journal records
+which repositories remain, so a restart resumes the work. Usually most repositories in a batch
+belong on other nodes and need no work. A single write marks all of those as restored.
 """
 
 import asyncio
@@ -34,9 +36,12 @@ log = structlog.get_logger()
 
 
 class Restorer:
-    """Implements ``fencing.Backlog``: restores this node's repositories in the background and on demand."""
+    """Implements ``fencing.Backlog``: restores this node's repositories in the background and on
+    demand."""
 
-    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity) -> None:
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity
+    ) -> None:
         self._env = env
         self._storage = storage
         self._cluster = cluster
@@ -44,7 +49,8 @@ class Restorer:
         self._epochs = storage.journal.epochs
         self.left = self._epochs.unrestored
         self.sources: frozenset[NodeId] | None = None
-        """The nodes declared by an operator to have all the remaining data. ``None`` if no operator has named such nodes."""
+        """The nodes declared by an operator to have all the remaining data.
+        ``None`` if no operator has named such nodes."""
         self._tasks = Tasks()
         self._passes: asyncio.Task[None] | None = None
         self._urgent: dict[RepoId, asyncio.Task[None]] = {}
@@ -60,7 +66,10 @@ class Restorer:
         if self._obstacle and self._obstacle[0] in self.left:
             repository, reason = self._obstacle
             stuck = f" ({reason}), such as {reference_in(self._cluster.catalog.lists, repository)}"
-        return f"{len(self.left)} {'repository' if len(self.left) == 1 else 'repositories'} to be restored{stuck}"
+        return (
+            f"{len(self.left)} {'repository' if len(self.left) == 1 else 'repositories'} to "
+            f"be restored{stuck}"
+        )
 
     def enter(self) -> None:
         if self.left and (self._passes is None or self._passes.done()):
@@ -71,7 +80,11 @@ class Restorer:
         await self._tasks.end()
 
     def hasten(self, repository: RepoId) -> asyncio.Task[None] | None:
-        wanted = repository in self.left and repository not in self._urgent and not self._storage.fence.refusal
+        wanted = (
+            repository in self.left
+            and repository not in self._urgent
+            and not self._storage.fence.refusal
+        )
         if wanted and len(self._urgent) < URGENT_MAX:
             task = self._urgent[repository] = self._tasks.spawn(self._restore_now(repository))
             task.add_done_callback(lambda _: self._urgent.pop(repository))
@@ -93,21 +106,31 @@ class Restorer:
             if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s = RETRY.first_s
                 count = len(self.left)
-                self._storage.fence.lift()  # lets maintenance resolve in-doubt changes and fetch history and large files
+                # Lets maintenance resolve in-doubt changes and fetch history and large files.
+                self._storage.fence.lift()
             if not self.left:
                 break
-            log.info("still rejoining", reason=self.waits_for, repository=self._obstacle and self._obstacle[0])
+            log.info(
+                "still rejoining",
+                reason=self.waits_for,
+                repository=self._obstacle and self._obstacle[0],
+            )
             await asyncio.sleep(pause_s)
             pause_s = RETRY.after(pause_s)
         log.info("all repositories restored")
         try:
-            await self._storage.journal.integrity.erase_deleted()  # the restore may have brought back deleted small packs (K3)
+            # The restore may have brought back deleted small packs (K3).
+            await self._storage.journal.integrity.erase_deleted()
             await report_missing_packs(self._env.config, self._storage, self._cluster.nodes)
         except NodeError as error:
             log.debug("restored repositories are left to the scrub", error=str(error))
 
     def _page(self, after: str) -> Sequence[RepoId]:
-        limit = NAMED_MAX if self._storage.journal.levels.current.allows(Feature.LONG_SURVEYS) else RECORDS_PAGE
+        limit = (
+            NAMED_MAX
+            if self._storage.journal.levels.current.allows(Feature.LONG_SURVEYS)
+            else RECORDS_PAGE
+        )
         try:
             return self._epochs.unrestored_page(after, limit)
         except StorageError:
@@ -126,9 +149,18 @@ class Restorer:
                     await self._drop_unlisted(repository)
             await self._mark_all(unlisted & absent)
             verdicts = await survey(
-                self._env.config, self._storage.journal, self._cluster, self._epochs.epoch.incarnation, listed, self.sources
+                self._env.config,
+                self._storage.journal,
+                self._cluster,
+                self._epochs.epoch.incarnation,
+                listed,
+                self.sources,
             )
-            done = {each for each, verdict in verdicts.items() if each in absent and self._needs_no_write(verdict)}
+            done = {
+                each
+                for each, verdict in verdicts.items()
+                if each in absent and self._needs_no_write(verdict)
+            }
             await self._mark_all(done)
         except Exception as error:
             self._failed(repositories[0], error)
@@ -136,26 +168,39 @@ class Restorer:
         async with asyncio.TaskGroup() as group:
             for repository, verdict in verdicts.items():
                 if repository not in done:
-                    group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
+                    group.create_task(
+                        self._restore_once(repository, listed[repository], verdict, slots)
+                    )
 
     async def _first_voters(self, repositories: Sequence[RepoId]) -> dict[RepoId, VoterSet | None]:
-        """Batch version of ``Catalog.first_voters``. If any repositories seem unlisted, refreshes the catalog only once."""
+        """Batch version of ``Catalog.first_voters``.
+        If any repositories seem unlisted, refreshes the catalog only once."""
         catalog = self._cluster.catalog
-        if not catalog.complete or not all(map(catalog.get, repositories)):  # a disk rollback may have left the catalog stale
+        # A disk rollback may have left the catalog stale.
+        if not catalog.complete or not all(map(catalog.get, repositories)):
             await catalog.refresh()
         unlisted = None if catalog.complete else catalog.founders
-        return {each: listing.voters if (listing := catalog.get(each)) else unlisted for each in repositories}
+        return {
+            each: listing.voters if (listing := catalog.get(each)) else unlisted
+            for each in repositories
+        }
 
     def _needs_no_write(self, verdict: Restore | Wait) -> bool:
-        """Whether a repository that has no journal row can be skipped. After an operator has accepted a loss, a voter never
-        skips the repository, because the local folder may contain the only copy of some pushes and must be backed up (K4)."""
+        """Whether a repository that has no journal row can be skipped. After an operator has
+        accepted a loss, a voter never skips the repository, because the local folder may contain
+        the only copy of some pushes and must be backed up (K4)."""
         if isinstance(verdict, Wait) or verdict.voters.number:
             return False
-        blank = verdict.committed == ORIGIN and verdict.promised == NO_BALLOT and verdict.accepted is None
+        blank = (
+            verdict.committed == ORIGIN
+            and verdict.promised == NO_BALLOT
+            and verdict.accepted is None
+        )
         return (blank and self.sources is None) or self._env.config.me not in verdict.voters.nodes
 
     async def _mark_all(self, repositories: Collection[RepoId]) -> None:
-        """Marks the repositories as restored, except any that are currently being restored on demand."""
+        """Marks the repositories as restored, except any that are currently being restored on
+        demand."""
         free = [each for each in repositories if each not in self._active]
         if free:
             self._active |= dict.fromkeys(free, saved := asyncio.Event())
@@ -167,17 +212,22 @@ class Restorer:
                 saved.set()
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
-        """Drops an unlisted key, which is usually a name rather than an ID. Any local copy is left over from lost history."""
+        """Drops an unlisted key, which is usually a name rather than an ID. Any local copy is left
+        over from lost history."""
         founders = self._cluster.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
-            await Restoring(self._env, self._storage, self._cluster, self._activity, nothing, founders).discard(
-                "the list of repositories does not have it"
-            )
+            await Restoring(
+                self._env, self._storage, self._cluster, self._activity, nothing, founders
+            ).discard("the list of repositories does not have it")
         await self._epochs.mark_restored(repository)
 
     async def _restore_once(
-        self, repository: RepoId, first_voters: VoterSet, verdict: Restore | Wait, slots: asyncio.Semaphore
+        self,
+        repository: RepoId,
+        first_voters: VoterSet,
+        verdict: Restore | Wait,
+        slots: asyncio.Semaphore,
     ) -> None:
         async with slots:
             if repository in self._active:
@@ -195,32 +245,48 @@ class Restorer:
                 finally:
                     self._active.pop(repository).set()
 
-    async def _restore(self, repository: RepoId, first_voters: VoterSet, verdict: Restore | Wait) -> str:
+    async def _restore(
+        self, repository: RepoId, first_voters: VoterSet, verdict: Restore | Wait
+    ) -> str:
         """Returns why the restore failed, or an empty string."""
         if isinstance(verdict, Wait):
             return await self._unless_abandoned(repository, verdict.reason)
-        if self._env.config.me in verdict.voters.nodes or await self._has_copy(repository, first_voters):
+        if self._env.config.me in verdict.voters.nodes or await self._has_copy(
+            repository, first_voters
+        ):
             for name in await self._storage.store.cleanup.namesakes(repository):
                 await self._storage.store.cleanup.tidy(name, at_start=False)
             problem = await Restoring(
-                self._env, self._storage, self._cluster, self._activity, verdict, first_voters, lossy=self.sources is not None
+                self._env,
+                self._storage,
+                self._cluster,
+                self._activity,
+                verdict,
+                first_voters,
+                lossy=self.sources is not None,
             ).restore()
             return problem and await self._unless_abandoned(repository, problem)
-        if verdict.voters.number:  # this node may be a former voter, so record that the repository has moved (P7)
+        # This node may be a former voter, so record that the repository has moved (P7).
+        if verdict.voters.number:
             await self._storage.journal.depart(repository, Moved(verdict.committed, verdict.voters))
         return ""
 
     async def _unless_abandoned(self, repository: RepoId, problem: str) -> str:
-        """Returns ``problem``, or "" if an operator has abandoned the repository. Its history may then be lost on all nodes."""
+        """Returns ``problem``, or "" if an operator has abandoned the repository.
+        Its history may then be lost on all nodes."""
         catalog = self._cluster.catalog
         if catalog.is_abandoned(repository):
-            await catalog.refresh()  # check again, because a recovery briefly lists the repository's new ID as abandoned
+            # Check again, because a recovery briefly lists the repository's new ID as abandoned.
+            await catalog.refresh()
         return "" if catalog.is_abandoned(repository) else problem
 
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
-        """Whether a copy remains from an old disk. A former voter updates such a copy, and deletes it later (P13)."""
+        """Whether a copy remains from an old disk.
+        A former voter updates such a copy, and deletes it later (P13)."""
         try:
-            return (await self._storage.journal.load(repository, first_voters)).record.committed.version > 0
+            return (
+                await self._storage.journal.load(repository, first_voters)
+            ).record.committed.version > 0
         except JournalDamaged:
             return True
 

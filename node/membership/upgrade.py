@@ -1,4 +1,5 @@
-"""Moves this node through the stages of an upgrade (``protocol/levels.py``), and starts an upgrade on request."""
+"""Moves this node through the stages of an upgrade (``protocol/levels.py``), and starts an upgrade
+on request."""
 
 import asyncio
 from dataclasses import dataclass, replace
@@ -52,7 +53,8 @@ class UpgradeState:
 
 
 class Upgrade:
-    """Tracks the peers' levels, and advances this node's own levels. It also implements ``gitquorum upgrade``."""
+    """Tracks the peers' levels, and advances this node's own levels.
+    It also implements ``gitquorum upgrade``."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView) -> None:
         self._env = env
@@ -63,7 +65,9 @@ class Upgrade:
         self._reported = asyncio.Event()
 
     def on_nodes_changed(self) -> None:
-        self._reports = {peer: self._reports.get(peer, UNAWARE) for peer in self._cluster.nodes.others}
+        self._reports = {
+            peer: self._reports.get(peer, UNAWARE) for peer in self._cluster.nodes.others
+        }
         self._reported.set()
 
     def observe(self, peer: NodeId, levels: Levels) -> None:
@@ -85,8 +89,9 @@ class Upgrade:
                 await self._reported.wait()
 
     async def found(self, *, first: bool) -> None:
-        """Sets a founding member's level. If ``first`` is true, all journals are empty, and the cluster starts at the highest
-        level that every member's software supports. Otherwise the cluster keeps its existing level."""
+        """Sets a founding member's level. If ``first`` is true, all journals are empty, and the
+        cluster starts at the highest level that every member's software supports. Otherwise the
+        cluster keeps its existing level."""
         own = self._store.current
         level = common([own, *self._reports.values()])
         await self._advance(own.merged(Levels(level, level, level, level)) if first else own)
@@ -99,13 +104,19 @@ class Upgrade:
         return UpgradeState(own, tuple(sorted((me, *peers), key=lambda member: member.node)))
 
     async def finalize(self, level: int) -> UpgradeState:
-        """Raises the cluster to ``level``, and waits a few seconds for the upgrade to finish. If the upgrade takes longer, the
-        nodes finish it by themselves. The call is safe to repeat. Raises ``UpgradeRefused`` or ``StorageError``."""
+        """Raises the cluster to ``level``, and waits a few seconds for the upgrade to finish. If
+        the upgrade takes longer, the nodes finish it by themselves. The call is safe to repeat.
+        Raises ``UpgradeRefused`` or ``StorageError``."""
         if level > HIGHEST:
-            raise UpgradeRefused(f"{self._env.config.me} runs version {VERSION}, which supports only levels up to {HIGHEST}")
+            raise UpgradeRefused(
+                f"{self._env.config.me} runs version {VERSION}, "
+                f"which supports only levels up to {HIGHEST}"
+            )
         state = await self.survey()
         if level > state.own.prepared:
-            obstacles = [f"{member.node}: {member.obstacle}" for member in state.members if member.obstacle]
+            obstacles = [
+                f"{member.node}: {member.obstacle}" for member in state.members if member.obstacle
+            ]
             if obstacles:
                 raise UpgradeRefused("; ".join(obstacles))
             await self._advance(replace(state.own, prepared=level))
@@ -123,7 +134,11 @@ class Upgrade:
         try:
             pong = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
         except TransportError as error:
-            obstacle = "its version is too old: upgrade it" if error.wrong_version else f"no answer ({error})"
+            obstacle = (
+                "its version is too old: upgrade it"
+                if error.wrong_version
+                else f"no answer ({error})"
+            )
             return MemberLevels(peer, "", None, obstacle)
         self.observe(peer, pong.levels)
         obstacle = ""
@@ -138,6 +153,9 @@ class Upgrade:
         if wanted == self._store.current:
             return
         await self._store.raise_to(wanted)
-        log.info("level changed", levels=f"prepared {wanted.prepared}, sending {wanted.sending}, active {wanted.active}")
+        log.info(
+            "level changed",
+            levels=f"prepared {wanted.prepared}, sending {wanted.sending}, active {wanted.active}",
+        )
         for peer in self._reports:
             self._cluster.peers.doubt(peer)  # sends the next heartbeat now

@@ -1,10 +1,12 @@
 """Vouchers let a node prove its membership to a peer that has forgotten the node (I6).
 
-If a founder is restored from a backup taken before other nodes joined, it refuses their heartbeats and would serve alone.
-However, it can still verify its own signature. Each node therefore signs a voucher for every member missing from its
-``members`` setting. That member presents the voucher whenever the signer stops answering its heartbeats.
+If a founder is restored from a backup taken before other nodes joined, it refuses their heartbeats
+and would serve alone. However, it can still verify its own signature. Each node therefore signs a
+voucher for every member missing from its ``members`` setting. That member presents the voucher
+whenever the signer stops answering its heartbeats.
 
-Vouchers hold no secret. They are sent without envelopes or mutual TLS, because the signer has forgotten the member's key.
+Vouchers hold no secret. They are sent without envelopes or mutual TLS, because the signer has
+forgotten the member's key.
 """
 
 import asyncio
@@ -26,22 +28,29 @@ FORGOTTEN = "it has signed a growth of the cluster that its data does not show"
 
 
 class Voucher(msgspec.Struct, frozen=True):
-    """States that ``node`` belongs to the cluster of these ``founders``. The recipient replies with a voucher of its own."""
+    """States that ``node`` belongs to the cluster of these ``founders``.
+    The recipient replies with a voucher of its own."""
 
     founders: Founders
     node: NodeId
     url: str = ""
     public_keys: tuple[str, ...] = ()
     joining_in: int = 0
-    """The version of the node list when the voucher was issued, if ``node`` was still joining. A cancelled join leaves no
-    trace, so the voucher proves a rollback only if the issuer's list is now older than this version."""
+    """The version of the node list when the voucher was issued, if ``node`` was still joining. A
+    cancelled join leaves no trace, so the voucher proves a rollback only if the issuer's list is
+    now older than this version."""
 
 
 class Vouchers:
-    """Signs, presents and checks vouchers. ``rolled_back`` must fence this node and return whether the rejoin flag is saved."""
+    """Signs, presents and checks vouchers.
+    ``rolled_back`` must fence this node and return whether the rejoin flag is saved."""
 
     def __init__(
-        self, env: Environment, cluster: ClusterView, rolled_back: Callable[[str], Awaitable[bool]], show: ShowVoucher | None
+        self,
+        env: Environment,
+        cluster: ClusterView,
+        rolled_back: Callable[[str], Awaitable[bool]],
+        show: ShowVoucher | None,
     ) -> None:
         self._env = env
         self._cluster = cluster
@@ -51,22 +60,30 @@ class Vouchers:
         self._signed: dict[NodeId, tuple[Voucher, bytes]] = {}
 
     def issue(self, peer: NodeId) -> bytes | Unset:
-        """Returns a voucher for the heartbeat reply. A peer needs one only if a disk rollback could make this node forget it.
+        """Returns a voucher for the heartbeat reply. A peer needs one only if a disk rollback could
+        make this node forget it.
 
-        A joining node gets a voucher too, so that the voucher is in place before the node becomes active.
+        A joining node gets a voucher too, so that the voucher is in place before the node becomes
+        active.
         """
         nodes = self._cluster.nodes
         founders = nodes.current.founders
-        # A founder can also forget a peer that was added to ``members`` later, because settings can be rolled back too.
-        remembered = nodes.configured(peer) and (peer in founders or self._env.config.me not in founders)
+        # A founder can also forget a peer that was added to ``members`` later, because settings can
+        # be rolled back too.
+        remembered = nodes.configured(peer) and (
+            peer in founders or self._env.config.me not in founders
+        )
         if remembered or nodes.state(peer) in (None, "removed") or not self._identity.founders:
             return UNSET
         record = nodes.records[peer]
         joining_in = nodes.version if nodes.state(peer) == "joining" else 0
-        return self._seal(Voucher(self._identity.founders, peer, record.url, record.public_keys, joining_in))
+        return self._seal(
+            Voucher(self._identity.founders, peer, record.url, record.public_keys, joining_in)
+        )
 
     async def check(self, sealed: bytes) -> bytes | None:
-        """Handles a voucher from an unauthenticated sender. Returns ``None`` unless this node signed the voucher."""
+        """Handles a voucher from an unauthenticated sender.
+        Returns ``None`` unless this node signed the voucher."""
         me = self._env.config.me
         voucher = self._open(me, sealed)
         if voucher is None or voucher.node == me:
@@ -81,7 +98,8 @@ class Vouchers:
         return self._seal(Voucher(self._identity.founders, me))
 
     async def run(self) -> None:
-        """Presents a stored voucher to each issuer that stops answering heartbeats. Also retries saving the identity."""
+        """Presents a stored voucher to each issuer that stops answering heartbeats.
+        Also retries saving the identity."""
         while self._show is not None:
             while not (self._identity.vouchers or self._identity.problem):
                 self._identity.changed.clear()
@@ -89,9 +107,16 @@ class Vouchers:
             await asyncio.sleep(self._env.config.heartbeat_s)
             if self._identity.problem:
                 await self._identity.save()
-            if self._identity.vouchers and self._cluster.nodes.state(self._env.config.me) != "joining":
-                unheard = self._cluster.peers.others.difference(self._cluster.peers.heartbeats.heard)
-                await asyncio.gather(*map(self._remind, sorted(unheard.intersection(self._identity.vouchers))))
+            if (
+                self._identity.vouchers
+                and self._cluster.nodes.state(self._env.config.me) != "joining"
+            ):
+                unheard = self._cluster.peers.others.difference(
+                    self._cluster.peers.heartbeats.heard
+                )
+                await asyncio.gather(
+                    *map(self._remind, sorted(unheard.intersection(self._identity.vouchers)))
+                )
 
     async def _remind(self, peer: NodeId) -> None:
         assert self._show is not None
@@ -106,7 +131,10 @@ class Vouchers:
     def _seal(self, voucher: Voucher) -> bytes:
         if voucher.node not in self._signed or self._signed[voucher.node][0] != voucher:
             content = msgspec.json.encode(voucher)
-            self._signed[voucher.node] = voucher, self._env.signer.sign(self._statement(content)) + content
+            self._signed[voucher.node] = (
+                voucher,
+                self._env.signer.sign(self._statement(content)) + content,
+            )
         return self._signed[voucher.node][1]
 
     def _open(self, issuer: NodeId, sealed: bytes) -> Voucher | None:

@@ -11,40 +11,76 @@ from node.crypto.hook_keys import successor_of
 from node.crypto.invitations import Welcome
 
 OWN = {
-    *("node_id", "members", "host", "port", "ssh_host", "public_url", "public_ssh", "fault_points", "replicas"),
-    *("data_dir", "private_key", "hook_key", "ssh_host_keys", "tls_certificate", "tls_key", "amqp_ca"),
+    *(
+        "node_id",
+        "members",
+        "host",
+        "port",
+        "ssh_host",
+        "public_url",
+        "public_ssh",
+        "fault_points",
+        "replicas",
+    ),
+    *(
+        "data_dir",
+        "private_key",
+        "hook_key",
+        "ssh_host_keys",
+        "tls_certificate",
+        "tls_key",
+        "amqp_ca",
+    ),
 }
-"""Settings that a new node does not inherit. All others are copied, so that every node enforces the same limits and hooks."""
+"""Settings that a new node does not inherit.
+All others are copied, so that every node enforces the same limits and hooks."""
 
 
 def welcome(config: Config, members: Iterable[Member]) -> Welcome:
-    """Collects the settings and key files for a new node from disk. Raises ``OSError`` and ``KeyRefused``."""
-    settings: dict[str, Any] = config.model_dump(mode="json", exclude=OWN, exclude_defaults=True, exclude_none=True)
+    """Collects the settings and key files for a new node from disk.
+    Raises ``OSError`` and ``KeyRefused``."""
+    settings: dict[str, Any] = config.model_dump(
+        mode="json", exclude=OWN, exclude_defaults=True, exclude_none=True
+    )
     settings |= {"cluster": config.cluster, "access": config.access}
-    if config.public_url and urlsplit(config.public_url).hostname in config.host_names:  # it names the whole cluster
+    # It names the whole cluster.
+    if config.public_url and urlsplit(config.public_url).hostname in config.host_names:
         settings["public_url"] = config.public_url
     settings["members"] = [each.model_dump(mode="json", exclude_defaults=True) for each in members]
-    paths = {"hook.key": config.hook_key, "hook.key.next": successor_of(config.hook_key), "ssh.key": config.ssh_host_keys}
+    paths = {
+        "hook.key": config.hook_key,
+        "hook.key.next": successor_of(config.hook_key),
+        "ssh.key": config.ssh_host_keys,
+    }
     if config.tls_certificate is not None:
         settings |= {"tls_certificate": "cert.pem", "tls_key": "tls.pem"}
         authority = config.tls_certificate.with_name("ca.pem")
-        if authority.exists() and issued_by_cluster(authority.read_bytes()):  # an operator's own CA key is never shared
+        # An operator's own CA key is never shared.
+        if authority.exists() and issued_by_cluster(authority.read_bytes()):
             paths |= {name: config.tls_certificate.with_name(name) for name in ("ca.pem", "ca.key")}
     if config.amqp_url:
-        settings["amqp_url"] = ",".join(_shareable(url.strip(), config.me) for url in config.amqp_url.split(","))
+        settings["amqp_url"] = ",".join(
+            _shareable(url.strip(), config.me) for url in config.amqp_url.split(",")
+        )
     files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
     if config.amqp_ca is not None:
         settings["amqp_ca"], files[BROKER_CA] = BROKER_CA, broker_ca(config.amqp_ca)
-    return Welcome(settings, files, bool(config.tls_certificate and not issued_by_cluster(config.tls_certificate.read_bytes())))
+    return Welcome(
+        settings,
+        files,
+        bool(config.tls_certificate and not issued_by_cluster(config.tls_certificate.read_bytes())),
+    )
 
 
 def shares_host(url: str, others: Iterable[str]) -> bool:
-    """Whether another node runs on the same host. A new node then cannot inherit the ports for SSH and metrics."""
+    """Whether another node runs on the same host.
+    A new node then cannot inherit the ports for SSH and metrics."""
     return any(urlsplit(each).hostname == urlsplit(url).hostname for each in others)
 
 
 def _shareable(url: str, me: str) -> str:
-    """Replaces the broker credentials with a placeholder if the broker account is specific to this node."""
+    """Replaces the broker credentials with a placeholder if the broker account is specific to this
+    node."""
     parts = urlsplit(url)
     if unquote(parts.username or "") != me:
         return url

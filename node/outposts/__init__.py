@@ -1,1 +1,2 @@
-"""Outposts (repositories that accept a region's pushes), and the job that reconciles each outpost with its home repository."""
+"""Outposts (repositories that accept a region's pushes), and the job that reconciles each outpost
+with its home repository."""

@@ -10,7 +10,8 @@ from node.ports.objects import ObjectStore
 from node.protocol.model.ids import Oid, RefName
 
 FACTS_MAX = 8192
-"""The size of the ancestry cache. The cache must fit the results for one page of refs, with up to three results per ref."""
+"""The size of the ancestry cache.
+The cache must fit the results for one page of refs, with up to three results per ref."""
 YIELD_EVERY = 1000
 
 
@@ -23,7 +24,8 @@ class Verdicts:
         self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
 
     def contains(self, commit: Oid, ancestor: Oid) -> bool:
-        """Returns a cached ancestry result. Valid only for the refs returned by the latest ``select`` call."""
+        """Returns a cached ancestry result.
+        Valid only for the refs returned by the latest ``select`` call."""
         try:
             self._facts.move_to_end((commit, ancestor))
         except KeyError:
@@ -31,18 +33,27 @@ class Verdicts:
         return self._facts[commit, ancestor]
 
     async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
-        """Returns the verdict, or ``None`` if the outpost must keep its value. Caches the ref's ancestry for ``contains``."""
+        """Returns the verdict, or ``None`` if the outpost must keep its value.
+        Caches the ref's ancestry for ``contains``."""
         values = ends.values(ref)
         while True:
             try:
                 verdict = compare(values, self.contains)
-                return None if verdict is Verdict.FOLLOW and ends.holds(values, self.contains) else verdict
+                return (
+                    None
+                    if verdict is Verdict.FOLLOW and ends.holds(values, self.contains)
+                    else verdict
+                )
             except _NotCached as missing:
                 await self._carrier.write_out(ends.home, ends.outpost)
                 reader = self._store.reader
-                self._facts[missing.pair] = await reader.contains(ends.home.name, ends.outpost.name, *missing.pair)
+                self._facts[missing.pair] = await reader.contains(
+                    ends.home.name, ends.outpost.name, *missing.pair
+                )
 
-    async def select(self, ends: Ends, refs: Iterable[RefName], limit: int, *wanted: Verdict) -> list[RefName]:
+    async def select(
+        self, ends: Ends, refs: Iterable[RefName], limit: int, *wanted: Verdict
+    ) -> list[RefName]:
         """Returns up to ``limit`` of the refs that have one of the ``wanted`` verdicts."""
         page: list[RefName] = []
         for count, ref in enumerate(refs, 1):

@@ -1,4 +1,5 @@
-"""Checks the authors of ref updates at an outpost against the home repository's current access rights and rules (H6)."""
+"""Checks the authors of ref updates at an outpost against the home repository's current access
+rights and rules (H6)."""
 
 from collections.abc import Mapping, Sequence
 
@@ -17,9 +18,12 @@ from node.service.write.revalidation import Revalidation
 
 
 class Authors:
-    """Checks that everyone who moved a ref at the outpost is allowed to make the resulting update in the home repository."""
+    """Checks that everyone who moved a ref at the outpost is allowed to make the resulting update
+    in the home repository."""
 
-    def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
+    def __init__(
+        self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials
+    ) -> None:
         self.refusals: Refusals = {}
         self._access = access
         self._protector = protector
@@ -29,8 +33,10 @@ class Authors:
         self._allowed: set[RefUpdate] = set()
 
     async def admit(self, moves: Mapping[RefName, Move]) -> None:
-        """Refuses each ref that was moved by an author without write access. Raises ``AccessRefused`` if rights are unknown."""
-        if not self._access.state.lists.is_live(self._home.key):  # grants and branch protection do not apply in the trash
+        """Refuses each ref that was moved by an author without write access.
+        Raises ``AccessRefused`` if rights are unknown."""
+        # Grants and branch protection do not apply in the trash.
+        if not self._access.state.lists.is_live(self._home.key):
             self.refusals |= dict.fromkeys(moves, "the repository is in the trash")
             return
         admitted: dict[Admission, list[RefName]] = {}
@@ -47,30 +53,41 @@ class Authors:
                 self._moved_by.setdefault(decision.who, set()).update(refs)
 
     async def _decide(self, admission: Admission) -> Decision:
-        """Checks one author's access. Retries once if the token is unknown, since it may just have expired and been removed."""
+        """Checks one author's access.
+        Retries once if the token is unknown, since it may just have expired and been removed."""
         credential = await self._credentials.of(admission)
         decision = await self._access.decide(credential, Right.WRITE, self._home.key)
         if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:
-            return await self._access.decide(await self._credentials.of(admission), Right.WRITE, self._home.key)
+            return await self._access.decide(
+                await self._credentials.of(admission), Right.WRITE, self._home.key
+            )
         return decision
 
     async def check(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        """Applies branch protection and the ``pre_receive`` hook. If the hook refuses the push, reruns the hook per ref."""
+        """Applies branch protection and the ``pre_receive`` hook.
+        If the hook refuses the push, reruns the hook per ref."""
         head = None
         refusals = Refusals()
         moves = [
-            each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))
+            each
+            for each in updates
+            if each not in self._allowed
+            and (each.deletes or not each.ref.startswith(NODE_PREFIXES))
         ]
         for who, refs in self._moved_by.items():
             own = [each for each in moves if each.ref in refs]
-            batches = [own[first : first + REWINDS_MAX] for first in range(0, len(own), REWINDS_MAX)]
+            batches = [
+                own[first : first + REWINDS_MAX] for first in range(0, len(own), REWINDS_MAX)
+            ]
             while batches:
                 batch = [each for each in batches.pop() if each.ref not in refusals]
                 if not batch:
                     continue
-                verdict = await self._protector.judge(self._home, who, lambda _: None, batch, quarantine, revalidation)
+                verdict = await self._protector.judge(
+                    self._home, who, lambda _: None, batch, quarantine, revalidation
+                )
                 head = verdict.head
                 if len(batch) > 1:
                     batches += ([each] for each in batch if each.ref in verdict.refusals)

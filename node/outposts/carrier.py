@@ -1,9 +1,12 @@
-"""Copies refs, with their objects and large files, between two repositories on this node. Writes use ordinary changes.
+"""Copies refs, with their objects and large files, between two repositories on this node. Writes
+use ordinary changes.
 
-This node need not be a voter of the target. If it is not, a voter coordinates the change (P15). Methods raise ``NodeError``.
+This node need not be a voter of the target. If it is not, a voter coordinates the change (P15).
+Methods raise ``NodeError``.
 
-A large backlog is sent in pieces, oldest commits first. A piece moves no ref, but the target retains its objects (K3). After an
-interruption, the commits that the target already has are not sent again.
+A large backlog is sent in pieces, oldest commits first. A piece moves no ref, but the target
+retains its objects (K3). After an interruption, the commits that the target already has are not
+sent again.
 """
 
 import asyncio
@@ -53,11 +56,19 @@ log = structlog.get_logger()
 
 
 class _CarryingPusher(Pusher):
-    """Applies the caller's check, and then copies the push's large files, so that no pointer lacks its file (H9)."""
+    """Applies the caller's check, and then copies the push's large files, so that no pointer lacks
+    its file (H9)."""
 
     may_lack_files = True
 
-    def __init__(self, carrier: "Carrier", source: Register, target: Register, actor: str, check: Check | None) -> None:
+    def __init__(
+        self,
+        carrier: "Carrier",
+        source: Register,
+        target: Register,
+        actor: str,
+        check: Check | None,
+    ) -> None:
         super().__init__(actor, always)
         self._carrier = carrier
         self._source = source
@@ -71,8 +82,11 @@ class _CarryingPusher(Pusher):
         files = self._source.files
         if files and not verdict.refusals:
             named = set((await quarantine.pointers()).values())
-            await self._carrier.upload([files[name].file for name in named if name in files], self._target)
-            # If the source has all files, the pointers are still checked: a file may be dropped before the push commits (L4).
+            await self._carrier.upload(
+                [files[name].file for name in named if name in files], self._target
+            )
+            # If the source has all files, the pointers are still checked: a file may be dropped
+            # before the push commits (L4).
             self.may_lack_files = not all(name in files for name in named)
         return verdict
 
@@ -101,33 +115,50 @@ class Carrier:
         self._pushes = pushes
 
     async def push(
-        self, push: Push, source: Register, target: Register, actor: str = SYSTEM, check: Check | None = None
+        self,
+        push: Push,
+        source: Register,
+        target: Register,
+        actor: str = SYSTEM,
+        check: Check | None = None,
     ) -> Outcome:
-        """Pushes from ``source`` to ``target``. Quotas and ``pack_bytes_max`` do not apply, because the data comes from client
-        pushes that were already acknowledged."""
+        """Pushes from ``source`` to ``target``. Quotas and ``pack_bytes_max`` do not apply, because
+        the data comes from client pushes that were already acknowledged."""
         tips, known = await asyncio.to_thread(_lacking, push, source, target)
         if tips and source.pack_bytes > repack.PIECE_BYTES:
             known |= await self._send_pieces(source, target, tips, known)
-        return await self._run(push, self._pack(push, source, target, tips, known), source, target, actor, check)
+        return await self._run(
+            push, self._pack(push, source, target, tips, known), source, target, actor, check
+        )
 
-    async def _send_pieces(self, source: Register, target: Register, tips: set[Oid], known: set[Oid]) -> set[Oid]:
-        """Sends commits in pieces until the rest fits into one piece. Returns the commits that the target now has in full."""
+    async def _send_pieces(
+        self, source: Register, target: Register, tips: set[Oid], known: set[Oid]
+    ) -> set[Oid]:
+        """Sends commits in pieces until the rest fits into one piece.
+        Returns the commits that the target now has in full."""
         held = set[Oid]()
         repacker = self._store.repacker
         no_refs = Push(())
         await self.write_out(source, target)
         while repacker:
-            piece = await repacker.next_piece(source.name, target.name, tips, known | held, repack.PIECE_BYTES)
+            piece = await repacker.next_piece(
+                source.name, target.name, tips, known | held, repack.PIECE_BYTES
+            )
             held |= piece.held
             if piece.commit is None:
                 break
             pack = self._pack(no_refs, source, target, {piece.commit}, known | held)
             outcome = await self._run(no_refs, pack, source, target, SYSTEM, None, piece.commit)
             _require(outcome)
-            log.info("backlog piece sent", repository=target.repository, bytes_before=piece.left_bytes)
+            log.info(
+                "backlog piece sent", repository=target.repository, bytes_before=piece.left_bytes
+            )
             held.add(piece.commit)
-            if outcome.position:  # this node validates the next piece against its own copy of the target
-                await (await self._replicas.get(target.repository)).wait_applied(outcome.position.version, HEAL_S)
+            # This node validates the next piece against its own copy of the target.
+            if outcome.position:
+                await (await self._replicas.get(target.repository)).wait_applied(
+                    outcome.position.version, HEAL_S
+                )
         return held
 
     async def _run(
@@ -144,43 +175,63 @@ class Carrier:
         async with aclosing(pack):
             name = RepositoryName.parse(target.repository)
             size = sum(each.pack.size_bytes for each in source.packs.values())
-            request = PushRequest(name, commands, pack, atomic=True, stores=stores, source_bytes=size)
-            return await self._pushes.run(request, _CarryingPusher(self, source, target, actor, check))
+            request = PushRequest(
+                name, commands, pack, atomic=True, stores=stores, source_bytes=size
+            )
+            return await self._pushes.run(
+                request, _CarryingPusher(self, source, target, actor, check)
+            )
 
     async def _pack(
         self, push: Push, source: Register, target: Register, tips: set[Oid], known: set[Oid]
     ) -> AsyncGenerator[bytes, None]:
         if not tips:
-            yield packed([push.receipt.content], push.receipt.object_format)[0] if push.receipt else EMPTY_PACK
+            yield (
+                packed([push.receipt.content], push.receipt.object_format)[0]
+                if push.receipt
+                else EMPTY_PACK
+            )
             return
         await self.write_out(source, target)
         pack = self._store.reader.pack_between(source.name, target.name, tips, known)
         async with (
             aclosing(pack),
-            aclosing(with_blob(pack, push.receipt.content, source.object_format) if push.receipt else pack) as pieces,
+            aclosing(
+                with_blob(pack, push.receipt.content, source.object_format)
+                if push.receipt
+                else pack
+            ) as pieces,
         ):
             async for piece in pieces:
                 yield piece
 
     async def write_out(self, *registers: Register) -> None:
-        """Waits until the registers' objects are on disk, because git is about to read them (F2)."""
+        """Waits until the registers' objects are on disk, because git is about to read them
+        (F2)."""
         for register in registers:
             replica = await self._replicas.get(register.repository)
             if not await replica.write_out(register.position.version, HEAL_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
     async def share_packs(self, source: Register, target: Register) -> None:
-        """Links the source's packs into the target, as a fork does, so that a new outpost needs no transfer or extra space."""
+        """Links the source's packs into the target, as a fork does, so that a new outpost needs no
+        transfer or extra space."""
         packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
         await self.write_out(source)
         own = (await self._replicas.get(target.repository)).packs
-        problem = await own.stage(await own.link(packs, source.repository), (), source=source.repository)
-        problem = problem or await self._distributor.on_peers(target, packs, lambda _: None, parent=source.repository)
+        problem = await own.stage(
+            await own.link(packs, source.repository), (), source=source.repository
+        )
+        problem = problem or await self._distributor.on_peers(
+            target, packs, lambda _: None, parent=source.repository
+        )
         if problem:
             raise ReadUnavailable(problem)
-        await self.change(ChangeKind.UPDATE, target, packs=packs, marked=target.marked, dropped=target.dropped)
+        await self.change(
+            ChangeKind.UPDATE, target, packs=packs, marked=target.marked, dropped=target.dropped
+        )
 
     async def upload(self, files: Collection[LargeFile], target: Register) -> None:
         """Uploads the given large files, skipping any that the target already has (H9)."""
@@ -189,13 +240,19 @@ class Carrier:
         for first in range(0, len(lacking), FILES_PER_CHANGE):
             batch = tuple(lacking[first : first + FILES_PER_CHANGE])
             for at in range(0, len(batch), FILES_AT_ONCE):
-                staging = (self._stage(file, target) for file in batch[at : at + FILES_AT_ONCE] if not file.upload)
+                staging = (
+                    self._stage(file, target)
+                    for file in batch[at : at + FILES_AT_ONCE]
+                    if not file.upload
+                )
                 for error in filter(None, await asyncio.gather(*staging, return_exceptions=True)):
                     raise error
             await self.change(ChangeKind.UPLOAD, target, lfs=LfsUpdate(adds=batch))
 
     async def _stage(self, file: LargeFile, target: Register) -> None:
-        if target.voters.others(self._env.config.me) or await self._store.files.lacking([file], durably=True):
+        if target.voters.others(self._env.config.me) or await self._store.files.lacking(
+            [file], durably=True
+        ):
             async with aclosing(as_bytes(self._files.read(file, 0))) as pieces:
                 await self._relays.on_quorum(target, file, self._env.entropy.txn_id(), pieces)
 
@@ -205,17 +262,26 @@ class Carrier:
     async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:
         """Commits a change that updates no refs, with this node as its author."""
         name = RepositoryName.parse(target.repository)
-        request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms(), **parts)
+        request = Request(
+            self._env.entropy.txn_id(),
+            SYSTEM,
+            self._env.config.me,
+            self._env.clock.wall_ms(),
+            **parts,
+        )
         alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0
         _require(
             await self._writes.submit(
-                WriteRequest(kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version)
+                WriteRequest(
+                    kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version
+                )
             )
         )
 
 
 def _lacking(push: Push, source: Register, target: Register) -> tuple[set[Oid], set[Oid]]:
-    """Returns two sets: the pushed ref values whose objects the target may lack, and the target's current ref values."""
+    """Returns two sets: the pushed ref values whose objects the target may lack, and the target's
+    current ref values."""
     if all(name in target.packs for name in source.packs):
         return set(), set()
     known = {ref.oid for ref in target.refs.values()}

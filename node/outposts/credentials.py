@@ -1,7 +1,8 @@
-"""Finds the current status of a credential that was used to push to an outpost (H6). Reads ``gitquorum/access`` history.
+"""Finds the current status of a credential that was used to push to an outpost (H6). Reads
+``gitquorum/access`` history.
 
-The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which case applies after each
-change to the holder's record. Methods raise ``NodeError``.
+The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which
+case applies after each change to the holder's record. Methods raise ``NodeError``.
 """
 
 from collections.abc import AsyncGenerator
@@ -11,7 +12,15 @@ from typing import NamedTuple
 
 from node.access.log import Touched, touched_by, with_entries
 from node.access.parts import excerpt
-from node.access.records import ACCESS_REPOSITORY, Record, RecordRefused, Removed, decode, name_of, tag_of
+from node.access.records import (
+    ACCESS_REPOSITORY,
+    Record,
+    RecordRefused,
+    Removed,
+    decode,
+    name_of,
+    tag_of,
+)
 from node.access.rules import Credential
 from node.access.state import AccessState
 from node.access.succession import Held, expired, held, is_untouched, keeps_part, successor
@@ -35,7 +44,13 @@ class _RecordChange(NamedTuple):
 
 class Credentials:
     def __init__(
-        self, config: Config, journal: Journal, peers: Peers, replicas: Replicas, access: Access, home: RepoId
+        self,
+        config: Config,
+        journal: Journal,
+        peers: Peers,
+        replicas: Replicas,
+        access: Access,
+        home: RepoId,
     ) -> None:
         self._config = config
         self._journal = journal
@@ -45,13 +60,16 @@ class Credentials:
         self._home = home
 
     async def of(self, admission: Admission) -> Credential:
-        """Returns the push's credential for ``rules.decide``. If history lacks its label, returns the current credential."""
+        """Returns the push's credential for ``rules.decide``.
+        If history lacks its label, returns the current credential."""
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
         state = self._access.state
         # The tokens of other repositories are ignored.
-        holder = state.lists.subject(self._home) if "/" in recorded else state.present_owner(recorded)
+        holder = (
+            state.lists.subject(self._home) if "/" in recorded else state.present_owner(recorded)
+        )
         credential: Held | None = None
         async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
             async for before, after, at in changes:
@@ -72,12 +90,22 @@ class Credentials:
                     return Credential(flaw=f"{admission.actor} was revoked")
         return Credential(actor=f"{holder}/{credential.label if credential else label}")
 
-    async def _changes(self, tag: RefName, admission: Admission) -> AsyncGenerator[_RecordChange, None]:
-        """Yields each change made to a record after the push was admitted, oldest first. Tracks the record across renames."""
+    async def _changes(
+        self, tag: RefName, admission: Admission
+    ) -> AsyncGenerator[_RecordChange, None]:
+        """Yields each change made to a record after the push was admitted, oldest first.
+        Tracks the record across renames."""
         register = (await self._replicas.get(ACCESS_REPOSITORY.key)).applied_register
         since = admission.access_version or await self._version_at(register, admission.at_ms)
         while since < (last := register.position.version):
-            entries = await history_page(self._config, self._journal, self._peers, register, since, min(PAGE_MAX, last - since))
+            entries = await history_page(
+                self._config,
+                self._journal,
+                self._peers,
+                register,
+                since,
+                min(PAGE_MAX, last - since),
+            )
             since += len(entries)
             for request in (request for entry in entries for request in entry.change.requests):
                 update = next((each for each in request.updates if each.ref == tag), None)
@@ -88,24 +116,38 @@ class Credentials:
                 try:
                     before = await self._read(register, tag, update.old, old)
                     after = await self._read(register, tag, moved.new, new)
-                    if isinstance(after, Removed) and (record := _update_of(request, after.renamed_to)):
-                        moved, after = record, await self._read(register, record.ref, record.new, new)
+                    if isinstance(after, Removed) and (
+                        record := _update_of(request, after.renamed_to)
+                    ):
+                        moved, after = (
+                            record,
+                            await self._read(register, record.ref, record.new, new),
+                        )
                 except RecordRefused:  # the record was damaged, and an admin has since replaced it
                     return
-                yield _RecordChange(before, after, datetime.fromtimestamp(request.at_ms / 1000, UTC))
+                yield _RecordChange(
+                    before, after, datetime.fromtimestamp(request.at_ms / 1000, UTC)
+                )
                 tag = moved.ref
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
-        """Returns the version of the access records at ``at_ms``. Below cluster level 3, pushes do not record this version."""
+        """Returns the version of the access records at ``at_ms``.
+        Below cluster level 3, pushes do not record this version."""
         low = 0
         high = register.position.version
         while low < high:
             middle = (low + high + 1) // 2
-            (entry, *_) = await history_page(self._config, self._journal, self._peers, register, middle - 1, 1)
-            low, high = (middle, high) if entry.change.requests[0].at_ms <= at_ms else (low, middle - 1)
+            (entry, *_) = await history_page(
+                self._config, self._journal, self._peers, register, middle - 1, 1
+            )
+            low, high = (
+                (middle, high) if entry.change.requests[0].at_ms <= at_ms else (low, middle - 1)
+            )
         return low
 
-    async def _read(self, register: Register, tag: RefName, oid: Oid, touched: Touched) -> Record | None:
+    async def _read(
+        self, register: Register, tag: RefName, oid: Oid, touched: Touched
+    ) -> Record | None:
         """Raises ``RecordRefused`` for a record that is lost or damaged."""
         if oid == ZERO_OID:
             return None
@@ -115,7 +157,8 @@ class Credentials:
 
 
 def _present(access: AccessState, holder: str, credential: Held) -> str:
-    """Returns the label that the credential has now, or an empty string if the holder no longer has the credential."""
+    """Returns the label that the credential has now, or an empty string if the holder no longer has
+    the credential."""
     if isinstance(credential.value, Token):
         token = access.token(credential.value.sha256)
         return token.name if token and token.holder == holder else ""
@@ -125,12 +168,16 @@ def _present(access: AccessState, holder: str, credential: Held) -> str:
 
 
 def _update_of(request: Request, owner: str) -> RefUpdate | None:
-    """Finds the record of a renamed account, which is written together with the tombstone of its former name (N8)."""
+    """Finds the record of a renamed account, which is written together with the tombstone of its
+    former name (N8)."""
     return next((each for each in request.updates if each.ref == tag_of(owner)), None)
 
 
 def _renamed(request: Request, update: RefUpdate) -> RefUpdate | None:
-    """Detects a rename, which deletes a repository's record and writes it under the new name in one request (N4)."""
+    """Detects a rename, which deletes a repository's record and writes it under the new name in one
+    request (N4)."""
     folder = tag_of("owner/name").removesuffix("owner/name")
     others = [each for each in request.updates if each.ref.startswith(folder) and not each.deletes]
-    return others[0] if update.deletes and update.ref.startswith(folder) and len(others) == 1 else None
+    return (
+        others[0] if update.deletes and update.ref.startswith(folder) and len(others) == 1 else None
+    )

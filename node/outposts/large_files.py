@@ -1,7 +1,8 @@
-"""Copies large files between an outpost and its home repository (H9). ``carrier.py`` copies the files referenced by a push.
+"""Copies large files between an outpost and its home repository (H9). ``carrier.py`` copies the
+files referenced by a push.
 
-The outpost receives all of home's files. Home receives only the files uploaded by clients since the last receipt, so a file
-dropped at home (L5) does not come back. Methods raise ``NodeError``.
+The outpost receives all of home's files. Home receives only the files uploaded by clients since the
+last receipt, so a file dropped at home (L5) does not come back. Methods raise ``NodeError``.
 """
 
 import asyncio
@@ -18,7 +19,8 @@ from node.protocol.model.register import Register
 
 
 class FileSync:
-    """Copies one outpost's large files. The file lists of the outpost and home are compared only after one of them changes."""
+    """Copies one outpost's large files.
+    The file lists of the outpost and home are compared only after one of them changes."""
 
     def __init__(self, config: Config, journal: Journal, peers: Peers, carrier: Carrier) -> None:
         self._config = config
@@ -29,11 +31,14 @@ class FileSync:
 
     async def to_outpost(self, home: Register, outpost: Register) -> None:
         if self._followed != (sums := (home.files.sum, outpost.files.sum)):
-            await self._carrier.upload([each.file for each in await _lacking(home, outpost, 0)], outpost)
+            await self._carrier.upload(
+                [each.file for each in await _lacking(home, outpost, 0)], outpost
+            )
             self._followed = sums
 
     async def to_home(self, outpost: Register, home: Register, since: int) -> bool:
-        """Copies files uploaded after version ``since`` to the home repository. Returns whether there were any such files."""
+        """Copies files uploaded after version ``since`` to the home repository.
+        Returns whether there were any such files."""
         if self._sent == (sums := (home.files.sum, outpost.files.sum)):
             return False
         lacking = await _lacking(outpost, home, since)
@@ -44,12 +49,28 @@ class FileSync:
 
     async def _is_from_client(self, outpost: Register, listed: ListedFile) -> bool:
         async with aclosing(
-            requests_of(self._config, self._journal, self._peers, outpost, listed.version, listed.version - 1)
+            requests_of(
+                self._config,
+                self._journal,
+                self._peers,
+                outpost,
+                listed.version,
+                listed.version - 1,
+            )
         ) as requests:
-            return any([each.actor != SYSTEM and each.lfs and listed.file in each.lfs.adds async for each in requests])
+            return any(
+                [
+                    each.actor != SYSTEM and each.lfs and listed.file in each.lfs.adds
+                    async for each in requests
+                ]
+            )
 
 
 async def _lacking(source: Register, target: Register, since: int) -> list[ListedFile]:
     return await asyncio.to_thread(
-        lambda: [each for name, each in source.files.items() if each.version > since and name not in target.files]
+        lambda: [
+            each
+            for name, each in source.files.items()
+            if each.version > since and name not in target.files
+        ]
     )

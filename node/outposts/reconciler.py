@@ -1,7 +1,9 @@
-"""Reconciles an outpost with its home repository: reads both, and performs the pushes chosen by ``outposts/decisions.py``.
+"""Reconciles an outpost with its home repository: reads both, and performs the pushes chosen by
+``outposts/decisions.py``.
 
-The job runs on a voter of the outpost, and that node also has a copy of the home repository. All durable state is in the two
-repositories, so the job may stop at any point. Its cost depends on the number of differing refs, not on the number of pushes.
+The job runs on a voter of the outpost, and that node also has a copy of the home repository. All
+durable state is in the two repositories, so the job may stop at any point. Its cost depends on the
+number of differing refs, not on the number of pushes.
 """
 
 import asyncio
@@ -30,7 +32,13 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Label, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import CONFLICTS_PREFIX, INCOMPLETE_PREFIXES, RepositoryName
-from node.protocol.model.outpost_refs import conflict_of, is_receipt, is_unsent, receipt_ref, subject_of
+from node.protocol.model.outpost_refs import (
+    conflict_of,
+    is_receipt,
+    is_unsent,
+    receipt_ref,
+    subject_of,
+)
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import Register
@@ -43,7 +51,8 @@ from node.service.repositories.transitions import Transitions
 from node.service.write.protection import Protector
 
 PAGE = 1000
-"""The maximum number of refs per push. The push still fits into a batch if it also updates each ref's common value (C1)."""
+"""The maximum number of refs per push.
+The push still fits into a batch if it also updates each ref's common value (C1)."""
 TRIES = 3
 
 log = structlog.get_logger()
@@ -69,7 +78,12 @@ class Reconciler:
     """Reconciles one outpost with its home. Methods raise ``NodeError``."""
 
     def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, parts: ReconcilerServices, outpost: RepoId
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        parts: ReconcilerServices,
+        outpost: RepoId,
     ) -> None:
         self._parts = parts
         self._env = env
@@ -91,19 +105,24 @@ class Reconciler:
         self._verdicts = Verdicts(storage.store, parts.carrier)
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
-        """The authors whose refs failed to send in the last round. These authors' refs are now sent last."""
+        """The authors whose refs failed to send in the last round.
+        These authors' refs are now sent last."""
         self._refused: dict[RefName, PackRefused] = {}
-        """Refs whose objects were refused by the home repository, even in a single-ref push. These refs are sent last."""
+        """Refs whose objects were refused by the home repository, even in a single-ref push.
+        These refs are sent last."""
         self._sending = False
-        """Whether a round is sending to home. If this flag is still set between rounds, the last round failed while sending."""
+        """Whether a round is sending to home.
+        If this flag is still set between rounds, the last round failed while sending."""
 
     @property
     def refusal(self) -> PackRefused | None:
-        """Why the home repository refused the objects of a single ref, or ``None``. Other refs may still have been sent."""
+        """Why the home repository refused the objects of a single ref, or ``None``.
+        Other refs may still have been sent."""
         return next(iter(self._refused.values()), None)
 
     async def run(self) -> bool:
-        """Runs one round, and returns whether work remains. A failure in one direction does not block the other direction."""
+        """Runs one round, and returns whether work remains.
+        A failure in one direction does not block the other direction."""
         if self._sending:
             self._sending = False
             with suppress(NodeError):
@@ -130,8 +149,11 @@ class Reconciler:
         self._require_home()
         home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
         ends = await self._ends(settings, outpost, home)
-        if home_was_recovered(outpost, home):  # salvage the pushes that home lost when it was recovered (H12)
-            await Salvage(self._storage.store, self._carrier, settings.region, outpost, home).keep_forgotten()
+        # Salvage the pushes that home lost when it was recovered (H12).
+        if home_was_recovered(outpost, home):
+            await Salvage(
+                self._storage.store, self._carrier, settings.region, outpost, home
+            ).keep_forgotten()
             await self._claim(ends)
             return True
         if not ends.recorded:
@@ -161,7 +183,8 @@ class Reconciler:
     # ------------------------------------------------------------ reading
 
     async def _open(self, settings: Outpost) -> Register:
-        """Reads the outpost, creating it if necessary. If it is being removed, first makes it reject pushes (H11, N5)."""
+        """Reads the outpost, creating it if necessary.
+        If it is being removed, first makes it reject pushes (H11, N5)."""
         reads = self._parts.reads
         try:
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
@@ -172,26 +195,39 @@ class Reconciler:
             await self._carrier.create(self._name, home.chosen_format)
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
         if settings.state == "removing" and not outpost.labeled:
-            label = Label(self._cluster.catalog.version, Event("erased", self._name.key, self._name.key).text)
+            label = Label(
+                self._cluster.catalog.version, Event("erased", self._name.key, self._name.key).text
+            )
             await self._carrier.change(ChangeKind.LABEL, outpost, label=label)
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
         return outpost
 
     async def _survey(self, outpost: Register) -> Mapping[RefName, Move]:
-        """Finds and reports the unsent moves. No other region is queried, so the report stays current during a partition."""
+        """Finds and reports the unsent moves.
+        No other region is queried, so the report stays current during a partition."""
         refs = outpost.refs
         own = self._cluster.outposts.own
         key = self._name.key
-        moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
+        moves = await self._moves.of(
+            outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs)
+        )
         self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
         settings = self._cluster.catalog.lists.outpost(key)
-        conflicts = refs.folders.get(RefName(CONFLICTS_PREFIX + settings.region), 0) if settings else 0
+        conflicts = (
+            refs.folders.get(RefName(CONFLICTS_PREFIX + settings.region), 0) if settings else 0
+        )
         oldest_ms = min((move.first_ms for move in moves.values()), default=0)
-        own[key] = replace(own.get(key, OutpostReport(key)), unsent=len(moves), oldest_ms=oldest_ms, conflicts=conflicts)
+        own[key] = replace(
+            own.get(key, OutpostReport(key)),
+            unsent=len(moves),
+            oldest_ms=oldest_ms,
+            conflicts=conflicts,
+        )
         return moves
 
     def _require_home(self) -> None:
-        """Fails fast if the home repository has no reachable majority, because waiting would delay other outposts."""
+        """Fails fast if the home repository has no reachable majority, because waiting would delay
+        other outposts."""
         voters = self._cluster.catalog.wanted(self._home.key)
         if 2 * len(self._cluster.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
             raise CutOff(Reason.HOME_UNREACHABLE.sentence())
@@ -207,7 +243,9 @@ class Reconciler:
         elif found.oid != self._receipt.oid:
             receipt = (await self._receipts(home, {found.oid})).get(found.oid)
             if receipt is None:
-                raise ReadUnavailable(f"this node cannot read the receipt {found.oid} in {home.name}")
+                raise ReadUnavailable(
+                    f"this node cannot read the receipt {found.oid} in {home.name}"
+                )
             self._receipt = receipt
         return Ends(settings.region, settings.policy, outpost, home, self._receipt)
 
@@ -218,26 +256,33 @@ class Reconciler:
     # ------------------------------------------------------------ to home
 
     async def _claim(self, ends: Ends) -> None:
-        """Claims the outpost for this job. Raises if another job wins the claim, so that this job backs off."""
+        """Claims the outpost for this job.
+        Raises if another job wins the claim, so that this job backs off."""
         outcome = await self._write(ends.claim(self._job), ends.outpost, ends.home)
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise ReadUnavailable(outcome.reason)
 
     async def _to_send(self, ends: Ends, moves: Mapping[RefName, Move]) -> list[RefName]:
-        """Returns the next page of refs to send, oldest push first. All refs of a page were moved by the same accounts."""
+        """Returns the next page of refs to send, oldest push first.
+        All refs of a page were moved by the same accounts."""
         groups: dict[tuple[str, ...], list[RefName]] = {}
-        for ref in sorted(moves.keys() - self._refused.keys() or moves, key=lambda ref: moves[ref].first_ms):
+        for ref in sorted(
+            moves.keys() - self._refused.keys() or moves, key=lambda ref: moves[ref].first_ms
+        ):
             groups.setdefault(moves[ref].actors, []).append(ref)
         if self._failed >= groups.keys():
             self._failed.clear()
         for actors in sorted(groups, key=self._failed.__contains__):
-            page = await self._verdicts.select(ends, groups[actors], self._page, Verdict.SEND, Verdict.CONFLICT)
+            page = await self._verdicts.select(
+                ends, groups[actors], self._page, Verdict.SEND, Verdict.CONFLICT
+            )
             if page:
                 return page
         return []
 
     async def _send(self, ends: Ends, settings: Outpost, moves: Mapping[RefName, Move]) -> Ends:
-        """Sends these ref moves to the home repository, and returns the resulting state of both repositories."""
+        """Sends these ref moves to the home repository, and returns the resulting state of both
+        repositories."""
         actors = next(iter(moves.values())).actors
         self._failed.add(actors)
         authors = Authors(self._parts.access, self._parts.protector, self._home, self._credentials)
@@ -256,11 +301,17 @@ class Reconciler:
                 self._refused |= dict.fromkeys(moves if len(moves) == 1 else (), error)
                 raise
         self._failed.discard(actors)
-        if outcome.kind is not OutcomeKind.COMMITTED:  # the home repository has changed since it was read
+        # The home repository has changed since it was read.
+        if outcome.kind is not OutcomeKind.COMMITTED:
             return ends
         for update in push.updates:
             if update.ref.startswith(CONFLICTS_PREFIX) and not update.deletes:
-                log.info("conflict kept", repository=self._home.key, ref=update.ref, reason=_reason(authors, update))
+                log.info(
+                    "conflict kept",
+                    repository=self._home.key,
+                    ref=update.ref,
+                    reason=_reason(authors, update),
+                )
         ends = await self._ends(settings, ends.outpost, await self._local(self._home, outcome))
         if not ends.claimed_by(self._job):
             raise ReadUnavailable("another node is reconciling this outpost")
@@ -268,28 +319,42 @@ class Reconciler:
         return replace(ends, outpost=await self._local(self._name, recorded))
 
     async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
-        """Returns when each conflicting ref last moved at home. If an outpost sent the move, uses the receipt's time (H10)."""
+        """Returns when each conflicting ref last moved at home.
+        If an outpost sent the move, uses the receipt's time (H10)."""
         if ends.policy != "last-writer-wins":
             return {}
-        conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
-        pushes = await last_pushes(self._env.config, self._storage.journal, self._cluster.peers, ends.home, conflicts)
+        conflicts = [
+            ref
+            for ref in refs
+            if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT
+        ]
+        pushes = await last_pushes(
+            self._env.config, self._storage.journal, self._cluster.peers, ends.home, conflicts
+        )
         times = {ref: at_ms for ref, (at_ms, _) in pushes.items()}
         for oid in {oid for _, oid in pushes.values() if oid}:
             for receipt in (await self._receipts(ends.home, {oid})).values():
-                times |= {ref: at_ms for ref, _, at_ms in receipt.processed if ref in pushes and pushes[ref][1] == oid}
+                times |= {
+                    ref: at_ms
+                    for ref, _, at_ms in receipt.processed
+                    if ref in pushes and pushes[ref][1] == oid
+                }
         return times
 
     # ------------------------------------------------------------ from home
 
     async def _to_follow(self, ends: Ends, without: Collection[RefName] = ()) -> Push | None:
-        """Returns the next push that copies home's ref values to the outpost. Deletions come first, as an old ref may block a
-        new one. The ref that marks a repository as incomplete is created before all other refs, and deleted after them."""
+        """Returns the next push that copies home's ref values to the outpost. Deletions come first,
+        as an old ref may block a new one. The ref that marks a repository as incomplete is created
+        before all other refs, and deleted after them."""
 
         def rank(ref: RefName) -> int:
             exists = ref in ends.home.refs
             return (-1 if exists else 2) if ref.startswith(INCOMPLETE_PREFIXES) else exists
 
-        unequal = await self._unequal.update(lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs)
+        unequal = await self._unequal.update(
+            lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs
+        )
         refs = await asyncio.to_thread(sorted, unequal.difference(without), key=rank)
         left = iter(refs)
         while page := await self._verdicts.select(ends, left, self._page, Verdict.FOLLOW):
@@ -299,7 +364,8 @@ class Reconciler:
         return None
 
     async def _follow(self, ends: Ends, settings: Outpost) -> bool:
-        """Copies the home repository's refs to the outpost. Returns whether all applicable refs are now up to date."""
+        """Copies the home repository's refs to the outpost.
+        Returns whether all applicable refs are now up to date."""
         moved: set[RefName] = set()
         tries = 0
         while tries < TRIES:
@@ -311,7 +377,9 @@ class Reconciler:
                     await self._carrier.share_packs(ends.home, ends.outpost)
                     ends = replace(ends, outpost=await self._local(self._name))
                 outcome = await self._write(push, ends.home, ends.outpost)
-                moved.update(subject_of(ref) for ref, _ in outcome.rejections if not is_receipt(ref))
+                moved.update(
+                    subject_of(ref) for ref, _ in outcome.rejections if not is_receipt(ref)
+                )
                 tries += outcome.kind is not OutcomeKind.COMMITTED
             elif ends.outpost.head != ends.home.head and ends.home.head in ends.outpost.refs:
                 await self._carrier.change(ChangeKind.UPDATE, ends.outpost, head=ends.home.head)
@@ -325,12 +393,21 @@ class Reconciler:
     # ------------------------------------------------------------ both ways
 
     async def _write(
-        self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
+        self,
+        push: Push,
+        source: Register,
+        target: Register,
+        actor: str = SYSTEM,
+        authors: Authors | None = None,
     ) -> Outcome:
-        """Performs a push. Raises on failure, unless the push was rejected for a moved ref or a missing permission."""
-        job, self._job = self._job, self._env.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
+        """Performs a push.
+        Raises on failure, unless the push was rejected for a moved ref or a missing permission."""
+        # A new ID forces a new claim after an unknown outcome (H5).
+        job, self._job = self._job, self._env.entropy.txn_id()
         try:
-            outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
+            outcome = await self._carrier.push(
+                push, source, target, actor, authors.check if authors else None
+            )
         except NodeError as error:  # nothing was written
             self._job = job
             if isinstance(error, PackRefused):
@@ -341,14 +418,22 @@ class Reconciler:
         if outcome.kind is OutcomeKind.COMMITTED:
             self._receipt, self._page = push.receipt or self._receipt, min(PAGE, 2 * self._page)
             return outcome
-        # Only the coordinator sets ``outcome.reason``. The checks that run before it give only a reason for each ref.
-        unexplained = [each for each in outcome.rejections if not (authors and each[0] in authors.refusals)]
-        if outcome.kind is not OutcomeKind.REJECTED or not outcome.rejections or (unexplained and not outcome.reason):
+        # Only the coordinator sets ``outcome.reason``. The checks that run before it give only a
+        # reason for each ref.
+        unexplained = [
+            each for each in outcome.rejections if not (authors and each[0] in authors.refusals)
+        ]
+        if (
+            outcome.kind is not OutcomeKind.REJECTED
+            or not outcome.rejections
+            or (unexplained and not outcome.reason)
+        ):
             raise ReadUnavailable(outcome.reason or ": ".join(unexplained[0]))
         return outcome
 
     async def _advance(self, settings: Outpost, home: Register) -> bool:
-        """Activates a new outpost, or erases one that is being removed. Called once the outpost and its home are in sync."""
+        """Activates a new outpost, or erases one that is being removed.
+        Called once the outpost and its home are in sync."""
         transitions = self._parts.transitions
         key = self._name.key
         if settings.state == "active":
@@ -362,8 +447,12 @@ class Reconciler:
             if now is None or listing is None or now.state != settings.state:
                 return {}
             if now.state == "starting":
-                return outposts.changed(access.lists, self._home.key, msgspec.structs.replace(now, state="active"))
-            return outposts.erased(access, self._home.key, now, transitions.step("erased", listing, SYSTEM))
+                return outposts.changed(
+                    access.lists, self._home.key, msgspec.structs.replace(now, state="active")
+                )
+            return outposts.erased(
+                access, self._home.key, now, transitions.step("erased", listing, SYSTEM)
+            )
 
         await transitions.change(SYSTEM, edit)
         await transitions.finish(key)
@@ -378,11 +467,14 @@ def _subjects(push: Push) -> set[RefName]:
 
 
 def _reason(authors: Authors, update: RefUpdate) -> str:
-    return authors.refusals.get(conflict_of(update.ref)[1] or update.ref, "it was changed both at home and at the outpost")
+    return authors.refusals.get(
+        conflict_of(update.ref)[1] or update.ref, "it was changed both at home and at the outpost"
+    )
 
 
 class DifferingRefs:
-    """Tracks the refs that differ between outpost and home. Rechecks a ref only when its value or its common value changes."""
+    """Tracks the refs that differ between outpost and home.
+    Rechecks a ref only when its value or its common value changes."""
 
     def __init__(self, tables: int) -> None:
         self._refs: set[RefName] = set()
@@ -390,7 +482,11 @@ class DifferingRefs:
 
     async def update(self, differs: Callable[[RefName], bool], *tables: RefTable) -> set[RefName]:
         def recompute() -> set[RefName]:
-            changed = (ref for new, old in zip(tables, self._tables, strict=True) for ref in new.keys_changed_since(old))
+            changed = (
+                ref
+                for new, old in zip(tables, self._tables, strict=True)
+                for ref in new.keys_changed_since(old)
+            )
             refs = {subject_of(ref) for ref in changed if not is_receipt(ref)}
             return (self._refs - refs).union(filter(differs, refs))
 

@@ -1,4 +1,5 @@
-"""Finds who moved a ref and when, by reading history in pages, newest first. Functions raise ``NodeError``."""
+"""Finds who moved a ref and when, by reading history in pages, newest first.
+Functions raise ``NodeError``."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Mapping
@@ -26,9 +27,11 @@ class Admission(NamedTuple):
 
     actor: str
     access_version: int
-    """The version of the access records that allowed the push. It is 0 if the cluster level was below 3."""
+    """The version of the access records that allowed the push.
+    It is 0 if the cluster level was below 3."""
     at_ms: int
-    """The time of the push, as a fallback for ``access_version``. It is 0 if that version is known."""
+    """The time of the push, as a fallback for ``access_version``.
+    It is 0 if that version is known."""
 
 
 class Move(NamedTuple):
@@ -40,11 +43,13 @@ class Move(NamedTuple):
     first_ms: int
     last_ms: int
     admissions: tuple[Admission, ...]
-    """The credential data of each actor's last and first push. Two different credentials may share one actor name."""
+    """The credential data of each actor's last and first push.
+    Two different credentials may share one actor name."""
 
 
 class Moves:
-    """Finds the moves of one outpost's refs. It caches its last result, so each change is read once."""
+    """Finds the moves of one outpost's refs.
+    It caches its last result, so each change is read once."""
 
     def __init__(self, config: Config, journal: Journal, peers: Peers) -> None:
         self._config = config
@@ -54,11 +59,17 @@ class Moves:
         self._version = 0
 
     async def of(self, outpost: Register, refs: Collection[RefName]) -> Mapping[RefName, Move]:
-        """Returns the pushes that moved each ref away from its common value. Refs still at their common value are omitted."""
-        wanted = {ref: found.oid if (found := outpost.refs.get(common_ref(ref))) else ZERO_OID for ref in refs}
+        """Returns the pushes that moved each ref away from its common value.
+        Refs still at their common value are omitted."""
+        wanted = {
+            ref: found.oid if (found := outpost.refs.get(common_ref(ref))) else ZERO_OID
+            for ref in refs
+        }
         moves: dict[RefName, Move] = {}
         await self._search(outpost, outpost.position.version, self._version, wanted, moves)
-        for ref in [ref for ref in wanted if ref in self._known and self._known[ref].common == wanted[ref]]:
+        for ref in [
+            ref for ref in wanted if ref in self._known and self._known[ref].common == wanted[ref]
+        ]:
             del wanted[ref]
             moves[ref] = _joined(moves.get(ref), self._known[ref])
         await self._search(outpost, self._version, 0, wanted, moves)
@@ -68,17 +79,28 @@ class Moves:
         return moves
 
     async def _search(
-        self, outpost: Register, last: int, since: int, wanted: dict[RefName, Oid], moves: dict[RefName, Move]
+        self,
+        outpost: Register,
+        last: int,
+        since: int,
+        wanted: dict[RefName, Oid],
+        moves: dict[RefName, Move],
     ) -> None:
         if not wanted:
             return
-        async with aclosing(requests_of(self._config, self._journal, self._peers, outpost, last, since)) as requests:
+        async with aclosing(
+            requests_of(self._config, self._journal, self._peers, outpost, last, since)
+        ) as requests:
             async for request in requests:
                 for update in request.updates if request.actor != SYSTEM else ():
                     if (common := wanted.get(update.ref)) is not None:
                         version = request.access_version or 0
-                        admission = Admission(request.actor, version, 0 if version else request.at_ms)
-                        step = Move(common, (request.actor,), request.at_ms, request.at_ms, (admission,))
+                        admission = Admission(
+                            request.actor, version, 0 if version else request.at_ms
+                        )
+                        step = Move(
+                            common, (request.actor,), request.at_ms, request.at_ms, (admission,)
+                        )
                         moves[update.ref] = _joined(moves.get(update.ref), step)
                         if update.old == common:
                             del wanted[update.ref]
@@ -90,7 +112,10 @@ def _joined(later: Move | None, earlier: Move) -> Move:
     if later is None:
         return earlier
     both = (*later.admissions, *earlier.admissions)
-    ends = {*{each.actor: each for each in both}.values(), *{each.actor: each for each in reversed(both)}.values()}
+    ends = {
+        *{each.actor: each for each in both}.values(),
+        *{each.actor: each for each in reversed(both)}.values(),
+    }
     return later._replace(
         actors=tuple(dict.fromkeys((*later.actors, *earlier.actors))),
         first_ms=earlier.first_ms,
@@ -101,17 +126,24 @@ def _joined(later: Move | None, earlier: Move) -> Move:
 async def last_pushes(
     config: Config, journal: Journal, peers: Peers, home: Register, refs: Collection[RefName]
 ) -> Mapping[RefName, tuple[int, Oid | None]]:
-    """Returns when each ref last moved at home, along with the receipt if the move came from an outpost."""
+    """Returns when each ref last moved at home, along with the receipt if the move came from an
+    outpost."""
     found: dict[RefName, tuple[int, Oid | None]] = dict.fromkeys(refs, (0, None))
     wanted = set(refs)
     if wanted:
         async with aclosing(
-            requests_of(config, journal, peers, home, home.position.version, home.deleted_at_version)
+            requests_of(
+                config, journal, peers, home, home.position.version, home.deleted_at_version
+            )
         ) as requests:
             async for request in requests:
-                moved = wanted.intersection(update.ref for update in request.updates if update.old != update.new)
+                moved = wanted.intersection(
+                    update.ref for update in request.updates if update.old != update.new
+                )
                 if moved:
-                    receipt = next((update.new for update in request.updates if is_receipt(update.ref)), None)
+                    receipt = next(
+                        (update.new for update in request.updates if is_receipt(update.ref)), None
+                    )
                     found |= dict.fromkeys(moved, (request.at_ms, receipt))
                     wanted = wanted - moved
                     if not wanted:
@@ -122,13 +154,16 @@ async def last_pushes(
 async def requests_of(
     config: Config, journal: Journal, peers: Peers, register: Register, last: int, since: int
 ) -> AsyncGenerator[Request, None]:
-    """Yields the requests in history, newest first, from version ``last`` down to version ``since + 1``."""
+    """Yields the requests in history, newest first, from version ``last`` down to version
+    ``since + 1``."""
     size = PAGE_MIN
     while last > since:
         first = max(since, last - size)
         entries = list[HistoryEntry]()
         while first + len(entries) < last:
-            entries += await history_page(config, journal, peers, register, first + len(entries), last - first - len(entries))
+            entries += await history_page(
+                config, journal, peers, register, first + len(entries), last - first - len(entries)
+            )
         for entry in reversed(entries):
             for request in reversed(entry.change.requests):
                 yield request
@@ -140,7 +175,8 @@ async def requests_of(
 async def history_page(
     config: Config, journal: Journal, peers: Peers, register: Register, since: int, limit: int
 ) -> tuple[HistoryEntry, ...]:
-    """Returns a non-empty page of history. Queries a voter if this node skipped that page when it loaded a snapshot."""
+    """Returns a non-empty page of history.
+    Queries a voter if this node skipped that page when it loaded a snapshot."""
     with suppress(HistorySkipped):
         entries = await journal.history(register.repository, since, limit)
         if entries:
@@ -151,4 +187,6 @@ async def history_page(
             entries = (await peers.request(voter, question, timeout_s=QUERY_TIMEOUT_S)).entries
             if entries and entries[0].change.base.version == since:
                 return entries[:limit]
-    raise ReadUnavailable(f"no reachable node has the history of {register.repository} after version {since}")
+    raise ReadUnavailable(
+        f"no reachable node has the history of {register.repository} after version {since}"
+    )

@@ -1,7 +1,9 @@
-"""Saves an outpost's ref values as conflict refs in the home repository, when a recovery would otherwise drop them.
+"""Saves an outpost's ref values as conflict refs in the home repository, when a recovery would
+otherwise drop them.
 
-There are two cases. An outpost that has lost its majority can no longer send its pushes home. And if home was recovered from an
-older copy, the outpost would revert to that copy too (H4). Only conflict refs are written, so no access rights are checked.
+There are two cases. An outpost that has lost its majority can no longer send its pushes home. And
+if home was recovered from an older copy, the outpost would revert to that copy too (H4). Only
+conflict refs are written, so no access rights are checked.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,21 +25,26 @@ PAGE = 1000
 
 
 def home_was_recovered(outpost: Register, home: Register) -> bool:
-    """Whether the outpost has a receipt but the home repository has none. This happens because a recovery drops receipts."""
+    """Whether the outpost has a receipt but the home repository has none.
+    This happens because a recovery drops receipts."""
     receipt = receipt_ref(outpost.repository)
     return receipt in outpost.refs and receipt not in home.refs
 
 
 async def unsent_refs(outpost: Register) -> list[RefName]:
-    """Returns the refs not yet sent to the home repository. Deleted refs are omitted, since they have no value to save."""
+    """Returns the refs not yet sent to the home repository.
+    Deleted refs are omitted, since they have no value to save."""
     refs = outpost.refs
     return await offloaded(refs, lambda: [ref for ref in visible(refs) if is_unsent(refs, ref)])
 
 
 class Salvage:
-    """Writes conflict refs to the home repository, using local copies. Methods are idempotent and raise ``NodeError``."""
+    """Writes conflict refs to the home repository, using local copies.
+    Methods are idempotent and raise ``NodeError``."""
 
-    def __init__(self, store: ObjectStore, carrier: Carrier, region: str, outpost: Register, home: Register) -> None:
+    def __init__(
+        self, store: ObjectStore, carrier: Carrier, region: str, outpost: Register, home: Register
+    ) -> None:
         self._store = store
         self._carrier = carrier
         self._region = region
@@ -49,16 +56,23 @@ class Salvage:
         return await self._keep(await unsent_refs(self._outpost))
 
     async def keep_forgotten(self) -> int:
-        """Creates conflict refs for the values lost in the home repository's recovery. Returns the number of those refs."""
+        """Creates conflict refs for the values lost in the home repository's recovery.
+        Returns the number of those refs."""
         if not home_was_recovered(self._outpost, self._home):
             return 0
         refs = self._outpost.refs
-        return await self._keep(await offloaded(refs, lambda: [ref for ref in visible(refs) if not is_unsent(refs, ref)]))
+        return await self._keep(
+            await offloaded(
+                refs, lambda: [ref for ref in visible(refs) if not is_unsent(refs, ref)]
+            )
+        )
 
     async def _keep(self, refs: Sequence[RefName]) -> int:
         outpost = self._outpost
         home = self._home
-        differing = await offloaded(refs, lambda: [ref for ref in refs if outpost.refs[ref] != home.refs.get(ref)])
+        differing = await offloaded(
+            refs, lambda: [ref for ref in refs if outpost.refs[ref] != home.refs.get(ref)]
+        )
         lacking = [ref for ref in differing if not await self._is_contained(ref)]
         updates = await offloaded(lacking, lambda: self._conflicts(lacking))
         for first in range(0, len(updates), PAGE):
@@ -71,7 +85,9 @@ class Salvage:
         if ref not in home.refs or ref.startswith("refs/tags/"):
             return False
         await self._carrier.write_out(home, outpost)
-        return await self._store.reader.contains(home.name, outpost.name, home.refs[ref].oid, outpost.refs[ref].oid)
+        return await self._store.reader.contains(
+            home.name, outpost.name, home.refs[ref].oid, outpost.refs[ref].oid
+        )
 
     def _conflicts(self, refs: Iterable[RefName]) -> list[RefUpdate]:
         draft = Draft(self._home.refs, self._home.head)
@@ -90,7 +106,8 @@ class Salvage:
         return updates
 
     async def _push(self, updates: Sequence[RefUpdate]) -> None:
-        """Pushes the updates, splitting them in half if the pack is refused. Raises ``PackRefused`` if a single ref fails."""
+        """Pushes the updates, splitting them in half if the pack is refused.
+        Raises ``PackRefused`` if a single ref fails."""
         try:
             outcome = await self._carrier.push(Push(tuple(updates)), self._outpost, self._home)
         except PackRefused:
@@ -101,4 +118,6 @@ class Salvage:
             return
         if outcome.kind is not OutcomeKind.COMMITTED:
             reason = outcome.reason or "; ".join(": ".join(each) for each in outcome.rejections[:1])
-            raise ReadUnavailable(f"the home repository has not accepted the outpost's refs: {reason}; try again")
+            raise ReadUnavailable(
+                f"the home repository has not accepted the outpost's refs: {reason}; try again"
+            )

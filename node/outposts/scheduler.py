@@ -1,7 +1,8 @@
-"""Schedules the reconciliation of outposts. An outpost's first live voter runs the job when the outpost or its home changes.
+"""Schedules the reconciliation of outposts. An outpost's first live voter runs the job when the
+outpost or its home changes.
 
-For a while, two nodes may both act as the first live voter. That is safe (H5), and only costs time. A node schedules nothing
-if its region has no outpost.
+For a while, two nodes may both act as the first live voter. That is safe (H5), and only costs time.
+A node schedules nothing if its region has no outpost.
 """
 
 import asyncio
@@ -30,7 +31,8 @@ RETRY = Backoff(1.0, 8.0)
 """The maximum pause after a failure. It is reset when a peer goes up or down."""
 AT_ONCE = 4
 KEPT_MAX = 256
-"""The maximum number of reconcilers kept in memory. Each reconciler stores the refs of an outpost and its home repository."""
+"""The maximum number of reconcilers kept in memory.
+Each reconciler stores the refs of an outpost and its home repository."""
 
 log = structlog.get_logger()
 
@@ -38,7 +40,9 @@ log = structlog.get_logger()
 class Scheduler:
     """Schedules the reconciliation of outposts on one node."""
 
-    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, parts: ReconcilerServices) -> None:
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, parts: ReconcilerServices
+    ) -> None:
         self.outposts: dict[RepoId, Outpost] = {}
         """All outposts of the cluster."""
         self._index = cluster.catalog.index
@@ -55,7 +59,8 @@ class Scheduler:
         """Maps each failed outpost to the time of its next retry and its current backoff limit."""
         self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
         self._read = 0, 0
-        """The journal's incarnation, and the sequence number up to which the journal has been read."""
+        """The journal's incarnation, and the sequence number up to which the journal has been
+        read."""
 
     def on_nodes_changed(self) -> None:
         self._relisted.set()
@@ -63,12 +68,20 @@ class Scheduler:
     def on_lists_changed(self, tags: Collection[RefName]) -> None:
         catalog = self._cluster.catalog
         keys = [key for key in map(key_of, tags) if key]
-        if catalog.index is not self._index:  # an on-disk list does not report which entries changed
+        # An on-disk list does not report which entries changed.
+        if catalog.index is not self._index:
             self._index = catalog.index
-            keys += [*self.outposts, *(key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize))]
+            keys += [
+                *self.outposts,
+                *(key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize)),
+            ]
         entries = catalog.lists.entries
         for key in keys:
-            if key in entries and (listing := entries[key].listing) and (listing.outposts or key in self.outposts):
+            if (
+                key in entries
+                and (listing := entries[key].listing)
+                and (listing.outposts or key in self.outposts)
+            ):
                 self.outposts.pop(key, None)
                 self.outposts |= {each.id: each for each in listing.outposts}
                 outpost = self._cluster.catalog.lists.outpost(key)
@@ -87,7 +100,12 @@ class Scheduler:
                     await self._relisted.wait()
                     continue
                 self._cluster.outposts.check_cut_off()
-                if silent != (silent := (self._cluster.peers.silent, self._cluster.peers.heartbeats.unanswering)):
+                if silent != (
+                    silent := (
+                        self._cluster.peers.silent,
+                        self._cluster.peers.heartbeats.unanswering,
+                    )
+                ):
                     self._due |= dict.fromkeys(self._here)
                     self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY.first_s))
                 await self._follow_journal()
@@ -100,11 +118,16 @@ class Scheduler:
             self._relisted.set()
 
     def _relist(self) -> None:
-        """Recomputes which outposts this node may vote on. The home region hosts outposts whose region has no active node."""
+        """Recomputes which outposts this node may vote on.
+        The home region hosts outposts whose region has no active node."""
         self._relisted.clear()
         catalog = self._cluster.catalog
         region = self._cluster.nodes.region
-        ids = [key for key in self.outposts if region in (self.outposts[key].region, catalog.home_of(key))]
+        ids = [
+            key
+            for key in self.outposts
+            if region in (self.outposts[key].region, catalog.home_of(key))
+        ]
         self._here = set(ids)
         self._due = dict.fromkeys(ids)
         for key in {*self._cluster.outposts.own, *self._reconcilers, *self._pauses}.difference(ids):
@@ -136,11 +159,16 @@ class Scheduler:
                 return
 
     async def _work(self) -> None:
-        """Reconciles each due outpost once. Later pushes wait for the next tick, so that they are sent in batches."""
+        """Reconciles each due outpost once.
+        Later pushes wait for the next tick, so that they are sent in batches."""
         done: set[RepoId] = set()
         while self._parts.replicas.open:
             now = self._env.clock.now()
-            ready = (key for key in self._due if key not in done and self._pauses.get(key, (0, 0))[0] <= now)
+            ready = (
+                key
+                for key in self._due
+                if key not in done and self._pauses.get(key, (0, 0))[0] <= now
+            )
             outpost = next((key for key in ready if key not in self._running), None)
             if outpost is None:
                 return
@@ -169,15 +197,20 @@ class Scheduler:
             self._running.discard(outpost)
 
     async def _leads(self, outpost: RepoId) -> bool:
-        """Whether this node is the outpost's first live voter. Pushes are forwarded to it, so they do not race the job."""
+        """Whether this node is the outpost's first live voter.
+        Pushes are forwarded to it, so they do not race the job."""
         replica = await self._parts.replicas.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)
-        return replica.votes and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me
+        return (
+            replica.votes
+            and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me
+        )
 
     async def _require_voter(self, outpost: RepoId) -> None:
-        """Raises if the outpost's voters do not answer and this node ranks first in placement, as happens after lost voters are
-        drained. If no node reported this error, all of the outpost's pushes would appear to have reached home."""
+        """Raises if the outpost's voters do not answer and this node ranks first in placement, as
+        happens after lost voters are drained. If no node reported this error, all of the outpost's
+        pushes would appear to have reached home."""
         wanted = self._cluster.catalog.wanted(outpost)
         reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
         if reports and not await self._cluster.locator.find_all((outpost,)):
@@ -186,9 +219,18 @@ class Scheduler:
     def _failed(self, outpost: RepoId, error: Exception) -> None:
         problem = _problem(error)
         if outpost not in self._pauses:
-            log.warning("outpost not reconciled", outpost=outpost, reason=problem, exc_info=not isinstance(error, NodeError))
+            log.warning(
+                "outpost not reconciled",
+                outpost=outpost,
+                reason=problem,
+                exc_info=not isinstance(error, NodeError),
+            )
         again = not isinstance(error, CutOff)
-        pause_s = RETRY.after(self._pauses[outpost][1]) if again and outpost in self._pauses else RETRY.first_s
+        pause_s = (
+            RETRY.after(self._pauses[outpost][1])
+            if again and outpost in self._pauses
+            else RETRY.first_s
+        )
         self._pauses[outpost] = self._env.clock.now() + self._env.entropy.uniform(pause_s), pause_s
         self._report(outpost, error)
         if again:
@@ -199,14 +241,26 @@ class Scheduler:
             self._due[outpost] = None
 
     def _report(self, outpost: RepoId, error: Exception | None) -> None:
-        """Updates the outpost's report. Resets ``failing_since_ms`` when a partition gives way to another kind of failure."""
+        """Updates the outpost's report.
+        Resets ``failing_since_ms`` when a partition gives way to another kind of failure."""
         own = self._cluster.outposts.own
         problem = _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
-        was_cut_off, is_cut_off = (each is Reason.HOME_UNREACHABLE for each in (before.reason, reason_of(problem)))
-        since_ms = before.failing_since_ms if before.problem and was_cut_off == is_cut_off else self._env.clock.wall_ms()
+        was_cut_off, is_cut_off = (
+            each is Reason.HOME_UNREACHABLE for each in (before.reason, reason_of(problem))
+        )
+        since_ms = (
+            before.failing_since_ms
+            if before.problem and was_cut_off == is_cut_off
+            else self._env.clock.wall_ms()
+        )
         code = (code_of(problem) or "") if problem else UNSET
-        report = replace(before, problem=problem[:PROBLEM_LENGTH_MAX], code=code, failing_since_ms=since_ms if problem else 0)
+        report = replace(
+            before,
+            problem=problem[:PROBLEM_LENGTH_MAX],
+            code=code,
+            failing_since_ms=since_ms if problem else 0,
+        )
         if report != OutpostReport(outpost) and outpost in self._here:
             own[outpost] = report
 

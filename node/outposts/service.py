@@ -1,4 +1,5 @@
-"""Adds, changes and removes outposts in the list of repositories. Each outpost's voters then carry out the change."""
+"""Adds, changes and removes outposts in the list of repositories.
+Each outpost's voters then carry out the change."""
 
 import heapq
 from collections.abc import Sequence
@@ -35,7 +36,8 @@ class OutpostState:
     """The name of the outpost's home repository."""
     outpost: Outpost
     report: OutpostReport | None
-    """The outpost's latest report, or ``None`` if this node cannot reach any of the outpost's voters."""
+    """The outpost's latest report, or ``None`` if this node cannot reach any of the outpost's
+    voters."""
     oldest_s: float
     """The age of the oldest push that has not yet reached the home repository."""
     in_use: bool
@@ -45,7 +47,8 @@ class OutpostState:
 
 
 class OutpostService:
-    """Manages outposts. ``ReadUnavailable`` means that the outcome is unknown. Other errors mean that nothing changed."""
+    """Manages outposts. ``ReadUnavailable`` means that the outcome is unknown.
+    Other errors mean that nothing changed."""
 
     def __init__(
         self,
@@ -65,23 +68,39 @@ class OutpostService:
         self._scheduler = scheduler
 
     async def configure(
-        self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None
+        self,
+        name: RepositoryName,
+        region: str,
+        *,
+        by: Credential,
+        writes: Writes | None,
+        policy: Policy | None,
     ) -> None:
-        """Adds an outpost, or changes the given settings of an existing one. A new outpost is populated in the background."""
+        """Adds an outpost, or changes the given settings of an existing one.
+        A new outpost is populated in the background."""
         catalog = self._catalog
         admit = partial(self._access.require, by, Right.ADMIN, name)
 
         def edit(access: AccessState) -> Tags:
             before = live_listing(access.lists, name).outpost_in(region)
             if before is not None and before.state == "removing":
-                raise RecordRefused(f"the outpost in {region} is being removed; try again when the removal has finished")
-            outpost = before or Outpost(region, outposts.id_for(name.key, region, self._entropy.txn_id()))
-            outpost = replace(outpost, writes=writes or outpost.writes, policy=policy or outpost.policy)
+                raise RecordRefused(
+                    f"the outpost in {region} is being removed; "
+                    "try again when the removal has finished"
+                )
+            outpost = before or Outpost(
+                region, outposts.id_for(name.key, region, self._entropy.txn_id())
+            )
+            outpost = replace(
+                outpost, writes=writes or outpost.writes, policy=policy or outpost.policy
+            )
             if before is not None:
                 return outposts.changed(access.lists, name.key, outpost)
             if outpost.id in access.lists.entries:
                 raise RecordRefused(f"the id {outpost.id} is in use; try again")
-            return outposts.added(access.lists, name.key, outpost, Listing(catalog.place(outpost.id, region).nodes))
+            return outposts.added(
+                access.lists, name.key, outpost, Listing(catalog.place(outpost.id, region).nodes)
+            )
 
         actor = (await admit()).name
         await catalog.refresh()  # the region may be new, or the home may have moved
@@ -89,17 +108,27 @@ class OutpostService:
         if name.owner_id == SYSTEM:
             raise RecordRefused(f"repositories below {SYSTEM}/ cannot have outposts")
         if region == catalog.home_of(name.key):
-            raise RecordRefused(f"the home region of {requested_name(name)} is {region}; an outpost must be in another region")
+            raise RecordRefused(
+                f"the home region of {requested_name(name)} is {region}; "
+                "an outpost must be in another region"
+            )
         await self._writer.enable(actor)
         await catalog.confirm(name)
         if not (await self._cluster.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         await self._transitions.change(actor, edit, admit)
 
-    async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
-        """Starts removing an outpost; its voters finish the removal (H11). With ``accept_loss``, the outpost is removed at
-        once, and ``name`` may be the outpost's own ID. That ID works even if the home repository is in the trash."""
-        admit = partial(self._access.require, by, *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)))
+    async def remove(
+        self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool
+    ) -> None:
+        """Starts removing an outpost; its voters finish the removal (H11). With ``accept_loss``,
+        the outpost is removed at once, and ``name`` may be the outpost's own ID. That ID works even
+        if the home repository is in the trash."""
+        admit = partial(
+            self._access.require,
+            by,
+            *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)),
+        )
 
         def edit(access: AccessState) -> Tags:
             by_id = access.lists.outpost(name.key) if accept_loss else None
@@ -117,14 +146,18 @@ class OutpostService:
         await self._transitions.change((await admit()).name, edit, admit)
 
     def of(self, repository: RepoId) -> Sequence[OutpostState]:
-        """Returns a repository's outposts, using only this node's list and its peers' heartbeats. No other node is queried."""
+        """Returns a repository's outposts, using only this node's list and its peers' heartbeats.
+        No other node is queried."""
         listing = self._catalog.get(repository)
         return [self._state(each) for each in listing.outposts] if listing else ()
 
     def page(self, after: str, limit: int) -> Sequence[OutpostState]:
         """Returns a page of the outposts of all repositories, ordered by outpost ID."""
         outposts = self._scheduler.outposts
-        return [self._state(outposts[key]) for key in heapq.nsmallest(limit, (key for key in outposts if key > after))]
+        return [
+            self._state(outposts[key])
+            for key in heapq.nsmallest(limit, (key for key in outposts if key > after))
+        ]
 
     def _state(self, outpost: Outpost) -> OutpostState:
         lists = self._catalog.lists
@@ -133,5 +166,7 @@ class OutpostService:
         times = (report.oldest_ms, report.failing_since_ms) if report else (0, 0)
         oldest_s, failing_s = (max(0, now_ms - at_ms) / 1000 if at_ms else 0.0 for at_ms in times)
         home = lists.home_id(outpost.id)
-        in_use = outpost.region == self._cluster.nodes.region and self._cluster.outposts.in_use(home, outpost)
+        in_use = outpost.region == self._cluster.nodes.region and self._cluster.outposts.in_use(
+            home, outpost
+        )
         return OutpostState(lists.name_of(home), outpost, report, oldest_s, in_use, failing_s)

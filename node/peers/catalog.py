@@ -1,10 +1,12 @@
-"""A node's shared view of the lists in ``gitquorum/access``: repository ids, names, first voters and cluster records.
+"""A node's shared view of the lists in ``gitquorum/access``: repository ids, names, first voters
+and cluster records.
 
-``service/access/authorizer.py`` keeps this view current, and ``service/admin/lists.py`` performs its writes. Until the lists
-are enabled the view is empty, and all members vote on every repository.
+``service/access/authorizer.py`` keeps this view current, and ``service/admin/lists.py`` performs
+its writes. Until the lists are enabled the view is empty, and all members vote on every repository.
 
-A long list is on disk (N7). Lookups and pages are still plain calls: each reads a bounded number of rows from a local file,
-which costs less than a switch to a thread. They may raise ``ListUnreadable``. A caller must yield between pages.
+A long list is on disk (N7). Lookups and pages are still plain calls: each reads a bounded number of
+rows from a local file, which costs less than a switch to a thread. They may raise
+``ListUnreadable``. A caller must yield between pages.
 """
 
 import asyncio
@@ -28,7 +30,8 @@ OFFSETS_MAX = 1024
 _WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering", "outpost")
 
 Edit = Callable[[Lists], Mapping[str, bytes | None]]
-"""Computes new cluster records from the current ones, and may be called several times. A ``None`` value deletes a record."""
+"""Computes new cluster records from the current ones, and may be called several times.
+A ``None`` value deletes a record."""
 
 
 class Source(Protocol):
@@ -54,15 +57,19 @@ class Catalog:
         self.enabled = self.complete = False
         self.index = Index()
         self._own_index: Index | None = self.index
-        """The in-memory index, updated by ``advance``. Used only while the repository list is in memory."""
+        """The in-memory index, updated by ``advance``.
+        Used only while the repository list is in memory."""
         self._nodes = nodes
         self._source: Source | None = None
         self._subscribers: tuple[Callable[[Collection[RefName]], None], ...] = ()
         self._offsets = BoundedDict[int, str](OFFSETS_MAX)
 
-    def subscribe(self, source: Source, *subscribers: Callable[[Collection[RefName]], None]) -> None:
-        """``source`` is built later than this view, since reading the lists requires a replica, and a replica requires the
-        lists. The ``subscribers`` are called in the given order with the tags that have changed."""
+    def subscribe(
+        self, source: Source, *subscribers: Callable[[Collection[RefName]], None]
+    ) -> None:
+        """``source`` is built later than this view, since reading the lists requires a replica, and
+        a replica requires the lists. The ``subscribers`` are called in the given order with the
+        tags that have changed."""
         self._source = source
         self._subscribers = subscribers
 
@@ -91,17 +98,31 @@ class Catalog:
         return self._nodes.place(self.placement_id(repository), self.home_of(repository))
 
     def read_replicas(self, repository: RepoId) -> tuple[NodeId, ...]:
-        """The nodes of other regions that should keep a non-voting copy. This choice is not recorded anywhere. If two nodes
-        disagree for a while, the only effect is an extra or a missing copy."""
+        """The nodes of other regions that should keep a non-voting copy. This choice is not
+        recorded anywhere. If two nodes disagree for a while, the only effect is an extra or a
+        missing copy."""
         nodes = self._nodes
-        if len(nodes.regions) == 1 or (listing := self.get(repository)) is None or listing.state in _WITHOUT_READ_REPLICAS:
+        if (
+            len(nodes.regions) == 1
+            or (listing := self.get(repository)) is None
+            or listing.state in _WITHOUT_READ_REPLICAS
+        ):
             return ()
         key = self.placement_id(repository)
         home = self.home_of(repository)
-        found = tuple(node for region in nodes.regions if region != home for node in nodes.place_read_replicas(key, region))
+        found = tuple(
+            node
+            for region in nodes.regions
+            if region != home
+            for node in nodes.place_read_replicas(key, region)
+        )
         if listing.outposts:  # any voter of an outpost may have to reconcile it
             voters = (node for each in listing.outposts for node in self.wanted(each.id))
-            return tuple(node for node in dict.fromkeys((*found, *voters)) if node not in self.wanted(repository))
+            return tuple(
+                node
+                for node in dict.fromkeys((*found, *voters))
+                if node not in self.wanted(repository)
+            )
         return found
 
     def keeps_read_replica(self, repository: RepoId) -> bool:
@@ -126,11 +147,13 @@ class Catalog:
         return RepoId(listing.placed_by) if listing and listing.placed_by else repository
 
     def ids(self, after: str, limit: int) -> list[RepoId]:
-        """Returns a sorted page of repository ids, regardless of state. ``gitquorum/access`` is not included."""
+        """Returns a sorted page of repository ids, regardless of state.
+        ``gitquorum/access`` is not included."""
         return [key for _, key in self.index.page(Kind.ID, after, limit)]
 
     async def ids_at(self, offset: int, limit: int) -> tuple[list[RepoId], int]:
-        """Like ``ids``, from an offset. Also returns the next offset. If ids were added meanwhile, a page may repeat ids."""
+        """Like ``ids``, from an offset. Also returns the next offset.
+        If ids were added meanwhile, a page may repeat ids."""
         after, reached = (self._offsets[offset], offset) if offset in self._offsets else ("", 0)
         while reached < offset and (skipped := self.ids(after, min(PAGE, offset - reached))):
             after = skipped[-1]
@@ -139,7 +162,8 @@ class Catalog:
         ids = self.ids(after, limit)
         if ids:
             offset += len(ids)
-            self._offsets[offset] = min(ids[-1], self._offsets.get(offset, ids[-1]))  # two clients may reach the same offset
+            # Two clients may reach the same offset.
+            self._offsets[offset] = min(ids[-1], self._offsets.get(offset, ids[-1]))
         return ids, offset
 
     def names(self, after: str, limit: int) -> list[tuple[RepoId, RepoId]]:
@@ -147,7 +171,8 @@ class Catalog:
         return [(RepoId(name), key) for name, key in self.index.page(Kind.NAME, after, limit)]
 
     async def walk(self, kind: Kind, after: str = "") -> AsyncGenerator[RepoId, None]:
-        """Yields the repositories in the index of this ``kind``. That index must be sorted by id."""
+        """Yields the repositories in the index of this ``kind``.
+        That index must be sorted by id."""
         while page := self.index.page(kind, after, PAGE):
             for _, key in page:
                 yield key
@@ -157,15 +182,23 @@ class Catalog:
             await asyncio.sleep(0)
 
     async def having(self, kind: Kind, text: str) -> list[RepoId]:
-        """Returns all keys indexed under ``text``. For example, finds the trashed repositories of one owner."""
+        """Returns all keys indexed under ``text``.
+        For example, finds the trashed repositories of one owner."""
         found = self.index.having(kind, text, "", PAGE)
-        while found and len(found) % PAGE == 0 and (page := self.index.having(kind, text, found[-1], PAGE)):
+        while (
+            found
+            and len(found) % PAGE == 0
+            and (page := self.index.having(kind, text, found[-1], PAGE))
+        ):
             found += page
             await asyncio.sleep(0)
         return found
 
-    async def by_first_voters(self, wanted: Callable[[VoterSet], bool]) -> AsyncIterator[tuple[VoterSet, list[RepoId]]]:
-        """Yields pages of the repositories whose first voters satisfy the ``wanted`` predicate. Reads no other repositories."""
+    async def by_first_voters(
+        self, wanted: Callable[[VoterSet], bool]
+    ) -> AsyncIterator[tuple[VoterSet, list[RepoId]]]:
+        """Yields pages of the repositories whose first voters satisfy the ``wanted`` predicate.
+        Reads no other repositories."""
         text = ""
         while found := self.index.page(Kind.FIRST_VOTERS, text, 1):
             text = found[0][0]
@@ -180,13 +213,16 @@ class Catalog:
     async def expiring(self, after_ms: int, until_ms: float) -> AsyncIterator[RepoId]:
         """Yields the repositories whose time in the trash ends in this period, oldest first."""
         after = f"{after_ms:020}"
-        while (page := self.index.page(Kind.EXPIRY, after, 1)) and int(after := page[0][0]) <= until_ms:
+        while (page := self.index.page(Kind.EXPIRY, after, 1)) and int(
+            after := page[0][0]
+        ) <= until_ms:
             for repository in await self.having(Kind.EXPIRY, after):
                 yield repository
             await asyncio.sleep(0)
 
     async def find(self, repository: RepoId) -> Listing | None:
-        """Returns the repository's listing. Returns ``None`` only after checking with a majority. Raises ``NodeError``."""
+        """Returns the repository's listing. Returns ``None`` only after checking with a majority.
+        Raises ``NodeError``."""
         if self.get(repository) is None and (self.enabled or not self.loaded):
             await self.source.load()
             if self.get(repository) is None and self.enabled:
@@ -194,7 +230,8 @@ class Catalog:
         return self.get(repository)
 
     async def first_voters(self, repository: RepoId) -> VoterSet | None:
-        """Returns the voters that decide the repository's creation (N2), or ``None`` if it is unknown. Raises ``NodeError``."""
+        """Returns the voters that decide the repository's creation (N2), or ``None`` if it is
+        unknown. Raises ``NodeError``."""
         if repository == ACCESS_REPOSITORY.key:
             return self.founders
         listing = await self.find(repository)
@@ -203,15 +240,18 @@ class Catalog:
         return None if self.complete else self.founders
 
     async def refresh(self) -> None:
-        """Loads the lists, including every write that was acknowledged before this call. Raises ``ReadUnavailable``."""
+        """Loads the lists, including every write that was acknowledged before this call.
+        Raises ``ReadUnavailable``."""
         await self.source.refresh()
 
     async def confirm(self, name: RepositoryName, label: int = 0) -> int:
-        """Validates ``name`` against the repository list, and returns the list version used, which is at least ``label`` (N5).
+        """Validates ``name`` against the repository list, and returns the list version used, which
+        is at least ``label`` (N5).
 
         Raises:
             RepositoryAbsent: the repository was deleted.
-            ReadUnavailable: the name that the client used now resolves to another repository, or cannot be confirmed.
+            ReadUnavailable: the name that the client used now resolves to another repository, or
+                cannot be confirmed.
         """
         if label > self.version or self._renamed_since(name):
             await self.refresh()
@@ -222,45 +262,66 @@ class Catalog:
             repository = repository if name.outpost else name.key
             if name.unconfirmed:
                 raise ReadUnavailable(
-                    f"this node cannot confirm the name {asked} with the other nodes; try again, or ask another node"
+                    f"this node cannot confirm the name {asked} with the other nodes; try again, "
+                    "or ask another node"
                 )
             if self.lists.id_now(name) != repository:
                 raise _reassigned(asked)
         if not self.lists.is_live(repository):
             raise RepositoryAbsent(f"repository {asked} does not exist")
         # An outpost must stop accepting pushes before it can be erased (H11).
-        if repository != name.key and ((outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"):
-            raise ReadUnavailable(f"the outpost of {asked} in this region is being removed; try again")
-        return max(self.version, label)  # ``label`` may exceed the list's version if an operator has accepted a loss
+        if repository != name.key and (
+            (outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"
+        ):
+            raise ReadUnavailable(
+                f"the outpost of {asked} in this region is being removed; try again"
+            )
+        # ``label`` may exceed the list's version if an operator has accepted a loss.
+        return max(self.version, label)
 
     def _renamed_since(self, name: RepositoryName) -> bool:
-        """Whether the repository was renamed after ``name`` was resolved. If so, another repository may have taken the old name
-        without a lagging node noticing, because labels do not protect former names (N5)."""
+        """Whether the repository was renamed after ``name`` was resolved. If so, another repository
+        may have taken the old name without a lagging node noticing, because labels do not protect
+        former names (N5)."""
         if not isinstance(name, Resolved) or str(name).lower() != name.asked.key:
             return False
         listing = self.get(self.lists.home_id(name.key))
         return listing is not None and listing.state == "live" and listing.key != name.asked.key
 
-    def advance(self, lists: Lists, version: int, changed: Collection[RefName], index: Index | None = None) -> None:
-        """Switches to a newer version of the lists, in time proportional to ``changed``. The caller must supply ``index`` for a
-        list that is stored on disk. When a list moves back into memory, ``changed`` must contain every tag of that list."""
+    def advance(
+        self, lists: Lists, version: int, changed: Collection[RefName], index: Index | None = None
+    ) -> None:
+        """Switches to a newer version of the lists, in time proportional to ``changed``. The caller
+        must supply ``index`` for a list that is stored on disk. When a list moves back into memory,
+        ``changed`` must contain every tag of that list."""
         if index is None:
             keys = [key for key in map(key_of, changed) if key]
             before = self.lists if self._own_index else Lists()
             index = self._own_index = self._own_index or Index()
-            index.update(changes_between(*({key: each.entries.get(key) for key in keys} for each in (before, lists))))
+            index.update(
+                changes_between(
+                    *({key: each.entries.get(key) for key in keys} for each in (before, lists))
+                )
+            )
         else:
             self._own_index = None
         replaced = index is not self.index
         self.index = index
-        self.lists, self.version, self.enabled, self.complete, self.loaded = lists, version, lists.enabled, lists.complete, True
+        self.lists, self.version, self.enabled, self.complete, self.loaded = (
+            lists,
+            version,
+            lists.enabled,
+            lists.complete,
+            True,
+        )
         if changed or replaced:
             for subscriber in self._subscribers:
                 subscriber(changed)
 
 
 def live_listing(lists: Lists, name: RepositoryName) -> Listing:
-    """Returns the entry of the repository that a write names. ``name`` may have been resolved with an outdated list.
+    """Returns the entry of the repository that a write names. ``name`` may have been resolved with
+    an outdated list.
 
     Raises:
         RepositoryAbsent: no repository has the name.

@@ -1,10 +1,13 @@
-"""The node's only source of wall time. It applies the rule of ``protocol/model/times.py`` to the members' clocks.
+"""The node's only source of wall time. It applies the rule of ``protocol/model/times.py`` to the
+members' clocks.
 
-Every answer to a heartbeat is a *reading* of the peer's clock. The node advances a reading with its boot clock, so a jump of
-its own wall clock does not affect it, and a peer that is down still counts. A reading can outlast the correction of a wrong
-clock by one heartbeat. Decisions that cannot be undone therefore use ``confirmed``, which reads the clocks again.
+Every answer to a heartbeat is a *reading* of the peer's clock. The node advances a reading with its
+boot clock, so a jump of its own wall clock does not affect it, and a peer that is down still
+counts. A reading can outlast the correction of a wrong clock by one heartbeat. Decisions that
+cannot be undone therefore use ``confirmed``, which reads the clocks again.
 
-A node that starts during a partition may never hear a majority. It then adopts the bounds of a peer that has heard one.
+A node that starts during a partition may never hear a majority. It then adopts the bounds of a peer
+that has heard one.
 """
 
 import asyncio
@@ -33,7 +36,8 @@ class _Reading(NamedTuple):
 
 
 class Pinger(Protocol):
-    """Obtains new readings. ``Peers`` implements it, and passes every answer to ``ClusterClock.observe``."""
+    """Obtains new readings.
+    ``Peers`` implements it, and passes every answer to ``ClusterClock.observe``."""
 
     @property
     def silent(self) -> frozenset[NodeId]: ...
@@ -75,10 +79,13 @@ class ClusterClock:
         now = now_of(own_ms, *self._sorted, self._needed, boot_ms)
         if now.known or self._adopted is None:
             return now
-        return Now.between(self._adopted.lowest_ms + boot_ms, own_ms, self._adopted.highest_ms + boot_ms)
+        return Now.between(
+            self._adopted.lowest_ms + boot_ms, own_ms, self._adopted.highest_ms + boot_ms
+        )
 
     async def confirmed(self) -> Now:
-        """Returns the time according to new readings. Raises ``ReadUnavailable`` unless a majority answers."""
+        """Returns the time according to new readings.
+        Raises ``ReadUnavailable`` unless a majority answers."""
         responsive = self._peers - self._pinger.silent
         answered = list[NodeId]()
 
@@ -98,19 +105,26 @@ class ClusterClock:
                 task.cancel()
         now = so_far()
         if not now.known:
-            raise ReadUnavailable(f"cannot check the age of data: {self._needed} clocks needed, {len(answered) + 1} answered")
+            raise ReadUnavailable(
+                f"cannot check the age of data: {self._needed} clocks needed, "
+                f"{len(answered) + 1} answered"
+            )
         return now
 
     async def refreshed(self) -> Now:
-        """Like ``confirmed``, but falls back to ``bounds``. It is for work that must go on during a partition."""
+        """Like ``confirmed``, but falls back to ``bounds``.
+        It is for work that must go on during a partition."""
         with suppress(ReadUnavailable):
             return await self.confirmed()
         return self.bounds()
 
     def among_known(self) -> Now:
-        """Applies the rule to the known clocks, as if there were no other members. The result may therefore be wrong."""
+        """Applies the rule to the known clocks, as if there were no other members.
+        The result may therefore be wrong."""
         lowest_ms, highest_ms = self._sort(self._peers)
-        return now_of(self.own_ms(), lowest_ms, highest_ms, majority(len(lowest_ms) + 1), self._boot_ms())
+        return now_of(
+            self.own_ms(), lowest_ms, highest_ms, majority(len(lowest_ms) + 1), self._boot_ms()
+        )
 
     def wall_ms_of(self, peer: NodeId) -> int:
         """Estimates what ``wall_ms`` returns on a peer."""
@@ -121,12 +135,14 @@ class ClusterClock:
 
     @property
     def skew_s(self) -> float:
-        """How far this node's clock is ahead of the time that a majority agrees on. It is 0 within the bounds."""
+        """How far this node's clock is ahead of the time that a majority agrees on.
+        It is 0 within the bounds."""
         return round((self.own_ms() - self.wall_ms()) / 100) / 10
 
     @property
     def offsets_s(self) -> dict[NodeId, float | None]:
-        """How far each clock that counts is ahead of this node's clock, or ``None`` if the clock is unknown."""
+        """How far each clock that counts is ahead of this node's clock, or ``None`` if the clock is
+        unknown."""
         own_ms = self.own_ms() - self._boot_ms()
         offsets_s = dict[NodeId, float | None].fromkeys(sorted(self._peers))
         for peer in self._peers.intersection(self._readings):
@@ -137,13 +153,21 @@ class ClusterClock:
     # ------------------------------------------------------------ readings
 
     def shared(self, level: int) -> tuple[int, int] | Unset:
-        """Returns the value for ``Pong.time``. With up to three members, the two ends of a heartbeat are a majority."""
-        if not Feature.SHARED_TIME.allowed_at(level) or self._needed <= 2 or not (now := self.bounds()).agreed:
+        """Returns the value for ``Pong.time``.
+        With up to three members, the two ends of a heartbeat are a majority."""
+        if (
+            not Feature.SHARED_TIME.allowed_at(level)
+            or self._needed <= 2
+            or not (now := self.bounds()).agreed
+        ):
             return UNSET
         return now.earliest_ms, now.latest_ms
 
-    def observe(self, peer: NodeId, at_ms: int, shared: tuple[int, int] | Unset, asked_at: Instant) -> None:
-        """Records a peer's clock and its bounds, from the answer to a ping that was sent at ``asked_at``."""
+    def observe(
+        self, peer: NodeId, at_ms: int, shared: tuple[int, int] | Unset, asked_at: Instant
+    ) -> None:
+        """Records a peer's clock and its bounds, from the answer to a ping that was sent at
+        ``asked_at``."""
 
         def reading(lowest_ms: int, highest_ms: int) -> _Reading:
             return _Reading(lowest_ms - self._boot_ms(), highest_ms + 1 - 1000 * asked_at.boot_s)
@@ -155,12 +179,16 @@ class ClusterClock:
             new = reading(*shared)
             old = self._adopted
             # Two nodes may adopt each other's bounds in turn, and each adoption adds a round trip.
-            if old is None or not new.lowest_ms <= old.lowest_ms <= old.highest_ms <= new.highest_ms:
+            if (
+                old is None
+                or not new.lowest_ms <= old.lowest_ms <= old.highest_ms <= new.highest_ms
+            ):
                 self._adopted = new
 
     def lose(self, peer: NodeId) -> None:
-        """Forgets the clock of a peer that does not answer, unless a majority agrees with it. A wrong clock may be corrected
-        while its node is down, and must not outvote the right ones together with the next wrong clock."""
+        """Forgets the clock of a peer that does not answer, unless a majority agrees with it. A
+        wrong clock may be corrected while its node is down, and must not outvote the right ones
+        together with the next wrong clock."""
         if (reading := self._readings.get(peer)) is not None:
             now = self.bounds()
             at_ms = reading.lowest_ms + self._boot_ms()
@@ -169,14 +197,20 @@ class ClusterClock:
                 self._sorted = None
 
     def on_nodes_changed(self) -> None:
-        self._peers = frozenset(self._nodes.others).difference(self._nodes.current.having("joining"))
+        self._peers = frozenset(self._nodes.others).difference(
+            self._nodes.current.having("joining")
+        )
         self._needed = majority(len(self._peers) + 1)
-        self._readings = {peer: reading for peer, reading in self._readings.items() if peer in self._nodes.others}
+        self._readings = {
+            peer: reading for peer, reading in self._readings.items() if peer in self._nodes.others
+        }
         self._sorted = None
 
     def _sort(self, peers: Iterable[NodeId]) -> tuple[list[float], list[float]]:
         readings = [self._readings[peer] for peer in peers if peer in self._readings]
-        return sorted(each.lowest_ms for each in readings), sorted(each.highest_ms for each in readings)
+        return sorted(each.lowest_ms for each in readings), sorted(
+            each.highest_ms for each in readings
+        )
 
     def _boot_ms(self) -> float:
         return 1000 * self._local.instant().boot_s

@@ -1,8 +1,10 @@
-"""Tracks journal epochs (R4): this node's own epoch, which is sent in every envelope, and the epochs of its peers.
+"""Tracks journal epochs (R4): this node's own epoch, which is sent in every envelope, and the
+epochs of its peers.
 
-Every envelope carries its sender's journal epoch, and an answer from an outdated epoch does not count. The newest epoch of each
-node is stored in memory immediately, and on disk a few seconds later. The write is off the hot path, but early enough that a
-node's data loss is still detected after all nodes have restarted.
+Every envelope carries its sender's journal epoch, and an answer from an outdated epoch does not
+count. The newest epoch of each node is stored in memory immediately, and on disk a few seconds
+later. The write is off the hot path, but early enough that a node's data loss is still detected
+after all nodes have restarted.
 """
 
 import asyncio
@@ -33,7 +35,8 @@ class SeenEpochs:
         self._unkept: set[NodeId] = set()
         self._reported: Incarnations = ()
         self._admitted: dict[NodeId, tuple[str, bool]] = {}
-        """The journal named in each peer's last heartbeat, and whether that journal belongs to this cluster."""
+        """The journal named in each peer's last heartbeat, and whether that journal belongs to this
+        cluster."""
         self._reached: dict[NodeId, JournalEpoch] = {}
         """The epoch of the process that has answered the last heartbeat to each peer's URL."""
         self._numbers = count(1)
@@ -50,7 +53,11 @@ class SeenEpochs:
             return admitted
         founders = self._epochs.member_record.founders
         seen = self._seen.get(node)
-        return not founders or epoch.journal in founders or (seen is not None and seen.journal == epoch.journal)
+        return (
+            not founders
+            or epoch.journal in founders
+            or (seen is not None and seen.journal == epoch.journal)
+        )
 
     def set_admitted(self, node: NodeId, epoch: JournalEpoch, admitted: bool) -> None:
         self._admitted[node] = epoch.journal, admitted
@@ -62,7 +69,8 @@ class SeenEpochs:
             self._reached[node] = epoch
 
     def is_elsewhere(self, node: NodeId, epoch: JournalEpoch) -> bool:
-        """Whether a process other than the one with ``epoch`` has answered at the node's URL (I9)."""
+        """Whether a process other than the one with ``epoch`` has answered at the node's URL
+        (I9)."""
         return self._reached.get(node, epoch).boot_id != epoch.boot_id
 
     def counts(self, node: NodeId, origin: Origin) -> bool:
@@ -70,7 +78,8 @@ class SeenEpochs:
         if self.is_elsewhere(node, epoch):
             reached = self._reached[node]
             if (epoch.incarnation, epoch.boot) >= (reached.incarnation, reached.boot):
-                return False  # a late message of an earlier process is recorded, because it may prove a rollback
+                # A late message of an earlier process is recorded, because it may prove a rollback.
+                return False
         if origin.incarnations:
             self._reported = merged(self._reported, origin.incarnations)
         return self.accept(node, origin.epoch)
@@ -80,7 +89,8 @@ class SeenEpochs:
 
     @property
     def incarnations(self) -> Incarnations:
-        """Each node's newest incarnation, granted here or learned from a peer. Answers from older incarnations are ignored."""
+        """Each node's newest incarnation, granted here or learned from a peer.
+        Answers from older incarnations are ignored."""
         own = self._epochs.incarnations
         return merged(own, self._reported) if self._reported else own
 
@@ -102,7 +112,8 @@ class SeenEpochs:
 
     @property
     def all(self) -> Seen:
-        """Returns all known epochs. They are sent to a rejoining node, which has lost its own record of them."""
+        """Returns all known epochs.
+        They are sent to a rejoining node, which has lost its own record of them."""
         return tuple(sorted(self._seen.items()))
 
     def among(self, nodes: Iterable[NodeId]) -> Seen:
@@ -124,7 +135,8 @@ class SeenEpochs:
             await self.keep(unhurried=True)
 
     async def keep_all(self) -> None:
-        """Writes all epochs to disk. Called before a rejoin flag is cleared. Raises ``StorageError``."""
+        """Writes all epochs to disk. Called before a rejoin flag is cleared.
+        Raises ``StorageError``."""
         if self._seen:
             await self._epochs.keep_seen(dict(self._seen))
 
@@ -134,7 +146,9 @@ class SeenEpochs:
         if not unkept:
             return
         try:
-            await self._epochs.keep_seen({node: self._seen[node] for node in sorted(unkept)}, unhurried=unhurried)
+            await self._epochs.keep_seen(
+                {node: self._seen[node] for node in sorted(unkept)}, unhurried=unhurried
+            )
         except Exception as error:
             self._unkept |= unkept
             if not isinstance(error, StorageError):

@@ -1,9 +1,12 @@
-"""Fencing controls whether this node may serve repositories at all (R4), that is, vote, answer reads, send history and repair.
+"""Fencing controls whether this node may serve repositories at all (R4), that is, vote, answer
+reads, send history and repair.
 
-The membership component makes the decision. Every component that serves repositories checks here first, and is notified when
-the node is fenced or unfenced. Until membership has decided, the node is fenced.
+The membership component makes the decision. Every component that serves repositories checks here
+first, and is notified when the node is fenced or unfenced. Until membership has decided, the node
+is fenced.
 
-In a cluster with lists, a node that has rejoined stays fenced for each repository until that repository is restored (P6).
+In a cluster with lists, a node that has rejoined stays fenced for each repository until that
+repository is restored (P6).
 """
 
 import asyncio
@@ -29,7 +32,8 @@ class Decider(Protocol):
 
 
 class Fenced(Protocol):
-    """A component that works on repositories in the background, and must stop while the node is fenced."""
+    """A component that works on repositories in the background, and must stop while the node is
+    fenced."""
 
     async def leave(self, reason: str) -> None:
         """Stops all work on repositories, and returns when it has stopped."""
@@ -47,7 +51,8 @@ class Backlog(Protocol):
     def left(self) -> Collection[RepoId]: ...
 
     def hasten(self, repository: RepoId) -> asyncio.Task[None] | None:
-        """Restores the repository ahead of the others. Returns the task, or ``None`` if too many restores are running."""
+        """Restores the repository ahead of the others.
+        Returns the task, or ``None`` if too many restores are running."""
         ...
 
 
@@ -60,7 +65,8 @@ class Fence:
         self._components: tuple[Fenced, ...] = ()
 
     def subscribe(self, decider: Decider, backlog: Backlog, *components: Fenced) -> None:
-        """Connects the fence to the higher-level components. The ``components`` are notified in the given order."""
+        """Connects the fence to the higher-level components.
+        The ``components`` are notified in the given order."""
         self._decider = decider
         self._backlog = backlog
         self._components = components
@@ -77,7 +83,8 @@ class Fence:
 
     @property
     def restoring(self) -> int:
-        """How many repositories are not restored yet. Until all are restored, the journal's list of files is incomplete."""
+        """How many repositories are not restored yet.
+        Until all are restored, the journal's list of files is incomplete."""
         return len(self._backlog.left) if self._backlog else 0
 
     def unrestored(self, repository: RepoId) -> bool:

@@ -1,21 +1,29 @@
-"""The failure detector: finds peers that are not worth waiting for (C8). Its verdicts are hints; safety never depends on them.
+"""The failure detector: finds peers that are not worth waiting for (C8). Its verdicts are hints;
+safety never depends on them.
 
-Each peer is pinged over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
-a broker that it needs, or is not a member (new, rejoining). One good answer ends the suspicion. The quorum never shrinks.
+Each peer is pinged over direct HTTP at every heartbeat. It is suspected if it does not answer,
+refuses the connection, has lost a broker that it needs, or is not a member (new, rejoining). One
+good answer ends the suspicion. The quorum never shrinks.
 
-A healthy, idle cluster sends heartbeats less often. While it makes changes, two nodes take turns, because a ping shows that its
-sender is alive, just as an answer does. A late or failed request, or a ``/health`` check, restores the full rate.
+A healthy, idle cluster sends heartbeats less often. While it makes changes, two nodes take turns,
+because a ping shows that its sender is alive, just as an answer does. A late or failed request, or
+a ``/health`` check, restores the full rate.
 
-In a cluster of more than five nodes, only two *neighbors* are pinged in that way, so a node's traffic does not depend on the
-size of the cluster. The neighbors witness the node's journal epoch (R4). The other peers are pinged for these reasons:
+In a cluster of more than five nodes, only two *neighbors* are pinged in that way, so a node's
+traffic does not depend on the size of the cluster. The neighbors witness the node's journal epoch
+(R4). The other peers are pinged for these reasons:
 
-    a request for a vote, trouble   such peers are *watched*, and share a fixed number of heartbeats per interval
+    a request for a vote, trouble   such peers are *watched*, and share a fixed number of heartbeats
+                                    per interval
     an overdue or failed request    the peer is pinged at the full rate while this node waits
-    the rotation                    one peer per turn; the order gives every node one ping in each turn
-    a lost peer                     the first node to notice pings all others once, and each of them checks for itself
+    the rotation                    one peer per turn; the order gives every node one ping in each
+                                    turn
+    a lost peer                     the first node to notice pings all others once, and each of them
+                                    checks for itself
 
-The rotation and the reports follow Das, Gupta and Motivala, "SWIM", 2002. A report alone never makes a peer suspected.
-``ping_limiter.py`` limits all of these pings while the machine is overloaded.
+The rotation and the reports follow Das, Gupta and Motivala, "SWIM", 2002. A report alone never
+makes a peer suspected. ``ping_limiter.py`` limits all of these pings while the machine is
+overloaded.
 """
 
 import asyncio
@@ -55,16 +63,19 @@ IDLE_BEATS = 20
 IDLE_SLOWER = 10
 """The factor by which an idle node's heartbeat interval grows."""
 TURN_SHARE = 0.9
-"""Nodes that take turns ping this share of the interval after each other, so that a ping arrives before the next is due."""
+"""Nodes that take turns ping this share of the interval after each other, so that a ping arrives
+before the next is due."""
 
 FULL_RATE_PEERS = 4
-"""A node with at most this many peers treats all of them as neighbors. In a larger cluster, this number limits ping traffic.
-All watched peers together get as many pings as this many full-rate peers, and the rotation as many as this many idle peers."""
+"""A node with at most this many peers treats all of them as neighbors. In a larger cluster, this
+number limits ping traffic. All watched peers together get as many pings as this many full-rate
+peers, and the rotation as many as this many idle peers."""
 NEIGHBORS = 2
 """The number of neighbors in a large cluster."""
 
 ROUND_TRIPS = 8
-"""A peer's latency is the shortest of this many round trips, because load can only lengthen a round trip."""
+"""A peer's latency is the shortest of this many round trips, because load can only lengthen a round
+trip."""
 
 _NEVER = Instant(-math.inf, -math.inf)
 
@@ -94,18 +105,21 @@ class _Peer:
     last_seen_at: float | None = None
     suspected: bool = True
     answers: bool = False
-    """Whether the peer answers queries, with or without a broker. This is enough for reads, which do not use the broker."""
+    """Whether the peer answers queries, with or without a broker.
+    This is enough for reads, which do not use the broker."""
     answered_at: float | None = None
     """When ``answers`` was last confirmed."""
     heard: bool = False
-    """Whether the peer answers heartbeats. A non-member answers heartbeats, but no other requests."""
+    """Whether the peer answers heartbeats.
+    A non-member answers heartbeats, but no other requests."""
     reason: str = "not reached yet"
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
     pinged_at: float = -math.inf
     pinged_back_at: float = -math.inf
     """When the peer last pinged this node."""
     asked_at: Instant = _NEVER
-    """The time of the last ping. Unlike ``pinged_at``, it uses the two clocks that measure a confirmation's age (B2)."""
+    """The time of the last ping.
+    Unlike ``pinged_at``, it uses the two clocks that measure a confirmation's age (B2)."""
     told: tuple[Levels, int] | None = None
     """The levels and node list version that were last sent to this peer."""
     watched_until: float = -math.inf
@@ -118,7 +132,8 @@ class _Peer:
 
 
 class Owner(Direct, Protocol):
-    """Sends the pings, and knows how other requests to the peers have fared. ``Peers`` implements it."""
+    """Sends the pings, and knows how other requests to the peers have fared.
+    ``Peers`` implements it."""
 
     @property
     def well(self) -> bool:
@@ -130,7 +145,8 @@ class Owner(Direct, Protocol):
 
 
 class Heartbeats:
-    """Sends heartbeats to all peers. Calls ``on_change`` when the set of suspects changes, and ``on_pong`` for every answer."""
+    """Sends heartbeats to all peers.
+    Calls ``on_change`` when the set of suspects changes, and ``on_pong`` for every answer."""
 
     def __init__(
         self,
@@ -158,7 +174,8 @@ class Heartbeats:
         self._idle: set[NodeId] = set()
         """The neighbors that are on the longer, idle heartbeat interval."""
         self._postponed: set[NodeId] = set()
-        """The neighbors whose next heartbeat is postponed, because they have sent one themselves."""
+        """The neighbors whose next heartbeat is postponed, because they have sent one
+        themselves."""
         self._supervisor = supervisor
         self._journal = journal
         self._seen = seen
@@ -177,7 +194,8 @@ class Heartbeats:
         self.on_nodes_changed()
 
     def subscribe(self, since: Callable[[NodeId], int | Unset]) -> None:
-        """``since`` supplies ``Ping.since``. Older releases lack that field, so it is sent only once a node list exists."""
+        """``since`` supplies ``Ping.since``.
+        Older releases lack that field, so it is sent only once a node list exists."""
         self._since = since
 
     def on_nodes_changed(self) -> None:
@@ -205,8 +223,13 @@ class Heartbeats:
 
     @property
     def neighbors(self) -> tuple[NodeId, ...]:
-        """The peers that always get heartbeats. In a large cluster, these are the next responsive nodes in name order."""
-        return tuple(islice((node for node in self._ring if self._table[node].heard), NEIGHBORS)) if self.large else self._ring
+        """The peers that always get heartbeats.
+        In a large cluster, these are the next responsive nodes in name order."""
+        return (
+            tuple(islice((node for node in self._ring if self._table[node].heard), NEIGHBORS))
+            if self.large
+            else self._ring
+        )
 
     @property
     def suspected(self) -> frozenset[NodeId]:
@@ -230,30 +253,41 @@ class Heartbeats:
         return min(self._table[node].round_trips_s, default=math.inf)
 
     def slowest_round_trip_s(self, nodes: Iterable[NodeId]) -> float:
-        """Returns the longest recent round trip to any of these peers that answer. It grows with distance and with CPU load."""
+        """Returns the longest recent round trip to any of these peers that answer.
+        It grows with distance and with CPU load."""
         peers = (self._table[node] for node in nodes if node in self._table)
-        return max((each for peer in peers if peer.answers for each in peer.round_trips_s), default=0.0)
+        return max(
+            (each for peer in peers if peer.answers for each in peer.round_trips_s), default=0.0
+        )
 
     def answered_since(self, node: NodeId, since: float) -> bool:
         peer = self._table.get(node)
         return peer is not None and peer.answers and (peer.last_seen_at or 0.0) > since
 
     def asked_at(self, node: NodeId) -> Instant:
-        """Returns when the latest heartbeat was sent to ``node``. Within ``on_pong``, this is the heartbeat just answered."""
+        """Returns when the latest heartbeat was sent to ``node``.
+        Within ``on_pong``, this is the heartbeat just answered."""
         return self._table[node].asked_at
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
-        """Returns the seconds since ``count`` of these peers last answered queries, or 0 if that many are answering now."""
+        """Returns the seconds since ``count`` of these peers last answered queries, or 0 if that
+        many are answering now."""
         now = self._clock.now()
         peers = (peer for node, peer in self._table.items() if node in among)
-        ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
+        ages = sorted(
+            0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers
+        )
         return max(ages[:count], default=0.0)
 
     def unheard_for(self, seconds: float) -> frozenset[NodeId]:
         """Returns the peers that have not been answering queries for at least this long."""
         before = self._clock.now() - seconds
         peers = self._table.items()
-        return frozenset(node for node, peer in peers if not peer.answers and (peer.answered_at or self._started_at) <= before)
+        return frozenset(
+            node
+            for node, peer in peers
+            if not peer.answers and (peer.answered_at or self._started_at) <= before
+        )
 
     def states(self) -> tuple[PeerState, ...]:
         """Returns the peers' states for /health and ``status``."""
@@ -271,13 +305,18 @@ class Heartbeats:
         )
 
     def ping(self, peer: NodeId) -> Ping:
-        """Builds the heartbeat for a peer. It contains this node's own state and this node's view of the peer (R4)."""
+        """Builds the heartbeat for a peer.
+        It contains this node's own state and this node's view of the peer (R4)."""
         epochs = self._journal.epochs
         gone = self._journal.gone
         if self.is_copy:
             record = replace(epochs.member_record, state=MemberState.REJOINING)
             return Ping(member_record=record, levels=self._journal.levels.current, copy=True)
-        record = replace(epochs.member_record, state=MemberState.REJOINING, reason=gone) if gone else epochs.member_record
+        record = (
+            replace(epochs.member_record, state=MemberState.REJOINING, reason=gone)
+            if gone
+            else epochs.member_record
+        )
         return Ping(
             epochs.epoch,
             self._seen.of(peer),
@@ -291,7 +330,8 @@ class Heartbeats:
         )
 
     def doubt(self, node: NodeId, *, urgent: bool = False) -> None:
-        """Pings ``node`` now instead of at the next heartbeat. An ``urgent`` ping does not wait for other pings."""
+        """Pings ``node`` now instead of at the next heartbeat.
+        An ``urgent`` ping does not wait for other pings."""
         self.mark_active()
         if node in self._hurry:
             if urgent:
@@ -299,7 +339,8 @@ class Heartbeats:
             self._hurry[node].set()
 
     def mark_active(self) -> None:
-        """Restores the full rate for a while, because something may be wrong or someone needs current verdicts."""
+        """Restores the full rate for a while, because something may be wrong or someone needs
+        current verdicts."""
         self._full_rate_until = self._clock.now() + IDLE_BEATS * self._heartbeat_s
         self._wake(self._postponed)
         self.end_idle()
@@ -315,28 +356,36 @@ class Heartbeats:
         waiting.clear()
 
     def watch(self, node: NodeId) -> None:
-        """Keeps pinging ``node`` for a while, for example because this node has asked it for a vote."""
+        """Keeps pinging ``node`` for a while, for example because this node has asked it for a
+        vote."""
         if (peer := self._table.get(node)) is not None:
             peer.watched_until = self._clock.now() + IDLE_BEATS * self._heartbeat_s
             if peer.resting:
                 self._hurry[node].set()
 
     def reconsider(self) -> None:
-        """Pings a peer ahead of its turn in the rotation if the peer has become a neighbor or is now in trouble."""
+        """Pings a peer ahead of its turn in the rotation if the peer has become a neighbor or is
+        now in trouble."""
         for node in (*self.neighbors, *self._peers.troubled):
             peer = self._table.get(node)
             if peer is not None and peer.resting:
                 self._hurry[node].set()
 
     def check(self, node: NodeId) -> None:
-        """In a large cluster, pings ``node`` unless it was pinged within the last heartbeat interval. Call this repeatedly
-        while waiting for the peer, to detect its failure as quickly as in a small cluster."""
-        if self.large and (peer := self._table.get(node)) and self._clock.now() - peer.pinged_at >= self._interval_s:
+        """In a large cluster, pings ``node`` unless it was pinged within the last heartbeat
+        interval. Call this repeatedly while waiting for the peer, to detect its failure as quickly
+        as in a small cluster."""
+        if (
+            self.large
+            and (peer := self._table.get(node))
+            and self._clock.now() - peer.pinged_at >= self._interval_s
+        ):
             self._limiter.expedite(node)
             self._hurry[node].set()
 
     def announce(self) -> None:
-        """In a large cluster, pings all peers once. It is rate-limited, since an overloaded node would trigger it nonstop."""
+        """In a large cluster, pings all peers once.
+        It is rate-limited, since an overloaded node would trigger it nonstop."""
         if self.large and self._clock.now() - self._announced_at >= IDLE_SLOWER * self._interval_s:
             self._announced_at = self._clock.now()
             for hurry in self._hurry.values():
@@ -356,7 +405,8 @@ class Heartbeats:
 
     @property
     def _interval_s(self) -> float:
-        """The heartbeat interval for peers other than the neighbors. It grows while the machine is overloaded."""
+        """The heartbeat interval for peers other than the neighbors.
+        It grows while the machine is overloaded."""
         return self._heartbeat_s * self._limiter.backoff
 
     @property
@@ -369,12 +419,15 @@ class Heartbeats:
         if self._table[node].told != (self._journal.levels.current, self._nodes.version):
             return self._interval_s  # the change happened while the last heartbeat was under way
         now = self._clock.now()
-        watched = {each for each, peer in self._table.items() if peer.suspected or now < peer.watched_until}
+        watched = {
+            each for each, peer in self._table.items() if peer.suspected or now < peer.watched_until
+        }
         watched.update(self._peers.troubled)
         if node in watched:
             return self._interval_s * max(1.0, len(watched) / FULL_RATE_PEERS)
         self._table[node].resting = True
-        return 2 * len(self._table) * self._turn_s  # a fallback, in case a clock jump skips the peer's turn in the rotation
+        # A fallback, in case a clock jump skips the peer's turn in the rotation.
+        return 2 * len(self._table) * self._turn_s
 
     def _neighbor_pause_s(self, node: NodeId) -> float:
         changed = self._journal.sequence != self._sequence
@@ -397,12 +450,15 @@ class Heartbeats:
                 self._peers_changed.clear()
                 for node in self._table:
                     if node not in self._watchers:
-                        watching = self._supervisor.run(f"the heartbeats to {node}", partial(self._keep_pinging, node))
+                        watching = self._supervisor.run(
+                            f"the heartbeats to {node}", partial(self._keep_pinging, node)
+                        )
                         self._watchers[node] = group.create_task(watching)
                 await self._peers_changed.wait()
 
     async def _rotate(self) -> None:
-        """Pings one peer per turn. All nodes count turns by the same clock, so in each turn they ping different nodes."""
+        """Pings one peer per turn.
+        All nodes count turns by the same clock, so in each turn they ping different nodes."""
         while self.large:
             turns = self._clock.wall_ms() / 1000 / self._turn_s
             self.check(self._ring[round(turns) % len(self._ring)])
@@ -418,23 +474,27 @@ class Heartbeats:
             except Exception as error:  # an internal error: whether the peer is alive is unknown
                 self._unheard(self._table[node], f"it could not be queried: {error!r}")
                 raise
-            if node not in self._table:  # the peer's own reply announced its removal from the node list
+            # The peer's own reply announced its removal from the node list.
+            if node not in self._table:
                 return
             self._hurry[node].clear()
             self._idle.discard(node)
             if await self._is_hurried(node, self._pause_s(node)) or await self._postpone(node):
-                await asyncio.sleep(0.05)  # at most 20 pings a second, however often ``doubt`` is called
+                # At most 20 pings a second, however often ``doubt`` is called.
+                await asyncio.sleep(0.05)
 
     async def _is_hurried(self, node: NodeId, pause_s: float) -> bool:
         with suppress(TimeoutError):
-            # Avoid ``wait_for``: in Python 3.11 it loses a cancellation that arrives just after the event was set.
+            # Avoid ``wait_for``: in Python 3.11 it loses a cancellation that arrives just after the
+            # event was set.
             async with asyncio.timeout(pause_s):
                 return await self._hurry[node].wait()
         return False
 
     async def _postpone(self, node: NodeId) -> bool:
-        """Waits for this node's turn if a neighbor has just pinged it. Returns whether the wait was cut short. The next ping
-        is still due within one interval of the last sign of life, so a dead peer is noticed as early as without turns."""
+        """Waits for this node's turn if a neighbor has just pinged it. Returns whether the wait was
+        cut short. The next ping is still due within one interval of the last sign of life, so a
+        dead peer is noticed as early as without turns."""
         now = self._clock.now()
         wait_s = self._table[node].pinged_back_at + TURN_SHARE * self._heartbeat_s - now
         if wait_s <= 0 or now < self._full_rate_until or node not in self.neighbors:
@@ -465,7 +525,8 @@ class Heartbeats:
         try:
             pong = await self._peers.request(node, ping, timeout_s=self._suspect_after_s)
         except TransportError as error:
-            # After SIGSTOP, or on a machine that was suspended, a timeout says nothing about the peer.
+            # After SIGSTOP, or on a machine that was suspended, a timeout says nothing about the
+            # peer.
             if not again and self._clock.now() - began_at > self._suspect_after_s + OVERDUE_S:
                 raise _Suspended from error
             self._not_answered(peer, error)
@@ -474,7 +535,8 @@ class Heartbeats:
             return
         if not peer.heard:
             for other in self._table.values():
-                other.lost -= {node}  # the peer is back, so a later report that it is lost must count as new
+                # The peer is back, so a later report that it is lost must count as new.
+                other.lost -= {node}
         peer.last_seen_at = self._clock.now()
         peer.answers = peer.heard = True
         peer.round_trips_s.append(peer.last_seen_at - began_at)
@@ -498,7 +560,10 @@ class Heartbeats:
             self._unheard(peer, str(error))
 
     def _unheard(self, peer: _Peer, reason: str) -> None:
-        if peer.last_seen_at is None or self._clock.now() - peer.last_seen_at >= self._suspect_after_s:
+        if (
+            peer.last_seen_at is None
+            or self._clock.now() - peer.last_seen_at >= self._suspect_after_s
+        ):
             self._lose(peer, reason)
 
     def _lose(self, peer: _Peer, reason: str) -> None:
@@ -509,15 +574,21 @@ class Heartbeats:
         self._suspect(peer, reason)
 
     def _stop_querying(self, peer: _Peer) -> None:
-        """Records that the peer no longer answers queries. Time spent waiting for its turn to be pinged is not downtime."""
+        """Records that the peer no longer answers queries.
+        Time spent waiting for its turn to be pinged is not downtime."""
         if self.large and not peer.suspected and peer.answered_at is not None:
-            peer.answered_at = max(peer.answered_at, peer.pinged_at - IDLE_SLOWER * self._heartbeat_s)
+            peer.answered_at = max(
+                peer.answered_at, peer.pinged_at - IDLE_SLOWER * self._heartbeat_s
+            )
         peer.answers = False
 
     def _lost(self) -> tuple[NodeId, ...]:
-        """Returns the value of ``Ping.lost``. Omits peers that were never reached, so that startup triggers no extra pings."""
+        """Returns the value of ``Ping.lost``.
+        Omits peers that were never reached, so that startup triggers no extra pings."""
         peers = self._table.items() if self.large else ()
-        return tuple(node for node, peer in peers if not peer.heard and peer.last_seen_at is not None)
+        return tuple(
+            node for node, peer in peers if not peer.heard and peer.last_seen_at is not None
+        )
 
     def _suspect(self, peer: _Peer, reason: str) -> None:
         peer.reason = reason

@@ -1,6 +1,7 @@
 """Tracks this node's cluster, and detects peers that belong to a different cluster (I1).
 
-Every heartbeat names its sender's cluster. A journal without a cluster permanently joins the first cluster named by a peer.
+Every heartbeat names its sender's cluster. A journal without a cluster permanently joins the first
+cluster named by a peer.
 """
 
 import asyncio
@@ -15,13 +16,15 @@ from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.founding import Founders, cluster_id, foreign
 
 CONFLICT_S = 15.0
-"""A cluster ID conflict is reported until this long after the last heartbeat that showed the conflict."""
+"""A cluster ID conflict is reported until this long after the last heartbeat that showed the
+conflict."""
 
 log = structlog.get_logger()
 
 
 class ClusterIdentity:
-    """This node's cluster identity. It is stored in the journal and copied to ``folders``, a list of (folder, record) pairs."""
+    """This node's cluster identity.
+    It is stored in the journal and copied to ``folders``, a list of (folder, record) pairs."""
 
     def __init__(
         self,
@@ -53,17 +56,27 @@ class ClusterIdentity:
 
     def conflicts(self, now: float) -> dict[NodeId, str]:
         """Maps each peer from a different cluster to that cluster's ID."""
-        return {peer: other for peer, (other, at) in sorted(self._conflicts.items()) if now - at < CONFLICT_S}
+        return {
+            peer: other
+            for peer, (other, at) in sorted(self._conflicts.items())
+            if now - at < CONFLICT_S
+        }
 
     async def compare(self, peer: NodeId, founders: Founders, now: float) -> bool:
-        """Records which cluster a peer belongs to. Returns false if it is not this node's cluster. Raises ``StorageError``."""
+        """Records which cluster a peer belongs to. Returns false if it is not this node's cluster.
+        Raises ``StorageError``."""
         if not self._is_other(founders) and not set(founders) <= set(self.founders):
             await self.join(founders)
         if not self._is_other(founders):
             self._conflicts.pop(peer, None)
             return True
         if self.conflicts(now).get(peer) != (other := cluster_id(founders)):
-            log.error("peer belongs to another cluster", peer=peer, peer_cluster_id=other, cluster_id=self.id)
+            log.error(
+                "peer belongs to another cluster",
+                peer=peer,
+                peer_cluster_id=other,
+                cluster_id=self.id,
+            )
         self._conflicts[peer] = other, now
         return False
 
@@ -73,14 +86,16 @@ class ClusterIdentity:
         return foreign(self.founders, founders)
 
     async def join(self, founders: Founders) -> None:
-        """Joins the cluster of these founders, unless this node belongs to a different cluster. Raises ``StorageError``."""
+        """Joins the cluster of these founders, unless this node belongs to a different cluster.
+        Raises ``StorageError``."""
         async with self._joining:
             if not foreign(self.founders, founders):
                 await self._epochs.add_founders(founders)
         await self.save()
 
     async def record_growth(self) -> None:
-        """Saves the current epoch outside the journal, to detect a disk rollback to a time before the cluster grew (I5)."""
+        """Saves the current epoch outside the journal, to detect a disk rollback to a time before
+        the cluster grew (I5)."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self._grown_at = self._epochs.epoch
             await self.save()
@@ -91,7 +106,8 @@ class ClusterIdentity:
             await self.save()
 
     async def save(self) -> None:
-        """Updates the copies of the identity. A failure is not fatal, as a node with a full disk must still serve reads."""
+        """Updates the copies of the identity.
+        A failure is not fatal, as a node with a full disk must still serve reads."""
         async with self._saving:
             record = FoundingRecord(self.founders, dict(self.vouchers), self._grown_at)
             problem = ""

@@ -1,7 +1,8 @@
-"""Sends this node's keepalives (C14). One request carries those of all repositories, so their number does not add traffic.
+"""Sends this node's keepalives (C14). One request carries those of all repositories, so their
+number does not add traffic.
 
-They use direct HTTP, like heartbeats, so a slow voter does not look silent while the broker is failing. A lost keepalive is not
-repeated, because the next one follows soon.
+They use direct HTTP, like heartbeats, so a slow voter does not look silent while the broker is
+failing. A lost keepalive is not repeated, because the next one follows soon.
 """
 
 import asyncio

@@ -1,7 +1,8 @@
 """Finds the current voters of a repository (N3).
 
-The repository list names only the original voters. A node therefore queries the last known voters, then the nodes chosen by
-placement, then all other nodes. If an answer names a newer voter set, the node queries those voters next.
+The repository list names only the original voters. A node therefore queries the last known voters,
+then the nodes chosen by placement, then all other nodes. If an answer names a newer voter set, the
+node queries those voters next.
 """
 
 import asyncio
@@ -48,21 +49,28 @@ class Locator:
         return repository in self.pins
 
     def ranked(self, repository: RepoId, nodes: Iterable[NodeId]) -> list[NodeId]:
-        """Sorts the nodes, with live nodes first. The order differs between repositories, but is the same on all nodes."""
+        """Sorts the nodes, with live nodes first.
+        The order differs between repositories, but is the same on all nodes."""
         silent = self._peers.silent
-        return sorted(nodes, key=lambda node: (node in silent, sha256(f"{node} {repository}".encode()).digest()))
+        return sorted(
+            nodes,
+            key=lambda node: (node in silent, sha256(f"{node} {repository}".encode()).digest()),
+        )
 
     def first(self, repository: RepoId, nodes: Iterable[NodeId]) -> NodeId:
         return self.ranked(repository, nodes)[0]
 
     async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
-        """Returns a voter's answer, linearizable if ``fresh``. Silence raises ``ReadUnavailable``, and never means absence."""
+        """Returns a voter's answer, linearizable if ``fresh``.
+        Silence raises ``ReadUnavailable``, and never means absence."""
         found = await self.find_all((repository,), fresh=fresh)
         if found:
             return found[repository]
         voters = self.known.get(repository)
         named = f" ({', '.join(voters.nodes)})" if voters else ""
-        raise ReadUnavailable(f"too few of the nodes that store this repository{named} are answering; try again")
+        raise ReadUnavailable(
+            f"too few of the nodes that store this repository{named} are answering; try again"
+        )
 
     async def find_all(
         self, repositories: Sequence[RepoId], *, fresh: bool = False, sizes: bool = False
@@ -73,12 +81,17 @@ class Locator:
             found |= await self._search(repositories[start : start + LOCATIONS_MAX], fresh, sizes)
         return found
 
-    async def _search(self, repositories: Sequence[RepoId], fresh: bool, sizes: bool) -> dict[RepoId, Location]:
+    async def _search(
+        self, repositories: Sequence[RepoId], fresh: bool, sizes: bool
+    ) -> dict[RepoId, Location]:
         found: dict[RepoId, Location] = {}
         asked: dict[RepoId, set[NodeId]] = {repository: set() for repository in repositories}
         while questions := self._next_round(asked, found):
             answers = await asyncio.gather(
-                *(self._query(node, Locate(tuple(ids), fresh, sizes)) for node, ids in questions.items())
+                *(
+                    self._query(node, Locate(tuple(ids), fresh, sizes))
+                    for node, ids in questions.items()
+                )
             )
             for node, locations in zip(questions, answers, strict=True):
                 for location in locations:
@@ -90,11 +103,14 @@ class Locator:
                         known = self.known[repository] = location.voters
                     if node in location.voters.nodes and node in known.nodes:
                         found[repository] = location
-                        if fresh or location.position.version:  # a voter at version 0 may have missed the repository's creation
+                        # A voter at version 0 may have missed the repository's creation.
+                        if fresh or location.position.version:
                             del asked[repository]
         return found
 
-    def _next_round(self, asked: dict[RepoId, set[NodeId]], answered: Collection[RepoId]) -> dict[NodeId, list[RepoId]]:
+    def _next_round(
+        self, asked: dict[RepoId, set[NodeId]], answered: Collection[RepoId]
+    ) -> dict[NodeId, list[RepoId]]:
         questions = defaultdict(list)
         silent = self._peers.silent
         for repository, nodes in asked.items():
@@ -107,7 +123,8 @@ class Locator:
 
     def _candidates(self, repository: RepoId, *, everywhere: bool) -> Iterator[NodeId]:
         yield self._config.me
-        if self._catalog.enabled:  # otherwise this node stores every repository, and peers may be too old for this query
+        # Otherwise this node stores every repository, and peers may be too old for this query.
+        if self._catalog.enabled:
             if voters := self.known.get(repository):
                 yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
             if everywhere:
@@ -118,8 +135,11 @@ class Locator:
         try:
             if node == self._config.me:
                 return (await self.answer(question)).found
-            limit_s = QUERY_TIMEOUT_S + (self._config.timing.limit_s if question.fresh else self._config.read_timeout_s)
-            async with self._peers.while_alive(node, QUERY_TIMEOUT_S, limit_s):  # a fresh answer may wait for slow voters
+            limit_s = QUERY_TIMEOUT_S + (
+                self._config.timing.limit_s if question.fresh else self._config.read_timeout_s
+            )
+            # A fresh answer may wait for slow voters.
+            async with self._peers.while_alive(node, QUERY_TIMEOUT_S, limit_s):
                 answer = await self._peers.request(node, question, timeout_s=limit_s)
         except NodeError:
             return ()

@@ -1,8 +1,9 @@
 """Queries voters for what they have committed and accepted, until a majority has answered (R5).
 
-Queries go over direct HTTP, to just enough peers for a majority, chosen in rotation. If one fails or is slow, the others are
-queried too (a hedged request: Dean and Barroso, "The Tail at Scale", 2013). So reads work while the broker is down, cost no
-more queries than necessary, and wait only briefly for a slow peer.
+Queries go over direct HTTP, to just enough peers for a majority, chosen in rotation. If one fails
+or is slow, the others are queried too (a hedged request: Dean and Barroso, "The Tail at Scale",
+2013). So reads work while the broker is down, cost no more queries than necessary, and wait only
+briefly for a slow peer.
 """
 
 import asyncio
@@ -21,19 +22,23 @@ from node.protocol.model.reasons import Reason
 from node.protocol.reads.barrier import fresh, moved
 
 ASK_TIMEOUT_S = 1.0
-"""How long a peer may be silent. The query waits longer if the peer answers heartbeats meanwhile."""
+"""How long a peer may be silent.
+The query waits longer if the peer answers heartbeats meanwhile."""
 
 HEDGE_S = 0.01
-"""How long to wait for the first peers before querying the remaining peers. It is several times the usual response time."""
+"""How long to wait for the first peers before querying the remaining peers.
+It is several times the usual response time."""
 
 LATE_MAX = 256
-"""The maximum number of queries left running after their read has finished. Cancelling a query would close its connection."""
+"""The maximum number of queries left running after their read has finished.
+Cancelling a query would close its connection."""
 
 _Queries = set[asyncio.Task[Status | None]]
 
 
 class VotersChanged(ReadUnavailable):
-    """A voter reported a different voter set (P1). ``later`` contains that set if it is newer. Otherwise the voter is stale."""
+    """A voter reported a different voter set (P1). ``later`` contains that set if it is newer.
+    Otherwise the voter is stale."""
 
     def __init__(self, later: Moved | None = None) -> None:
         super().__init__("the repository is moving to other nodes; try again")
@@ -52,7 +57,8 @@ class Majority:
         self._queries: dict[NodeId, SharedQueries] = {}
         self._answered_at: dict[NodeId, float] = {}
         self._resumed_at = -math.inf
-        """When this process was last found to have been suspended. A timeout then says nothing about a peer."""
+        """When this process was last found to have been suspended.
+        A timeout then says nothing about a peer."""
 
     async def close(self) -> None:
         await cancel_all(self._late)
@@ -60,7 +66,8 @@ class Majority:
             await queries.close()
 
     async def answers(self, voters: VoterSet, own: Status) -> dict[NodeId, Status]:
-        """Returns a majority's answers. This node's answer, ``own``, counts only if its replica votes and is not set aside.
+        """Returns a majority's answers. This node's answer, ``own``, counts only if its replica
+        votes and is not set aside.
 
         Raises:
             ReadUnavailable: if too few answer.
@@ -81,8 +88,9 @@ class Majority:
             raise self._too_few(voters, counted)
 
     async def gather(self, voters: VoterSet, own: Status) -> dict[NodeId, Status]:
-        """Collects answers, starting with this node's, until they form a majority or every peer has answered or failed. An
-        answer does not count if a newer incarnation of its sender is known (R4). Raises ``VotersChanged``."""
+        """Collects answers, starting with this node's, until they form a majority or every peer has
+        answered or failed. An answer does not count if a newer incarnation of its sender is known
+        (R4). Raises ``VotersChanged``."""
         heard = {self._me: own} if self._counts(voters, own) else {}
         answers = fresh(heard, self._peers.epochs.incarnations)
         asked: dict[asyncio.Task[Status | None], NodeId] = {}
@@ -94,11 +102,16 @@ class Majority:
             while (missing := voters.majority - len(answers)) > 0 and (waiting or left):
                 if left and (missing > len(waiting) or self._clock.now() >= hedge_at):
                     count = len(left) if asked else missing
-                    asking = {asyncio.create_task(self._query(peer, own, voters)): peer for peer in left[:count]}
+                    asking = {
+                        asyncio.create_task(self._query(peer, own, voters)): peer
+                        for peer in left[:count]
+                    }
                     left = left[count:]
                     asked |= asking
                     waiting |= asking.keys()
-                done, waiting = await self._first(waiting, hedge_at if left else self._clock.now() + ASK_TIMEOUT_S / 4)
+                done, waiting = await self._first(
+                    waiting, hedge_at if left else self._clock.now() + ASK_TIMEOUT_S / 4
+                )
                 for task in done:
                     status = task.result()
                     if status is None:
@@ -118,7 +131,8 @@ class Majority:
         return answers
 
     async def _first(self, waiting: _Queries, due_at: float) -> tuple[_Queries, _Queries]:
-        """Waits until a query has ended, or until ``due_at``. Returns the queries that have ended, and the others."""
+        """Waits until a query has ended, or until ``due_at``.
+        Returns the queries that have ended, and the others."""
         wait_s = max(0.0, due_at - self._clock.now())
         found = await asyncio.wait(waiting, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
         now = self._clock.now()
@@ -127,9 +141,14 @@ class Majority:
         return found
 
     def has_answered(self, voters: VoterSet, since: float) -> bool:
-        """Whether enough voters for a majority have answered a query since that time, about any repository."""
+        """Whether enough voters for a majority have answered a query since that time, about any
+        repository."""
         return (
-            sum(node == self._me or self._answered_at.get(node, -math.inf) > since for node in voters.nodes) >= voters.majority
+            sum(
+                node == self._me or self._answered_at.get(node, -math.inf) > since
+                for node in voters.nodes
+            )
+            >= voters.majority
         )
 
     def _counts(self, voters: VoterSet, own: Status) -> bool:
@@ -141,14 +160,19 @@ class Majority:
         return [node for node in voters.others(self._me) if node not in silent]
 
     def _slow(self, voters: VoterSet) -> list[NodeId]:
-        """Returns the slow voters. They are queried as a last resort, in case another voter has hung undetected."""
+        """Returns the slow voters.
+        They are queried as a last resort, in case another voter has hung undetected."""
         late = self._peers.late
         return [node for node in voters.others(self._me) if node in late]
 
     def _too_few(self, voters: VoterSet, answered: Iterable[NodeId]) -> ReadUnavailable:
         silent = ", ".join(node for node in voters.others(self._me) if node not in answered)
         needed = f"{voters.majority} of {len(voters.nodes)}"
-        return ReadUnavailable(Reason.NO_QUORUM.worded(f"an up-to-date read needs {needed} voters; no answer from {silent}"))
+        return ReadUnavailable(
+            Reason.NO_QUORUM.worded(
+                f"an up-to-date read needs {needed} voters; no answer from {silent}"
+            )
+        )
 
     def _in_turn(self, peers: list[NodeId]) -> list[NodeId]:
         """Rotates the peers, so that no single peer answers all of this node's reads."""
@@ -168,8 +192,15 @@ class Majority:
             self._queries[peer] = SharedQueries(self._peers, peer, ASK_TIMEOUT_S)
         try:
             answer = await self._queries[peer].query(Query(own.repository))
-            if voters.number and isinstance(answer, Status) and answer.voters != voters.digest and not moved(voters, answer):
-                answer = await self._peers.request(peer, Query(own.repository, own.committed), timeout_s=ASK_TIMEOUT_S)
+            if (
+                voters.number
+                and isinstance(answer, Status)
+                and answer.voters != voters.digest
+                and not moved(voters, answer)
+            ):
+                answer = await self._peers.request(
+                    peer, Query(own.repository, own.committed), timeout_s=ASK_TIMEOUT_S
+                )
         except TransportError:
             return None
         if not isinstance(answer, Status) or answer.repository != own.repository:

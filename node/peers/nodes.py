@@ -1,11 +1,14 @@
-"""This node's view of the cluster's nodes. It comes from the ``members`` setting at first, and later from the list of nodes.
+"""This node's view of the cluster's nodes. It comes from the ``members`` setting at first, and
+later from the list of nodes.
 
-The list is committed to ``gitquorum/access``. Heartbeats also carry the list to peers that have an older version, because a
-node cannot read that repository until it has the keys and addresses of the repository's voters.
+The list is committed to ``gitquorum/access``. Heartbeats also carry the list to peers that have an
+older version, because a node cannot read that repository until it has the keys and addresses of the
+repository's voters.
 
-Only the list determines who is a member. The addresses and keys in the ``members`` setting apply unless the list has replaced
-them, so a stale entry does no harm. Nodes that appear only in ``members`` are trusted as senders, so that they can
-deliver a newer list. A *provisional* address overrides both until the list records it (``membership/addresses.py``).
+Only the list determines who is a member. The addresses and keys in the ``members`` setting apply
+unless the list has replaced them, so a stale entry does no harm. Nodes that appear only in
+``members`` are trusted as senders, so that they can deliver a newer list. A *provisional* address
+overrides both until the list records it (``membership/addresses.py``).
 """
 
 import asyncio
@@ -24,14 +27,16 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 
 ACCESS_VOTERS = 5
-"""Every request depends on ``gitquorum/access``, so it gets enough voters to survive two failures, if possible."""
+"""Every request depends on ``gitquorum/access``, so it gets enough voters to survive two failures,
+if possible."""
 
 log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
 class ProvisionalAddress:
-    """An address at which a peer has proved its identity, but which the list of nodes lacks. It is lost at a restart."""
+    """An address at which a peer has proved its identity, but which the list of nodes lacks.
+    It is lost at a restart."""
 
     url: str
     listed_url: str
@@ -40,24 +45,35 @@ class ProvisionalAddress:
     actor: str
 
     def fits(self, listed: NodeRecord | None) -> bool:
-        """Whether the address still applies. It does not if the peer has since been removed, or moved somewhere else."""
-        return listed is not None and listed.state != "removed" and listed.url in (self.url, self.listed_url)
+        """Whether the address still applies.
+        It does not if the peer has since been removed, or moved somewhere else."""
+        return (
+            listed is not None
+            and listed.state != "removed"
+            and listed.url in (self.url, self.listed_url)
+        )
 
 
 class Nodes:
-    """A live view of the nodes. Read its attributes each time they are needed, or ``subscribe`` to changes."""
+    """A live view of the nodes.
+    Read its attributes each time they are needed, or ``subscribe`` to changes."""
 
     def __init__(
-        self, config: Config, stored: NodeList | None = None, save: Callable[[NodeList], Awaitable[None]] | None = None
+        self,
+        config: Config,
+        stored: NodeList | None = None,
+        save: Callable[[NodeList], Awaitable[None]] | None = None,
     ) -> None:
-        """``save`` persists a list of nodes. At the next start, that list is passed in as ``stored``."""
+        """``save`` persists a list of nodes.
+        At the next start, that list is passed in as ``stored``."""
         self.me = config.me
         self._config = config
         self._save = save
         self.outlasts_data = True
         """Whether a copy of the node list is stored outside the data directory."""
         self._configured = {
-            NodeId(each.id): NodeRecord(each.url, each.public_keys, each.retired_keys) for each in config.members
+            NodeId(each.id): NodeRecord(each.url, each.public_keys, each.retired_keys)
+            for each in config.members
         }
         self._vouched: dict[NodeId, NodeRecord] = {}
         self.provisional: dict[NodeId, ProvisionalAddress] = {}
@@ -75,24 +91,36 @@ class Nodes:
         self.from_list = current.version > 0
         self.replicas = current.replicas
         self.founders = VoterSet.of(current.founders)
-        """The cluster's founders. With ``existing_cluster``, this value is only a guess until the node list arrives."""
+        """The cluster's founders.
+        With ``existing_cluster``, this value is only a guess until the node list arrives."""
         self.members = current.having("joining", "active", "draining", "gone")
         self.others = tuple(node for node in self.members if node != self._config.me)
-        merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
+        merged = {
+            node: _merged(record, self._configured.get(node))
+            for node, record in current.nodes.items()
+        }
         self.provisional = {
             node: each
             for node, each in self.provisional.items()
-            if each.fits(current.nodes.get(node)) and not each.url == merged[node].url == current.nodes[node].url
+            if each.fits(current.nodes.get(node))
+            and not each.url == merged[node].url == current.nodes[node].url
         }
         self.other_urls = {
-            node: each.url for node, each in self._configured.items() if node in self.others and each.url != merged[node].url
+            node: each.url
+            for node, each in self._configured.items()
+            if node in self.others and each.url != merged[node].url
         } | {node: merged[node].url for node in self.provisional}
-        """For each peer that has one, the address that is overridden: by the list, or by a provisional address."""
-        moved = {node: replace(merged[node], url=each.url) for node, each in self.provisional.items()}
+        """For each peer that has one, the address that is overridden: by the list, or by a
+        provisional address."""
+        moved = {
+            node: replace(merged[node], url=each.url) for node, each in self.provisional.items()
+        }
         self.records = self._vouched | self._configured | merged | moved
         """The addresses and keys that this node uses for each node, including removed nodes."""
         self.urls = {node: self.records[node].url for node in self.members}
-        self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
+        self.public_keys = {
+            node: record.public_keys for node, record in self.records.items() if record.public_keys
+        }
         self.retired_keys = {node: record.retired_keys for node, record in self.records.items()}
         self.home = current.home
         self.region = current.region_of(self._config.me)
@@ -107,7 +135,8 @@ class Nodes:
         """The target number of voters for a repository in the home region."""
 
     def quorum_rule(self, repository: RepoId) -> str:
-        """Returns the quorum rule. Access rights need only a majority, so that one dead node cannot block revoking a token."""
+        """Returns the quorum rule.
+        Access rights need only a majority, so that one dead node cannot block revoking a token."""
         return "majority" if repository == ACCESS_REPOSITORY.key else self._config.quorum
 
     def quorum(self, repository: RepoId, voters: VoterSet) -> int:
@@ -133,7 +162,8 @@ class Nodes:
 
     @property
     def joined(self) -> bool:
-        """Whether this node belongs to an existing cluster, and therefore must never found a new one."""
+        """Whether this node belongs to an existing cluster, and therefore must never found a new
+        one."""
         return self._config.existing_cluster or self.current.grown
 
     def state(self, node: NodeId) -> NodeRecordState | None:
@@ -141,10 +171,14 @@ class Nodes:
         return None if record is None else record.state
 
     def place(self, key: str, region: str = "") -> tuple[NodeId, ...]:
-        """Returns the target voters for this placement id, best first. If the region has no active node, the voters are chosen
-        from the home region."""
+        """Returns the target voters for this placement id, best first. If the region has no active
+        node, the voters are chosen from the home region."""
         region = region if region in self._candidates else self.home
-        return place(key, self._candidates[region], max(self._copies(region), ACCESS_VOTERS * (key == ACCESS_REPOSITORY.key)))
+        return place(
+            key,
+            self._candidates[region],
+            max(self._copies(region), ACCESS_VOTERS * (key == ACCESS_REPOSITORY.key)),
+        )
 
     def place_read_replicas(self, key: str, region: str) -> tuple[NodeId, ...]:
         """The nodes of that region that should keep a non-voting copy."""
@@ -153,11 +187,15 @@ class Nodes:
     def check_region(self, region: str) -> None:
         """Raises ``RecordRefused`` unless the region has an active node."""
         if region not in self._candidates:
-            raise RecordRefused(f"there is no region {region[:40]!r}; this cluster has: {', '.join(self.regions)}")
+            raise RecordRefused(
+                f"there is no region {region[:40]!r}; this cluster has: {', '.join(self.regions)}"
+            )
 
     def first_list(self, replicas: int | None = None) -> NodeList:
         """Returns the list to write when ``gitquorum/access`` has none."""
-        return self.current if self.from_list else replace(self.current, version=1, replicas=replicas)
+        return (
+            self.current if self.from_list else replace(self.current, version=1, replicas=replicas)
+        )
 
     # ------------------------------------------------------------ changes
 
@@ -182,15 +220,19 @@ class Nodes:
             self._notify()
 
     def trust(self, node: NodeId, record: NodeRecord) -> None:
-        """Accepts messages from a node that has presented a voucher (I6), so that the node can deliver the list of nodes."""
+        """Accepts messages from a node that has presented a voucher (I6), so that the node can
+        deliver the list of nodes."""
         self._vouched[node] = record
         self._set(self.current)
         self._notify()
 
     def use_address(self, node: NodeId, url: str, actor: str) -> None:
-        """Sends to a member at ``url`` from now on, without a majority. The caller must have checked that it answers there."""
+        """Sends to a member at ``url`` from now on, without a majority.
+        The caller must have checked that it answers there."""
         listed = self.current.nodes[node]
-        self.provisional[node] = ProvisionalAddress(url, listed.url, _merged(listed, self._configured.get(node)).url, actor)
+        self.provisional[node] = ProvisionalAddress(
+            url, listed.url, _merged(listed, self._configured.get(node)).url, actor
+        )
         self._set(self.current)
         log.info("peer address changed", peer=node, url=url)
         self._notify()
@@ -204,12 +246,16 @@ class Nodes:
         return encode_nodes(self.current) if self.from_list else b""
 
     def update_for(self, peer: NodeId) -> bytes:
-        """Returns the list to send in a heartbeat to ``peer``, or empty bytes if the peer already has it."""
+        """Returns the list to send in a heartbeat to ``peer``, or empty bytes if the peer already
+        has it."""
         return self.encoded if self._peer_versions.get(peer, 0) < self.version else b""
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
-        # If a peer does not know this node, send it the node list regardless of the peer's own list version.
-        self._peer_versions[peer] = heartbeat.nodes_version if self._config.me in heartbeat.members else 0
+        # If a peer does not know this node, send it the node list regardless of the peer's own list
+        # version.
+        self._peer_versions[peer] = (
+            heartbeat.nodes_version if self._config.me in heartbeat.members else 0
+        )
         if heartbeat.nodes:
             try:
                 await self.adopt(decode_nodes(heartbeat.nodes))
@@ -220,11 +266,15 @@ class Nodes:
 def _merged(listed: NodeRecord, configured: NodeRecord | None) -> NodeRecord:
     if configured is None:
         return listed
-    outdated = listed.state == "removed" or not set(listed.retired_keys).isdisjoint(configured.public_keys)
+    outdated = listed.state == "removed" or not set(listed.retired_keys).isdisjoint(
+        configured.public_keys
+    )
     retired = tuple(dict.fromkeys((*listed.retired_keys, *configured.retired_keys)))
     return replace(
         listed,
         url=listed.address(configured.url),
-        public_keys=tuple(key for key in (listed if outdated else configured).public_keys if key not in retired),
+        public_keys=tuple(
+            key for key in (listed if outdated else configured).public_keys if key not in retired
+        ),
         retired_keys=retired,
     )

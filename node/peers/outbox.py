@@ -1,12 +1,15 @@
-"""The outbox sends claims, prepares, aborts and commits to the other voters, and receives their replies.
+"""The outbox sends claims, prepares, aborts and commits to the other voters, and receives their
+replies.
 
-Sending puts a message into its receiver's queue and returns. At the end of that event loop iteration, each non-empty queue
-becomes one envelope. There is no timer, so a single push never waits. Under load, batches form naturally, because one journal
-transaction wakes all its writers in one iteration.
+Sending puts a message into its receiver's queue and returns. At the end of that event loop
+iteration, each non-empty queue becomes one envelope. There is no timer, so a single push never
+waits. Under load, batches form naturally, because one journal transaction wakes all its writers in
+one iteration.
 
-A reply is matched to its request by id, and to a state machine by repository. No task or future waits for the reply.
-Without a reply, the machine resends its request. This module only tracks how long a peer is silent while a reply is due, and
-reports that to the circuit breakers. ``router.py`` chooses between the broker and HTTP.
+A reply is matched to its request by id, and to a state machine by repository. No task or future
+waits for the reply. Without a reply, the machine resends its request. This module only tracks how
+long a peer is silent while a reply is due, and reports that to the circuit breakers. ``router.py``
+chooses between the broker and HTTP.
 
 Rules M1–M6 govern this module. All its state may safely be lost in a crash.
 """
@@ -46,11 +49,13 @@ from node.protocol.model.ids import Ballot, NodeId, RepoId
 WAITING_MAX = 4096
 """The maximum number of outgoing requests awaiting a reply. Further requests are not sent."""
 OWED_MAX = 1024
-"""The maximum number of incoming requests awaiting a reply from this node. Further requests are ignored."""
+"""The maximum number of incoming requests awaiting a reply from this node.
+Further requests are ignored."""
 OWED_S = 90.0
 """An incoming request is forgotten if this node has not answered it within this time."""
 DOUBT_S = 0.15
-"""If a reply takes longer than this, the peer is pinged at once, instead of at the next heartbeat."""
+"""If a reply takes longer than this, the peer is pinged at once, instead of at the next
+heartbeat."""
 POLL_S = 0.05
 """The interval between checks for overdue replies, while any reply is outstanding."""
 STOP_S = 3.0
@@ -63,7 +68,8 @@ class MessageHandler(Protocol):
     """Handles incoming messages. ``service/cluster/peer_messages.py`` implements it."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Handles a request. Except for commits, the answer is sent with ``Outbox.reply`` once the effects are durable."""
+        """Handles a request. Except for commits, the answer is sent with ``Outbox.reply`` once the
+        effects are durable."""
         ...
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None: ...
@@ -139,7 +145,8 @@ class Outbox:
     # ------------------------------------------------------------ sending
 
     def send(self, to: NodeId, message: Claim | Prepare | Abort, wait_s: float) -> None:
-        """Sends a request. The reply is accepted only if the peer is never silent for longer than ``wait_s``."""
+        """Sends a request.
+        The reply is accepted only if the peer is never silent for longer than ``wait_s``."""
         if len(self._waiting) >= WAITING_MAX or not self._breakers.admits(to):
             self.counters["refused"] += 1
             return
@@ -147,13 +154,16 @@ class Outbox:
         self._breakers.began(to)
         tagged = TaggedMessage(self._epochs.next_id(), message)
         now = self._clock.now()
-        self._waiting[tagged.id] = _Request(to, message.repository, message.ballot, now, wait_s, now + wait_s)
+        self._waiting[tagged.id] = _Request(
+            to, message.repository, message.ballot, now, wait_s, now + wait_s
+        )
         self._watch()
         self._heartbeats.watch(to)
         self._put(self._requests, to, tagged)
 
     def send_commit(self, to: NodeId, commit: Commit) -> None:
-        """Sends a commit, which has no reply. A peer that misses the commit learns of it from the next prepare or heartbeat."""
+        """Sends a commit, which has no reply.
+        A peer that misses the commit learns of it from the next prepare or heartbeat."""
         if self._breakers.admits(to):
             self._put(self._requests, to, TaggedMessage(self._epochs.next_id(), commit))
         else:
@@ -175,14 +185,17 @@ class Outbox:
         if not self._owed:
             self._settled.set()
 
-    def _put(self, boxes: dict[NodeId, list[TaggedMessage]], to: NodeId, tagged: TaggedMessage) -> None:
+    def _put(
+        self, boxes: dict[NodeId, list[TaggedMessage]], to: NodeId, tagged: TaggedMessage
+    ) -> None:
         if not (self._requests or self._replies):
             self._heartbeats.end_idle()
             asyncio.get_running_loop().call_soon(self._flush)
         boxes.setdefault(to, []).append(tagged)
 
     def _flush(self) -> None:
-        """Flushes all queues (M2). Never calls a replica, so unreachable peers are reported in the next loop iteration (M4)."""
+        """Flushes all queues (M2).
+        Never calls a replica, so unreachable peers are reported in the next loop iteration (M4)."""
         requests = self._requests
         self._requests = {}
         replies = self._replies
@@ -197,7 +210,8 @@ class Outbox:
     # ------------------------------------------------------------ receiving
 
     def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """Delivers each message separately, so that one broken replica does not block the others (M3)."""
+        """Delivers each message separately, so that one broken replica does not block the others
+        (M3)."""
         for tagged in messages:
             try:
                 self._deliver(sender, tagged)
@@ -230,28 +244,37 @@ class Outbox:
             raise
 
     def _on_reply(self, sender: NodeId, number: str, message: TransportReply) -> None:
-        """Accepts a reply only if its request is still pending, and the peer and repository match (M6)."""
+        """Accepts a reply only if its request is still pending, and the peer and repository match
+        (M6)."""
         request = self._waiting.get(number)
         if request is None:
             self.counters["late"] += 1
             return
         if request.to != sender or request.repository != message.repository:
             self.counters["unexpected"] += 1
-            log.warning("reply refused", peer=sender, repository=message.repository, kind=type(message).__name__)
+            log.warning(
+                "reply refused",
+                peer=sender,
+                repository=message.repository,
+                kind=type(message).__name__,
+            )
             return
         del self._waiting[number]
         if not request.failed:
             self._breakers.ended(sender)
-        self._breakers.answered(sender, 0.0, self._clock.now())  # never slow: a voter may be waiting for data or a turn (C7)
+        # Never slow: a voter may be waiting for data or a turn (C7).
+        self._breakers.answered(sender, 0.0, self._clock.now())
         if _declines(message):
-            self._breakers.declined(sender, self._clock.now())  # first, so that the coordinator still waits for a slow peer
+            # First, so that the coordinator still waits for a slow peer.
+            self._breakers.declined(sender, self._clock.now())
         if self._handler is not None:
             self._handler.on_reply(sender, message)
 
     # ------------------------------------------------------------ silence
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Records a delivery failure. Pending requests are not cancelled, because the peer may have received some of them."""
+        """Records a delivery failure.
+        Pending requests are not cancelled, because the peer may have received some of them."""
         self._failed(to, reason, self._clock.now() - after_s)
         for request in self._waiting.values():
             if request.to == to and not request.failed:
@@ -269,13 +292,16 @@ class Outbox:
 
     def _watch(self) -> None:
         if self._timer is None and self._waiting:
-            self._timer = asyncio.get_running_loop().call_later(POLL_S, self._check_overdue, self._clock.now() + POLL_S)
+            self._timer = asyncio.get_running_loop().call_later(
+                POLL_S, self._check_overdue, self._clock.now() + POLL_S
+            )
 
     def _check_overdue(self, due_at: float) -> None:
         """Pings peers whose replies are late, and abandons requests that have timed out."""
         self._timer, now = None, self._clock.now()
         for number, request in list(self._waiting.items()):
-            if now - due_at > OVERDUE_S:  # this process was not running, so the reply may be waiting to be read
+            # This process was not running, so the reply may be waiting to be read.
+            if now - due_at > OVERDUE_S:
                 request.deadline_at += now - max(due_at, request.sent_at)
             if now >= request.deadline_at:
                 del self._waiting[number]
@@ -283,7 +309,9 @@ class Outbox:
                 if request.failed:
                     continue
                 self._breakers.ended(request.to)
-                self._failed(request.to, f"no answer within {request.wait_s:.1f} s", request.sent_at)
+                self._failed(
+                    request.to, f"no answer within {request.wait_s:.1f} s", request.sent_at
+                )
             elif request.doubted or now - request.sent_at < DOUBT_S:
                 continue
             request.doubted = True
@@ -292,13 +320,15 @@ class Outbox:
         self._watch()
 
     def _failed(self, node: NodeId, reason: str, began_at: float) -> None:
-        if node not in self._router.unroutable:  # do not blame the peer if this node has lost its own connection
+        # Do not blame the peer if this node has lost its own connection.
+        if node not in self._router.unroutable:
             self._breakers.failed(node, reason, began_at, self._clock.now())
 
 
 def _declines(reply: TransportReply) -> bool:
-    """Whether the peer cannot take part in a write. A refusal in favor of a higher ballot is only contention. A peer that
-    failed to store its promise gives no reason, but names a lower ballot."""
+    """Whether the peer cannot take part in a write. A refusal in favor of a higher ballot is only
+    contention. A peer that failed to store its promise gives no reason, but names a lower
+    ballot."""
     if isinstance(reply, Refused):
         return bool(reply.reason) or reply.promised < reply.ballot
     return isinstance(reply, Vote) and reply.kind is VoteKind.NO

@@ -14,7 +14,8 @@ from node.protocol.model.reasons import Reason
 from node.protocol.reports import REPORTS_MAX, OutpostReport
 
 SLACK_MS = 1000
-"""A margin, because the nodes of a region notice at slightly different times that the home region is reachable again."""
+"""A margin, because the nodes of a region notice at slightly different times that the home region
+is reachable again."""
 
 
 class OutpostView:
@@ -27,15 +28,21 @@ class OutpostView:
         self._peers = peers
         self._catalog = catalog
         self._away_at_ms: dict[NodeId, int] = {}
-        """When each peer was last considered unreachable. Before the first check, all peers are considered unreachable."""
+        """When each peer was last considered unreachable.
+        Before the first check, all peers are considered unreachable."""
         self._first_ms = 0
 
     @property
     def outgoing_reports(self) -> tuple[OutpostReport, ...]:
-        """The outpost reports to send in heartbeats. The outposts with the oldest unsent pushes come first."""
+        """The outpost reports to send in heartbeats.
+        The outposts with the oldest unsent pushes come first."""
         if not self.own:
             return ()
-        return tuple(heapq.nsmallest(REPORTS_MAX, self.own.values(), key=lambda each: (not each.unsent, each.oldest_ms)))
+        return tuple(
+            heapq.nsmallest(
+                REPORTS_MAX, self.own.values(), key=lambda each: (not each.unsent, each.oldest_ms)
+            )
+        )
 
     def report(self, outpost: RepoId) -> OutpostReport | None:
         """Returns the outpost's latest report, or ``None`` if none of its voters answers."""
@@ -45,10 +52,15 @@ class OutpostView:
         found = self.own.get(outpost) or next(heard, None)
         if found:
             return None if found.reason is Reason.VOTERS_UNREACHABLE else found
-        return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
+        return (
+            None
+            if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost))
+            else OutpostReport(outpost)
+        )
 
     def check_cut_off(self) -> frozenset[NodeId]:
-        """Records and returns the peers that are cut off. The scheduler also calls this method, so no partition is missed."""
+        """Records and returns the peers that are cut off.
+        The scheduler also calls this method, so no partition is missed."""
         heartbeats = self._peers.heartbeats
         away = heartbeats.unheard_for(self._config.outpost_after_s)
         now_ms = self._peers.clock.wall_ms()
@@ -57,14 +69,17 @@ class OutpostView:
         return away
 
     def in_use(self, home: RepoId, outpost: Outpost) -> bool:
-        """Whether clients should use the outpost. In ``cut-off`` mode, they use it while the home repository's majority is
-        unreachable, and afterwards until the pushes from that period have reached the home repository."""
+        """Whether clients should use the outpost. In ``cut-off`` mode, they use it while the home
+        repository's majority is unreachable, and afterwards until the pushes from that period have
+        reached the home repository."""
         if outpost.state != "active" or outpost.writes == "always":
             return outpost.state == "active"
         voters = self._catalog.wanted(home)
         majority = len(voters) // 2 + 1
         if len(set(voters) - self.check_cut_off()) < majority:
             return True
-        back_ms = sorted(self._away_at_ms.get(node, self._first_ms) for node in voters)[majority - 1]
+        back_ms = sorted(self._away_at_ms.get(node, self._first_ms) for node in voters)[
+            majority - 1
+        ]
         report = self.report(outpost.id)
         return report is not None and report.unsent > 0 and report.oldest_ms <= back_ms + SLACK_MS

@@ -1,9 +1,11 @@
-"""Simulates a network partition for drills: this node temporarily exchanges nothing with its peers, but still serves clients.
+"""Simulates a network partition for drills: this node temporarily exchanges nothing with its peers,
+but still serves clients.
 
-For staging only, and only if the setting ``drills`` allows it (``api/rest/operations/drills.py`` is the switch). A gate drops
-messages in both directions. Queries wait at the gate, like packets on a broken link. A query that times out gets no answer, and
-queries that are still waiting when the gate opens are delivered late. The gate opens by itself after ``ISOLATION_S_MAX`` at
-most, even if the client that closed it is gone.
+For staging only, and only if the setting ``drills`` allows it (``api/rest/operations/drills.py`` is
+the switch). A gate drops messages in both directions. Queries wait at the gate, like packets on a
+broken link. A query that times out gets no answer, and queries that are still waiting when the gate
+opens are delivered late. The gate opens by itself after ``ISOLATION_S_MAX`` at most, even if the
+client that closed it is gone.
 
 The broker and clients stay reachable: only the link between the nodes is cut.
 """
@@ -16,7 +18,15 @@ from typing import TypeVar
 import structlog
 
 from node.ports.errors import NoAnswer
-from node.ports.transport import Answers, Direct, DirectAnswer, DirectEndpoint, MessageSink, TaggedMessage, Transport
+from node.ports.transport import (
+    Answers,
+    Direct,
+    DirectAnswer,
+    DirectEndpoint,
+    MessageSink,
+    TaggedMessage,
+    Transport,
+)
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Query
 from node.protocol.model.ids import NodeId
 
@@ -28,7 +38,8 @@ T = TypeVar("T")
 
 
 class Isolation:
-    """The gate that cuts this node off from its peers. It belongs to one event loop, and is initially open."""
+    """The gate that cuts this node off from its peers.
+    It belongs to one event loop, and is initially open."""
 
     def __init__(self) -> None:
         self._open = asyncio.Event()
@@ -46,7 +57,8 @@ class Isolation:
         return 0.0 if self.open else max(0.0, self._until - asyncio.get_running_loop().time())
 
     def begin(self, seconds: float) -> None:
-        """Isolates this node for up to ``ISOLATION_S_MAX`` from now. A later call replaces the end time."""
+        """Isolates this node for up to ``ISOLATION_S_MAX`` from now.
+        A later call replaces the end time."""
         loop = asyncio.get_running_loop()
         wanted_s = min(seconds, ISOLATION_S_MAX)
         self._stop_timer()
@@ -121,17 +133,24 @@ class _GatedMessageSink:
 
 
 class GatedPeers:
-    """Implements ``ports.Direct``: holds outgoing requests and their answers while the gate is closed."""
+    """Implements ``ports.Direct``: holds outgoing requests and their answers while the gate is
+    closed."""
 
     def __init__(self, inner: Direct, gate: Isolation) -> None:
         self._inner = inner
         self._gate = gate
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
-        return await self._gated(to, timeout_s, lambda: self._inner.request(to, message, timeout_s=timeout_s))
+        return await self._gated(
+            to, timeout_s, lambda: self._inner.request(to, message, timeout_s=timeout_s)
+        )
 
-    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
-        return await self._gated(to, timeout_s, lambda: self._inner.query_batch(to, queries, timeout_s=timeout_s))
+    async def query_batch(
+        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+    ) -> Answers:
+        return await self._gated(
+            to, timeout_s, lambda: self._inner.query_batch(to, queries, timeout_s=timeout_s)
+        )
 
     async def _gated(self, to: NodeId, timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
         try:
@@ -143,7 +162,9 @@ class GatedPeers:
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {to} within {timeout_s:.1f} s") from error
 
-    async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
+    async def download(
+        self, to: NodeId, message: AnyDownload, *, stall_s: float
+    ) -> AsyncIterator[bytes]:
         await self._within(stall_s, to)
         async with aclosing(self._inner.download(to, message, stall_s=stall_s)) as chunks:  # type: ignore[type-var]
             async for chunk in chunks:
@@ -162,7 +183,8 @@ class GatedPeers:
 
 
 class GatedEndpoint:
-    """Implements ``ports.DirectEndpoint``: holds incoming requests and their answers while the gate is closed."""
+    """Implements ``ports.DirectEndpoint``: holds incoming requests and their answers while the gate
+    is closed."""
 
     def __init__(self, inner: DirectEndpoint, gate: Isolation) -> None:
         self._inner = inner

@@ -1,11 +1,14 @@
-"""The interface to the other nodes. Sends queries, and tracks which peers to wait for and which answers to count.
+"""The interface to the other nodes. Sends queries, and tracks which peers to wait for and which
+answers to count.
 
-Every query from this node to another goes through here, and every protocol request through ``outbox``. So the circuit breakers
-and the retry budget count all of them. A query that a breaker does not admit fails at once, as if the connection had been
-refused. Message kinds outside ``GUARDED`` always pass. These are heartbeats, which detect recovery, and the queries that a node
+Every query from this node to another goes through here, and every protocol request through
+``outbox``. So the circuit breakers and the retry budget count all of them. A query that a breaker
+does not admit fails at once, as if the connection had been refused. Message kinds outside
+``GUARDED`` always pass. These are heartbeats, which detect recovery, and the queries that a node
 must make before it may serve requests.
 
-Two sets define which nodes to skip. This node does not wait for a ``suspected`` node's vote, or query a ``silent`` node.
+Two sets define which nodes to skip. This node does not wait for a ``suspected`` node's vote, or
+query a ``silent`` node.
 """
 
 import asyncio
@@ -81,17 +84,30 @@ from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.founding import cluster_id, foreign
 from node.protocol.recovery.incarnations import newest
 
-GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
+GUARDED = (
+    Query,
+    History,
+    SnapshotWanted,
+    Summaries,
+    Stage,
+    StageFile,
+    Transaction,
+    PushQuery,
+    Download,
+)
 QUICK = (Ping, Query, Transaction)
-"""Request types that are answered immediately by a healthy peer. Only these requests are used to detect slow peers."""
+"""Request types that are answered immediately by a healthy peer.
+Only these requests are used to detect slow peers."""
 COPY_CHECK_S = 0.5
-"""How long a new process of a peer waits while the peer's URL is asked. It must be less than ``membership.HELLO_S``."""
+"""How long a new process of a peer waits while the peer's URL is asked.
+It must be less than ``membership.HELLO_S``."""
 
 log = structlog.get_logger()
 
 
 class Peers:
-    """The peers of one node. Also implements ``ports.Direct``, so that request monitoring is transparent to callers."""
+    """The peers of one node.
+    Also implements ``ports.Direct``, so that request monitoring is transparent to callers."""
 
     def __init__(
         self,
@@ -122,7 +138,9 @@ class Peers:
         self._on_pongs: list[Callable[[NodeId, Pong], None]] = []
         router.far = self._far()
         self.clock = clock = ClusterClock(local_clock, nodes, self)
-        self.heartbeats = Heartbeats(config, nodes, self, clock, journal, epochs, supervisor, self._changed, self._on_pong)
+        self.heartbeats = Heartbeats(
+            config, nodes, self, clock, journal, epochs, supervisor, self._changed, self._on_pong
+        )
         self._breakers = Breakers(
             self.others,
             needed=self._needed(),
@@ -156,7 +174,9 @@ class Peers:
 
     def _far(self) -> frozenset[NodeId]:
         nodes = self.nodes
-        return frozenset(peer for peer in self.others if not nodes.region == nodes.region_of(peer) == nodes.home)
+        return frozenset(
+            peer for peer in self.others if not nodes.region == nodes.region_of(peer) == nodes.home
+        )
 
     @property
     def well(self) -> bool:
@@ -164,14 +184,22 @@ class Peers:
 
     @property
     def troubled(self) -> frozenset[NodeId]:
-        """The peers to ping until they recover. A peer that lost the broker counts only if this node is connected."""
-        return self._breakers.troubled | (self.router.without_broker if self.transport.up else frozenset())
+        """The peers to ping until they recover.
+        A peer that lost the broker counts only if this node is connected."""
+        return self._breakers.troubled | (
+            self.router.without_broker if self.transport.up else frozenset()
+        )
 
     def _needed(self) -> int:
-        """How many nodes must be up to guarantee a write quorum for every repository, regardless of which nodes are down."""
+        """How many nodes must be up to guarantee a write quorum for every repository, regardless of
+        which nodes are down."""
         rule = self._config.quorum
         copies = self.nodes.copies
-        return len(self.nodes.members) - copies + (int(rule) if rule.isdecimal() else quorum(copies, rule))
+        return (
+            len(self.nodes.members)
+            - copies
+            + (int(rule) if rule.isdecimal() else quorum(copies, rule))
+        )
 
     # ------------------------------------------------------------ which to wait for
 
@@ -182,30 +210,39 @@ class Peers:
 
     @property
     def on_fallback(self) -> tuple[NodeId, ...]:
-        """The peers that this node reaches over HTTP, because one of the two ends has lost its broker connection."""
+        """The peers that this node reaches over HTTP, because one of the two ends has lost its
+        broker connection."""
         return tuple(sorted(self.router.without_broker - self.suspected))
 
     @property
     def silent(self) -> frozenset[NodeId]:
-        """The peers that are not worth querying. Losing its broker does not make a peer silent, since queries use HTTP."""
+        """The peers that are not worth querying.
+        Losing its broker does not make a peer silent, since queries use HTTP."""
         return self.heartbeats.unanswering | self._breakers.open
 
     @property
     def late(self) -> frozenset[NodeId]:
-        """The ``silent`` peers that do answer, but slowly. They are queried as a last resort if no other peer answers."""
+        """The ``silent`` peers that do answer, but slowly.
+        They are queried as a last resort if no other peer answers."""
         return self._breakers.open & self._breakers.late - self.heartbeats.unanswering
 
     @property
     def conditions(self) -> dict[NodeId, Condition]:
         """The last reported condition of each peer that is not silent."""
         live = self.others - self.silent
-        return {peer: pong.condition for peer, pong in self.pongs.items() if pong.condition and peer in live}
+        return {
+            peer: pong.condition
+            for peer, pong in self.pongs.items()
+            if pong.condition and peer in live
+        }
 
     @property
     def without_home_s(self) -> float:
         """How long this node has had no contact with a majority of the home region."""
         members = self.nodes.members_of(self.nodes.home)
-        return self.heartbeats.unheard_s(len(members) // 2 + (self._config.me not in members), members)
+        return self.heartbeats.unheard_s(
+            len(members) // 2 + (self._config.me not in members), members
+        )
 
     def doubt(self, node: NodeId) -> None:
         """Pings ``node`` now, for example because a request to it failed."""
@@ -216,7 +253,8 @@ class Peers:
         return self._budget.try_spend()
 
     def states(self) -> tuple[PeerState, ...]:
-        """Returns the peers' states for /health. A peer with an open circuit is suspected even if it answers heartbeats."""
+        """Returns the peers' states for /health.
+        A peer with an open circuit is suspected even if it answers heartbeats."""
         return tuple(
             replace(peer, state="suspected", reason=self._breakers.reason(peer.node))
             if peer.node in self._breakers.open and peer.state == "alive"
@@ -225,7 +263,8 @@ class Peers:
         )
 
     def missing_quorum(self, voters: Collection[NodeId], quorum: int) -> str:
-        """Returns the refusal of a write for which too many of these voters are suspected, or an empty string."""
+        """Returns the refusal of a write for which too many of these voters are suspected, or an
+        empty string."""
         gone = sorted(self.suspected.intersection(voters))
         alive = len(voters) - len(gone)
         if alive >= quorum:
@@ -234,12 +273,13 @@ class Peers:
         return f"quorum not reachable ({alive}/{quorum}): {named}; nothing was sent"
 
     def declined(self, node: NodeId) -> None:
-        """Records that a peer has not stored a write's data. Slow peers that the quorum now needs are no longer suspected."""
+        """Records that a peer has not stored a write's data.
+        Slow peers that the quorum now needs are no longer suspected."""
         self._breakers.declined(node, self.clock.now())
 
     def take_recovered(self, skipped: set[NodeId]) -> NodeId | None:
-        """Removes and returns a peer that is no longer suspected. A peer is suspected for being slow only while others answer,
-        so it can take the place of one that has just failed."""
+        """Removes and returns a peer that is no longer suspected. A peer is suspected for being
+        slow only while others answer, so it can take the place of one that has just failed."""
         node = min(skipped - self.suspected, default=None)
         skipped -= {node}
         return node
@@ -266,8 +306,11 @@ class Peers:
         self.router.on_pong(peer, pong)
         if self.router.unroutable != unroutable:
             self._changed()
-        if pong.outposts and (self.heartbeats.suspected or any(each.unsent for each in pong.outposts)):
-            self.heartbeats.watch(peer)  # this node needs fresh reports to decide when its clients stop using an outpost
+        if pong.outposts and (
+            self.heartbeats.suspected or any(each.unsent for each in pong.outposts)
+        ):
+            # This node needs fresh reports to decide when its clients stop using an outpost.
+            self.heartbeats.watch(peer)
         self.pongs[peer] = pong
         for moved in self.pod_addresses.on_pong(pong, self.heartbeats.heard) if pong.pods else ():
             self.doubt(moved)
@@ -282,15 +325,18 @@ class Peers:
             changed(self.suspected)
 
     async def watch_transport(self) -> None:
-        """Report when the transport goes up or down, which changes the set of reachable voters. Runs until cancelled."""
+        """Report when the transport goes up or down, which changes the set of reachable voters.
+        Runs until cancelled."""
         was_up = False
         while True:
             up = self.transport.up
-            if up != was_up and not self.outbox.stopping:  # a stopping node must not blame its peers
+            # A stopping node must not blame its peers.
+            if up != was_up and not self.outbox.stopping:
                 log.info("transport changed", up=up, detail=self.transport.detail)
                 self._changed()
                 if up:
-                    self.heartbeats.announce()  # the answers show which peers have reconnected to the broker
+                    # The answers show which peers have reconnected to the broker.
+                    self.heartbeats.announce()
                 was_up = up
             await self.transport.turned()
 
@@ -301,7 +347,9 @@ class Peers:
     @overload
     async def request(self, to: NodeId, message: Query, *, timeout_s: float) -> Status: ...
     @overload
-    async def request(self, to: NodeId, message: MakeCopy | CheckCopy, *, timeout_s: float) -> CopyState: ...
+    async def request(
+        self, to: NodeId, message: MakeCopy | CheckCopy, *, timeout_s: float
+    ) -> CopyState: ...
     @overload
     async def request(self, to: NodeId, message: Delegate, *, timeout_s: float) -> Delegated: ...
     @overload
@@ -311,11 +359,15 @@ class Peers:
     @overload
     async def request(self, to: NodeId, message: TreeHashes, *, timeout_s: float) -> TreePage: ...
     @overload
-    async def request(self, to: NodeId, message: Transaction, *, timeout_s: float) -> TransactionReport: ...
+    async def request(
+        self, to: NodeId, message: Transaction, *, timeout_s: float
+    ) -> TransactionReport: ...
     @overload
     async def request(self, to: NodeId, message: PushQuery, *, timeout_s: float) -> PushReport: ...
     @overload
-    async def request(self, to: NodeId, message: HookCursors, *, timeout_s: float) -> HookCursorPage: ...
+    async def request(
+        self, to: NodeId, message: HookCursors, *, timeout_s: float
+    ) -> HookCursorPage: ...
     @overload
     async def request(self, to: NodeId, message: Uploads, *, timeout_s: float) -> UploadPage: ...
     @overload
@@ -323,16 +375,25 @@ class Peers:
     @overload
     async def request(self, to: NodeId, message: LockQuery, *, timeout_s: float) -> LockPage: ...
     @overload
-    async def request(self, to: NodeId, message: SnapshotWanted, *, timeout_s: float) -> SnapshotPage: ...
+    async def request(
+        self, to: NodeId, message: SnapshotWanted, *, timeout_s: float
+    ) -> SnapshotPage: ...
     @overload
-    async def request(self, to: NodeId, message: Stage | StageFile, *, timeout_s: float) -> Staged: ...
+    async def request(
+        self, to: NodeId, message: Stage | StageFile, *, timeout_s: float
+    ) -> Staged: ...
     @overload
-    async def request(self, to: NodeId, message: Enrol | AcceptorRecords, *, timeout_s: float) -> Enrolment | AcceptorPage: ...
+    async def request(
+        self, to: NodeId, message: Enrol | AcceptorRecords, *, timeout_s: float
+    ) -> Enrolment | AcceptorPage: ...
     @overload
-    async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply: ...
+    async def request(
+        self, to: NodeId, message: DirectRequest, *, timeout_s: float
+    ) -> DirectReply: ...
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
-        """Sends a query over direct HTTP. A reply of the wrong kind counts as no answer (``broker/kinds.py``). A read's
-        ``Query`` waits beyond ``timeout_s`` while the peer answers heartbeats."""
+        """Sends a query over direct HTTP. A reply of the wrong kind counts as no answer
+        (``broker/kinds.py``). A read's ``Query`` waits beyond ``timeout_s`` while the peer answers
+        heartbeats."""
         if isinstance(message, GUARDED):
             self._check(to)
         ping = isinstance(message, Ping)
@@ -359,21 +420,29 @@ class Peers:
         return reply
 
     @asynccontextmanager
-    async def while_alive(self, peer: NodeId, silence_s: float, limit_s: float) -> AsyncIterator[None]:
-        """Limits the wait for ``peer``. Raises ``NoAnswer`` if it answers no heartbeat for ``silence_s``, or at the limit."""
+    async def while_alive(
+        self, peer: NodeId, silence_s: float, limit_s: float
+    ) -> AsyncIterator[None]:
+        """Limits the wait for ``peer``.
+        Raises ``NoAnswer`` if it answers no heartbeat for ``silence_s``, or at the limit."""
         began_at = self.clock.now()
 
         def is_alive() -> bool:
             now = self.clock.now()
-            self.heartbeats.mark_active()  # an idle or a large cluster would ping the peer too seldom
+            # An idle or a large cluster would ping the peer too seldom.
+            self.heartbeats.mark_active()
             self.heartbeats.watch(peer)
-            return now - began_at < silence_s * 0.9 or self.heartbeats.answered_since(peer, now - silence_s * 0.9)
+            return now - began_at < silence_s * 0.9 or self.heartbeats.answered_since(
+                peer, now - silence_s * 0.9
+            )
 
         try:
             async with timeout_without_progress(silence_s / 4, limit_s, is_alive):
                 yield
         except TimeoutError as error:
-            raise NoAnswer(f"no answer from {peer} within {self.clock.now() - began_at:.1f} s") from error
+            raise NoAnswer(
+                f"no answer from {peer} within {self.clock.now() - began_at:.1f} s"
+            ) from error
 
     async def answers_ping(self, peer: NodeId, timeout_s: float) -> bool:
         try:
@@ -392,13 +461,16 @@ class Peers:
         return True
 
     async def _is_elsewhere(self, peer: NodeId, epoch: JournalEpoch) -> bool:
-        """A new process is usually the peer's successor, so the URL is asked again. It is also asked before an outdated
-        process is told to rejoin."""
+        """A new process is usually the peer's successor, so the URL is asked again. It is also
+        asked before an outdated process is told to rejoin."""
         seen = self.epochs.of(peer)
-        outdated = newest(self.epochs.incarnations, peer) > epoch.incarnation or bool(seen and epoch.answers_behind(seen))
+        outdated = newest(self.epochs.incarnations, peer) > epoch.incarnation or bool(
+            seen and epoch.answers_behind(seen)
+        )
         if peer in self.others and (outdated or self.epochs.is_elsewhere(peer, epoch)):
             ping = self.heartbeats.ping(peer)
-            probe = Ping(member_record=ping.member_record, levels=ping.levels)  # without an epoch, it is not checked in turn
+            # Without an epoch, it is not checked in turn.
+            probe = Ping(member_record=ping.member_record, levels=ping.levels)
             with suppress(TransportError):
                 await self.request(peer, probe, timeout_s=COPY_CHECK_S)
         return self.epochs.is_elsewhere(peer, epoch)
@@ -406,30 +478,40 @@ class Peers:
     @property
     def copied(self) -> list[NodeId]:
         """The peers of which a copy has recently sent a heartbeat."""
-        return sorted(peer for peer, at in self._copied_at.items() if self.clock.now() - at < CONFLICT_S)
+        return sorted(
+            peer for peer, at in self._copied_at.items() if self.clock.now() - at < CONFLICT_S
+        )
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> str:
-        """Learns a peer's cluster and its list of nodes. Returns why the heartbeat must be ignored, or an empty string (I1)."""
+        """Learns a peer's cluster and its list of nodes.
+        Returns why the heartbeat must be ignored, or an empty string (I1)."""
         if heartbeat.member_record is None:
             return ""
         founders = heartbeat.member_record.founders
         if heartbeat.epoch is None:
-            return "it belongs to another cluster" if foreign(self.identity.founders, founders) else ""
+            return (
+                "it belongs to another cluster" if foreign(self.identity.founders, founders) else ""
+            )
         try:
             same = await self.identity.compare(peer, founders, self.clock.now())
         except StorageError as error:
             if not self.identity.founders:
                 return f"the cluster ID cannot be stored: {error}"
             same = True  # this node already knows its cluster, so the failed write is harmless
-        # Nodes of earlier releases rejoin before they know their cluster, so they are admitted without founders.
+        # Nodes of earlier releases rejoin before they know their cluster, so they are admitted
+        # without founders.
         checks_ids = Feature.CLUSTER_IDS.allowed_at(heartbeat.levels.supported)
         self.epochs.set_admitted(peer, heartbeat.epoch, same and (bool(founders) or not checks_ids))
         if not same:
-            return f"it belongs to cluster {cluster_id(founders)}, and this node to {self.identity.id}"
+            return (
+                f"it belongs to cluster {cluster_id(founders)}, and this node to {self.identity.id}"
+            )
         await self.nodes.observe(peer, heartbeat)
         return ""
 
-    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+    async def query_batch(
+        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+    ) -> Answers:
         self._check(to)
         self._budget.earn()
         with self._watched(to, quick=True, ping=False):
@@ -437,7 +519,9 @@ class Peers:
             async with self.while_alive(to, timeout_s, limit_s):
                 return await self._direct.query_batch(to, queries, timeout_s=limit_s)
 
-    async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncGenerator[bytes, None]:
+    async def download(
+        self, to: NodeId, message: AnyDownload, *, stall_s: float
+    ) -> AsyncGenerator[bytes, None]:
         """Download bytes of a pack or a large file, over direct HTTP."""
         self._check(to)
         self._budget.earn()
@@ -452,15 +536,26 @@ class Peers:
 
     def _check(self, to: NodeId) -> None:
         if not self._breakers.admits(to):
-            raise PeerUnreachable(f"{to} is skipped for now: {self._breakers.reason(to) or 'its circuit breaker is half-open'}")
+            raise PeerUnreachable(
+                f"{to} is skipped for now: "
+                f"{self._breakers.reason(to) or 'its circuit breaker is half-open'}"
+            )
 
     @contextmanager
     def _watched(self, to: NodeId, *, quick: bool, ping: bool) -> Iterator[None]:
         """Reports the duration and result of one query to the circuit breakers."""
         breakers = self._breakers
         began_at = self.clock.now()
-        slow = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self.clock.now())) if quick else None
-        overdue = repeating(DOUBT_S, lambda: self.heartbeats.check(to)) if self.heartbeats.large and not ping else None
+        slow = (
+            repeating(SLOW_S, lambda: breakers.slow(to, began_at, self.clock.now()))
+            if quick
+            else None
+        )
+        overdue = (
+            repeating(DOUBT_S, lambda: self.heartbeats.check(to))
+            if self.heartbeats.large and not ping
+            else None
+        )
         if not ping:
             breakers.began(to)
         try:

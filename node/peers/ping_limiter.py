@@ -1,7 +1,8 @@
 """Limits the pings of a node in a large cluster, so that an overloaded machine can recover.
 
-Late answers cause suspicion, and suspicion causes more pings. Two limits break that cycle. Only a few pings are in flight at
-once, and a node whose own timers fire late pings less often, as in Dadgar, Phillips and Currey, "Lifeguard", 2018.
+Late answers cause suspicion, and suspicion causes more pings. Two limits break that cycle. Only a
+few pings are in flight at once, and a node whose own timers fire late pings less often, as in
+Dadgar, Phillips and Currey, "Lifeguard", 2018.
 """
 
 import asyncio
@@ -17,11 +18,13 @@ LATE_S = 0.05
 """A timer that fires this late shows that the machine is overloaded."""
 BACKOFF_MAX = 8.0
 BACKOFF_STEP = 0.25
-"""Each late timer doubles the back-off. Each timer that fires on time lowers the back-off by this step."""
+"""Each late timer doubles the back-off.
+Each timer that fires on time lowers the back-off by this step."""
 
 
 class PingLimiter:
-    """Limits concurrent pings. A ping occupies a slot for at most ``hold_s``, so that dead peers cannot block the queue."""
+    """Limits concurrent pings.
+    A ping occupies a slot for at most ``hold_s``, so that dead peers cannot block the queue."""
 
     def __init__(self, hold_s: float) -> None:
         self.backoff = 1.0
@@ -65,5 +68,7 @@ class PingLimiter:
             self._waiting.pop(node).set()
         while self._waiting and len(self._holders) < SLOTS:
             node = next(iter(self._waiting))
-            self._holders[node] = asyncio.get_running_loop().call_later(self._hold_s, self._release, node)
+            self._holders[node] = asyncio.get_running_loop().call_later(
+                self._hold_s, self._release, node
+            )
             self._waiting.pop(node).set()

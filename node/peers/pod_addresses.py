@@ -1,13 +1,19 @@
-"""Tells the peers a new pod's IP address, which DNS caches would hide from them for half a minute or more.
+"""Tells the peers a new pod's IP address, which DNS caches would hide from them for half a minute
+or more.
 
-Such a *hint* only anticipates what DNS will answer for the node's URL, so I9 and the checks of TLS apply unchanged:
+Such a *hint* only anticipates what DNS will answer for the node's URL, so I9 and the checks of TLS
+apply unchanged:
 
-    who gives it      a process whose URL's host is its own pod's name, as the kubelet has written it into /etc/hosts.
-                      A copy in another namespace or on a machine has no such entry, and cannot draw traffic to itself
-    who takes it      a peer that has verified the heartbeat's signature, and found no other process at the URL
-    for how long      ``GIVEN_S`` from the start of the process. A heartbeat without a hint returns the peer to DNS
+    who gives it      a process whose URL's host is its own pod's name, as the kubelet has written
+                      it into /etc/hosts. A copy in another namespace or on a machine has no such
+                      entry, and cannot draw traffic to itself
+    who takes it      a peer that has verified the heartbeat's signature, and found no other process
+                      at the URL
+    for how long      ``GIVEN_S`` from the start of the process. A heartbeat without a hint returns
+                      the peer to DNS
 
-Two pods that have both just restarted know only each other's old address. So the other nodes pass on the hints that work.
+Two pods that have both just restarted know only each other's old address. So the other nodes pass
+on the hints that work.
 """
 
 import math
@@ -37,7 +43,8 @@ class _Hint:
     host: str
     given_at: float
     direct: bool
-    """Whether the peer gave the hint itself. Only such hints are passed on, so that none can circulate."""
+    """Whether the peer gave the hint itself.
+    Only such hints are passed on, so that none can circulate."""
 
 
 class PodAddresses:
@@ -54,15 +61,25 @@ class PodAddresses:
         self._own, self._given_until = addresses, self._clock.now() + GIVEN_S
 
     def added_to(self, ping: Ping) -> Ping:
-        return structs.replace(ping, pod=self._own) if self._own and self._clock.now() < self._given_until else ping
+        return (
+            structs.replace(ping, pod=self._own)
+            if self._own and self._clock.now() < self._given_until
+            else ping
+        )
 
     def on_ping(self, sender: NodeId, ping: Ping) -> bool:
-        """Call it only for a heartbeat that is neither from another cluster nor from a copy. Returns whether to ping again."""
+        """Call it only for a heartbeat that is neither from another cluster nor from a copy.
+        Returns whether to ping again."""
         return ping.epoch is not None and self._set(sender, ping.pod or (), direct=True)
 
     def on_pong(self, pong: Pong, heard: Container[NodeId]) -> list[NodeId]:
-        """Takes the hints for the peers that this node does not hear. Returns the peers to ping again."""
-        return [node for node, each in pong.pods or () if node not in heard and self._set(node, each, direct=False)]
+        """Takes the hints for the peers that this node does not hear.
+        Returns the peers to ping again."""
+        return [
+            node
+            for node, each in pong.pods or ()
+            if node not in heard and self._set(node, each, direct=False)
+        ]
 
     def on_failure(self, node: NodeId) -> None:
         hint = self._hints.get(node)
@@ -72,7 +89,11 @@ class PodAddresses:
     def of(self, nodes: Iterable[NodeId]) -> PodHints:
         """Returns the value of ``Pong.pods``."""
         hints = ((node, self._hints.get(node)) for node in nodes)
-        return tuple((node, self._nodes.hints.get(hint.host, ())) for node, hint in hints if hint and hint.direct)
+        return tuple(
+            (node, self._nodes.hints.get(hint.host, ()))
+            for node, hint in hints
+            if hint and hint.direct
+        )
 
     def _set(self, node: NodeId, addresses: tuple[str, ...], *, direct: bool) -> bool:
         old = self._hints.pop(node, None)
@@ -87,12 +108,15 @@ class PodAddresses:
 
 
 def own_addresses(url: str, hosts: str) -> tuple[str, ...]:
-    """Returns the addresses that the text of /etc/hosts gives to the pod in ``url``, under any cluster domain."""
+    """Returns the addresses that the text of /etc/hosts gives to the pod in ``url``, under any
+    cluster domain."""
     host = urlsplit(url).hostname or ""
     if not helm_release(host):
         return ()
     entries = (line.partition("#")[0].split() for line in hosts.splitlines())
-    return tuple(entry[0] for entry in entries if any(name.startswith(f"{host}.") for name in entry[1:]))
+    return tuple(
+        entry[0] for entry in entries if any(name.startswith(f"{host}.") for name in entry[1:])
+    )
 
 
 def _are_valid(addresses: tuple[str, ...]) -> bool:

@@ -1,4 +1,5 @@
-"""Chooses the path of each protocol message: the broker, or direct HTTP while the broker does not deliver.
+"""Chooses the path of each protocol message: the broker, or direct HTTP while the broker does not
+deliver.
 
     state of a peer                                        requests go
     both ends are connected to the broker                  through the broker
@@ -6,12 +7,14 @@
     one end is not connected, or is blocked                over HTTP
     one end is outside the broker's (home) region          over HTTP
 
-When a peer leaves the first state, its unanswered requests are repeated over HTTP. A reply takes every path on which its
-request arrived. So the first reply through the broker proves that the broker works in both directions, which ends the second
-state. If the voter was merely slow, the only cost is a few duplicate messages.
+When a peer leaves the first state, its unanswered requests are repeated over HTTP. A reply takes
+every path on which its request arrived. So the first reply through the broker proves that the
+broker works in both directions, which ends the second state. If the voter was merely slow, the only
+cost is a few duplicate messages.
 
-Both paths carry the same signed envelopes, which may be lost, late or duplicated anyway (M1 to M6), so no safety rule depends
-on this module. A peer gets messages over HTTP only if its heartbeat advertises support for them, which older versions lack.
+Both paths carry the same signed envelopes, which may be lost, late or duplicated anyway (M1 to M6),
+so no safety rule depends on this module. A peer gets messages over HTTP only if its heartbeat
+advertises support for them, which older versions lack.
 """
 
 import asyncio
@@ -26,12 +29,14 @@ from node.protocol.messages import Commit, Pong, TransportReply
 from node.protocol.model.ids import NodeId
 
 HEDGE_S = 0.25
-"""Requests are resent over HTTP if the broker stays silent this long. A frozen broker delays a push by about this much."""
+"""Requests are resent over HTTP if the broker stays silent this long.
+A frozen broker delays a push by about this much."""
 COPY_S = 1.0
-"""How long this node keeps copying all requests to an unresponsive broker. Afterwards it sends only one envelope per
-``COPY_S``, because the broker delivers its whole backlog when it recovers."""
+"""How long this node keeps copying all requests to an unresponsive broker. Afterwards it sends only
+one envelope per ``COPY_S``, because the broker delivers its whole backlog when it recovers."""
 TRACKED_MAX = 4096
-"""The router tracks the path of this many unanswered requests per peer. Replies to older requests take the default path."""
+"""The router tracks the path of this many unanswered requests per peer.
+Replies to older requests take the default path."""
 
 _BROKER, _HTTP = 1, 2
 """Bit flags for the two paths that a message can take."""
@@ -48,19 +53,28 @@ class _Route:
     silent_since: float | None = None
     copied_at: float = float("-inf")
     in_flight: dict[str, tuple[float, TaggedMessage]] = field(default_factory=dict)
-    """Unanswered requests sent only through the broker, with their send times, oldest first. Bounded by ``Router.forget``."""
+    """Unanswered requests sent only through the broker, with their send times, oldest first.
+    Bounded by ``Router.forget``."""
     arrived_by: BoundedDict[str, int] = field(default_factory=lambda: BoundedDict(TRACKED_MAX))
 
 
 class Router:
-    """Routes one node's messages. If ``fallback`` is not given, every message is sent through ``transport``."""
+    """Routes one node's messages.
+    If ``fallback`` is not given, every message is sent through ``transport``."""
 
-    def __init__(self, clock: Clock, peers: Iterable[NodeId], transport: Transport, fallback: Transport | None) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        peers: Iterable[NodeId],
+        transport: Transport,
+        fallback: Transport | None,
+    ) -> None:
         self.has_fallback = fallback is not None
         self.fallback_messages = 0
         """How many messages were sent over the fallback."""
         self.far: frozenset[NodeId] = frozenset()
-        """Peers whose messages bypass the broker, because the peer or this node is outside the broker's region."""
+        """Peers whose messages bypass the broker, because the peer or this node is outside the
+        broker's region."""
         self._clock = clock
         self.transport = transport
         self._fallback = fallback
@@ -79,21 +93,29 @@ class Router:
             await self.transport.start(_Inbox(self, _BROKER, self._returned))
 
     async def stop(self) -> None:
-        await asyncio.gather(*(each.stop() for each in (self.transport, self._fallback) if each is not None))
+        await asyncio.gather(
+            *(each.stop() for each in (self.transport, self._fallback) if each is not None)
+        )
 
     # ------------------------------------------------------------ the state of the paths
 
     @property
     def unroutable(self) -> frozenset[NodeId]:
-        """The peers that are unreachable because this node has lost its broker connection and has no fallback path to them."""
+        """The peers that are unreachable because this node has lost its broker connection and has
+        no fallback path to them."""
         if self.transport.up:
             return frozenset()
         return frozenset(peer for peer, route in self._routes.items() if not route.accepts_http)
 
     @property
     def without_broker(self) -> frozenset[NodeId]:
-        """The peers that cannot be reached through the broker, because either the peer or this node is disconnected from it."""
-        return frozenset(peer for peer, route in self._routes.items() if not (self._connected(route) or peer in self.far))
+        """The peers that cannot be reached through the broker, because either the peer or this node
+        is disconnected from it."""
+        return frozenset(
+            peer
+            for peer, route in self._routes.items()
+            if not (self._connected(route) or peer in self.far)
+        )
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         route = self._routes[peer]
@@ -127,7 +149,9 @@ class Router:
             self._fallback.post(to, messages)
             return
         now = self._clock.now()
-        requests = {tagged.id: (now, tagged) for tagged in messages if type(tagged.message) is not Commit}
+        requests = {
+            tagged.id: (now, tagged) for tagged in messages if type(tagged.message) is not Commit
+        }
         if route.silent_since is None:
             if route.has_broker and self._try_broker(to, messages):
                 route.in_flight |= requests
@@ -166,7 +190,8 @@ class Router:
     # ------------------------------------------------------------ requests in flight
 
     def hedge(self, now: float) -> None:
-        """Resends over HTTP any request that the broker may have lost. Called at short intervals while any reply is due."""
+        """Resends over HTTP any request that the broker may have lost.
+        Called at short intervals while any reply is due."""
         for peer, route in self._routes.items():
             if route.in_flight:
                 sent_at, _ = next(iter(route.in_flight.values()))

@@ -1,8 +1,9 @@
 """Combines the queries from concurrent reads into one request per peer (M7).
 
-A query is sent at once if no request is in flight. Otherwise it waits in a group until a request ends, or ``GATHER_S`` passes.
-Queries about the same repository become one message. No read joins a group that was already sent: the group's answer may be
-older than the read. The circuit breakers count a group as one request.
+A query is sent at once if no request is in flight. Otherwise it waits in a group until a request
+ends, or ``GATHER_S`` passes. Queries about the same repository become one message. No read joins a
+group that was already sent: the group's answer may be older than the read. The circuit breakers
+count a group as one request.
 """
 
 import asyncio
@@ -26,7 +27,8 @@ class _Group:
         self.closed = asyncio.Event()
         self.answers: asyncio.Task[Answers]
         self.again: dict[Query, asyncio.Task[DirectReply]] = {}
-        """The queries missing from the peer's answer. Each is resent only once, even if several reads are waiting for it."""
+        """The queries missing from the peer's answer.
+        Each is resent only once, even if several reads are waiting for it."""
 
 
 class SharedQueries:
@@ -42,7 +44,8 @@ class SharedQueries:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     async def query(self, query: Query) -> DirectReply:
-        """Queries the peer. If the peer's combined answer omits this query, resends it alone within the remaining timeout."""
+        """Queries the peer. If the peer's combined answer omits this query, resends it alone within
+        the remaining timeout."""
         if not self._under_way:
             return await self._query_alone(query, self._timeout_s)
         loop = asyncio.get_running_loop()
@@ -52,7 +55,9 @@ class SharedQueries:
         if query in answers:
             return answers[query]
         if query not in group.again:
-            group.again[query] = self._spawn(self._query_alone(query, max(0.0, ends_at - loop.time())))
+            group.again[query] = self._spawn(
+                self._query_alone(query, max(0.0, ends_at - loop.time()))
+            )
         return await _result(group.again[query])
 
     async def close(self) -> None:

@@ -1,6 +1,7 @@
 """Chooses the nodes that should vote on a repository, by weighted rendezvous hashing across zones.
 
-The result is only a target. A repository's history determines who votes on it, so nodes that disagree here cannot lose data.
+The result is only a target. A repository's history determines who votes on it, so nodes that
+disagree here cannot lose data.
 """
 
 from collections import Counter
@@ -21,7 +22,8 @@ class Candidate(NamedTuple):
 
 
 def place(key: str, candidates: Iterable[Candidate], count: int) -> tuple[NodeId, ...]:
-    """Returns up to ``count`` nodes, best first. Each step picks the top-scoring node from the least-used zones."""
+    """Returns up to ``count`` nodes, best first.
+    Each step picks the top-scoring node from the least-used zones."""
     ranked = sorted(candidates, key=lambda each: (-_score(key, each), each.node))
     zones: Counter[str] = Counter()
     chosen: list[NodeId] = []
@@ -34,6 +36,7 @@ def place(key: str, candidates: Iterable[Candidate], count: int) -> tuple[NodeId
 
 
 def _score(key: str, candidate: Candidate) -> float:
-    """Return the candidate's rendezvous score. Changing this function would move most repositories of every cluster."""
+    """Return the candidate's rendezvous score.
+    Changing this function would move most repositories of every cluster."""
     drawn = int.from_bytes(sha256(f"{key}\n{candidate.node}".encode()).digest()[:6])
     return -candidate.weight / log((drawn + 0.5) / 2**48)

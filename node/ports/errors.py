@@ -71,11 +71,13 @@ class TransportError(NodeError):
     def __init__(self, message: str, *, wrong_version: bool = False) -> None:
         super().__init__(message)
         self.wrong_version = wrong_version
-        """Whether an envelope was refused because its sender and its receiver run incompatible versions."""
+        """Whether an envelope was refused because its sender and its receiver run incompatible
+        versions."""
 
 
 class PeerUnreachable(TransportError):
-    """The peer is not connected, refused the connection, or is unroutable. As far as is known, nothing was delivered."""
+    """The peer is not connected, refused the connection, or is unroutable.
+    As far as is known, nothing was delivered."""
 
 
 class NoAnswer(TransportError):
@@ -87,7 +89,8 @@ class StorageError(NodeError):
 
 
 class ListUnreadable(StorageError, Unreadable):
-    """The list of repositories cannot be read from this node's disk. The node repairs any damage by itself."""
+    """The list of repositories cannot be read from this node's disk.
+    The node repairs any damage by itself."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"this node cannot read the list of repositories: {reason}")
@@ -102,7 +105,8 @@ class JournalRefused(StorageError):
 
 
 class UnsupportedEnvironment(StorageError):
-    """The system, Python, SQLite or git does not meet a node's requirements. This does not imply damaged data."""
+    """The system, Python, SQLite or git does not meet a node's requirements.
+    This does not imply damaged data."""
 
 
 class MembersChanged(JournalRefused):
@@ -110,8 +114,8 @@ class MembersChanged(JournalRefused):
 
     def __init__(self, configured: Sequence[str], actual: Sequence[str], source: str) -> None:
         super().__init__(
-            f"members lists {', '.join(configured)}, but {source} has {', '.join(actual)}. Restore that list. To add or remove "
-            "nodes, use gitquorum node (docs/run/scaling.md)"
+            f"members lists {', '.join(configured)}, but {source} has {', '.join(actual)}. "
+            "Restore that list. To add or remove nodes, use gitquorum node (docs/run/scaling.md)"
         )
 
 
@@ -119,29 +123,39 @@ class DamagedPart(Enum):
     """The damaged part of a journal, which determines how the damage is repaired."""
 
     RECORD = "record"
-    """An acceptor record is damaged. This node no longer knows its own promises and votes, so it must rejoin (R4)."""
+    """An acceptor record is damaged.
+    This node no longer knows its own promises and votes, so it must rejoin (R4)."""
     VALUE = "value"
-    """A register's name, HEAD, voters, last deletion or marks are damaged. These fields are rebuilt from history."""
+    """A register's name, HEAD, voters, last deletion or marks are damaged.
+    These fields are rebuilt from history."""
     REFS = "refs"
     """A register's refs are damaged. They are rebuilt from history."""
     HISTORY = "history"
-    """A committed change is damaged. It is downloaded again from a peer, and verified against the digest chain."""
+    """A committed change is damaged.
+    It is downloaded again from a peer, and verified against the digest chain."""
     CERTIFICATE = "certificate"
-    """A certificate is damaged. It is downloaded again from a peer, and its signatures are verified."""
+    """A certificate is damaged.
+    It is downloaded again from a peer, and its signatures are verified."""
     PACK = "pack"
-    """A small pack is damaged. It is copied from the repository or downloaded again, and its checksum is verified."""
+    """A small pack is damaged.
+    It is copied from the repository or downloaded again, and its checksum is verified."""
     INDEX = "index"
-    """The index that lists transactions and needed packs is damaged. It is rebuilt from history and the acceptor record."""
+    """The index that lists transactions and needed packs is damaged.
+    It is rebuilt from history and the acceptor record."""
     TRANSACTION = "transaction"
-    """An informational transaction record is damaged. It is dropped, since history also records the outcome."""
+    """An informational transaction record is damaged.
+    It is dropped, since history also records the outcome."""
     DATABASE = "database"
-    """SQLite cannot read the database pages. Nothing in the journal can be trusted, so the node must rejoin (R4)."""
+    """SQLite cannot read the database pages.
+    Nothing in the journal can be trusted, so the node must rejoin (R4)."""
 
 
 class JournalDamaged(JournalRefused):
     """A row of the journal does not match its checksum. The row was not used for any decision."""
 
-    def __init__(self, repository: RepoId | None, part: DamagedPart, detail: str, version: int = 0) -> None:
+    def __init__(
+        self, repository: RepoId | None, part: DamagedPart, detail: str, version: int = 0
+    ) -> None:
         where = f" of {repository}" if repository else ""
         at = f" at version {version}" if version else ""
         super().__init__(f"the journal is damaged: {part.value}{where}{at}: {detail}")
@@ -163,7 +177,8 @@ class DiskFull(DiskRefused):
 
 
 class DiskFailed(DiskRefused):
-    """An I/O error. A failed fsync cannot be retried: the kernel has marked the pages clean, so a retry falsely succeeds."""
+    """An I/O error. A failed fsync cannot be retried: the kernel has marked the pages clean, so a
+    retry falsely succeeds."""
 
 
 class OutOfResources(DiskRefused):
@@ -171,15 +186,18 @@ class OutOfResources(DiskRefused):
 
 
 class PermissionDenied(DiskRefused):
-    """A file has the wrong owner or mode. Nothing is lost; the message names the file and the command that fixes it."""
+    """A file has the wrong owner or mode.
+    Nothing is lost; the message names the file and the command that fixes it."""
 
 
 class WrongKind(DiskRefused):
-    """Another program removed a path or changed its type (folder, file or symbolic link). No synced data is lost."""
+    """Another program removed a path or changed its type (folder, file or symbolic link).
+    No synced data is lost."""
 
 
 class PackRefused(NodeError):
-    """The objects of a push were refused. The message is git's own, and is ready for the ``unpack`` line of a report-status."""
+    """The objects of a push were refused.
+    The message is git's own, and is ready for the ``unpack`` line of a report-status."""
 
 
 class PackTooLarge(PackRefused):
@@ -199,7 +217,8 @@ class FileRefused(NodeError):
 
 
 class EditRefused(NodeError):
-    """A status or a release was not written. ``errors`` contains GitHub's error codes, which clients rely on."""
+    """A status or a release was not written.
+    ``errors`` contains GitHub's error codes, which clients rely on."""
 
     def __init__(self, message: str, *errors: dict[str, str]) -> None:
         super().__init__(message)
@@ -215,7 +234,8 @@ class FileTooLarge(FileRefused):
 
 
 class PreReceiveFailed(NodeError):
-    """The ``pre_receive`` program cannot be run, or took too long. Nothing was written, and the client is not at fault."""
+    """The ``pre_receive`` program cannot be run, or took too long.
+    Nothing was written, and the client is not at fault."""
 
 
 class FetchFailed(NodeError):
@@ -224,11 +244,13 @@ class FetchFailed(NodeError):
     def __init__(self, said: str, answer: bytes = b"") -> None:
         super().__init__(said)
         self.answer = answer
-        """Git's full response. Set only if the response explains the failure and nothing has been sent to the client yet."""
+        """Git's full response. Set only if the response explains the failure and nothing has been
+        sent to the client yet."""
 
 
 class FetchRefused(FetchFailed):
-    """git rejected the request, for example because an object is missing or ``--shallow-since`` is after the last commit."""
+    """git rejected the request, for example because an object is missing or ``--shallow-since`` is
+    after the last commit."""
 
 
 class ArchiveRefused(FetchRefused):
@@ -253,7 +275,8 @@ class TooSlow(Busy):
 
 
 class AccessRefused(NodeError):
-    """The caller lacks permission, or this node cannot check permissions. ``decision`` is safe to show to the caller."""
+    """The caller lacks permission, or this node cannot check permissions.
+    ``decision`` is safe to show to the caller."""
 
     def __init__(self, decision: Decision) -> None:
         super().__init__(decision.reason)
@@ -261,7 +284,8 @@ class AccessRefused(NodeError):
 
 
 class ReadRefused(NodeError):
-    """A repository cannot be read. ``position`` is the last position that this node has applied, or ``None`` if unknown."""
+    """A repository cannot be read.
+    ``position`` is the last position that this node has applied, or ``None`` if unknown."""
 
     def __init__(self, message: str, position: Position | None = None) -> None:
         super().__init__(message)
@@ -273,8 +297,9 @@ class RepositoryAbsent(ReadRefused):
 
 
 class ReadUnavailable(ReadRefused):
-    """Either a linearizable read found no majority in time, or this replica is set aside and serves no reads. In the first
-    case, a read with ``local`` consistency would succeed, possibly with stale data."""
+    """Either a linearizable read found no majority in time, or this replica is set aside and serves
+    no reads. In the first case, a read with ``local`` consistency would succeed, possibly with
+    stale data."""
 
 
 class BeingRepaired(ReadUnavailable):
@@ -282,31 +307,41 @@ class BeingRepaired(ReadUnavailable):
 
 
 class RepositoryIncomplete(ReadUnavailable):
-    """The repository's restore or import has not finished. If it was interrupted, only an operator can finish it."""
+    """The repository's restore or import has not finished.
+    If it was interrupted, only an operator can finish it."""
 
 
 class HistorySkipped(ReadUnavailable):
-    """This node caught up from a snapshot, and has not backfilled the requested part of history yet (K10)."""
+    """This node caught up from a snapshot, and has not backfilled the requested part of history yet
+    (K10)."""
 
     def __init__(self, repository: RepoId, version: int) -> None:
-        lacks = f"this node lacks version {version} of {repository}, and downloads it if another node has it"
+        lacks = (
+            f"this node lacks version {version} of {repository}, "
+            "and downloads it if another node has it"
+        )
         super().__init__(f"{lacks}; try again, or ask another node")
 
 
 class VersionNotReached(ReadUnavailable):
-    """The reader requires a newer version, and this node cannot catch up to that version in time."""
+    """The reader requires a newer version, and this node cannot catch up to that version in
+    time."""
 
 
 class NotAVoter(ReadUnavailable):
-    """This node has no copy of the repository. ``voters`` is the newest voter set known to this node."""
+    """This node has no copy of the repository.
+    ``voters`` is the newest voter set known to this node."""
 
     def __init__(self, voters: VoterSet) -> None:
-        super().__init__(f"this node does not store the repository; try again, or ask {', '.join(voters.nodes)}")
+        super().__init__(
+            f"this node does not store the repository; try again, or ask {', '.join(voters.nodes)}"
+        )
         self.voters = voters
 
 
 class NotAMember(ReadUnavailable):
-    """This node is new, starting, rejoining or stopped, so it serves no repository, even for stale reads (R4)."""
+    """This node is new, starting, rejoining or stopped, so it serves no repository, even for stale
+    reads (R4)."""
 
 
 class RejoinRefused(NodeError):

@@ -20,7 +20,8 @@ class Reception:
     status: int
     """The HTTP status, or 0 if there was no response."""
     summary: str
-    """A readable summary. It contains no part of the URL, and no part of the response except the status."""
+    """A readable summary.
+    It contains no part of the URL, and no part of the response except the status."""
     retry_after_s: float = 0.0
     """The delay before a retry, as requested by the receiver."""
 
@@ -33,14 +34,16 @@ class Receivers(Protocol):
     """The HTTP client that sends events to receivers."""
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
-        """Sends one request with a timeout, and contacts no other URL. Never raises an exception."""
+        """Sends one request with a timeout, and contacts no other URL. Never raises an
+        exception."""
         ...
 
     async def close(self) -> None: ...
 
 
 class Checkpoint(NamedTuple):
-    """No repository whose last change is at or before ``sequence`` in this journal has an event waiting."""
+    """No repository whose last change is at or before ``sequence`` in this journal has an event
+    waiting."""
 
     journal: str
     incarnation: int
@@ -48,7 +51,8 @@ class Checkpoint(NamedTuple):
 
 
 class CursorFile(Protocol):
-    """Persists cursors across restarts. A lost cursor only causes an event to be resent. Methods raise ``StorageError``."""
+    """Persists cursors across restarts. A lost cursor only causes an event to be resent.
+    Methods raise ``StorageError``."""
 
     async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
         """Returns the stored cursors with these keys, or all of them."""
@@ -72,6 +76,7 @@ class HookEdges:
     """The adapters that a node needs to send events."""
 
     keys: Callable[[], Sequence[bytes]]
-    """Returns ``hook_key`` and, during a rotation, the new key. Returns a single empty key if ``hook_targets`` is unset."""
+    """Returns ``hook_key`` and, during a rotation, the new key.
+    Returns a single empty key if ``hook_targets`` is unset."""
     receivers: Receivers
     file: CursorFile

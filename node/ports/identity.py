@@ -1,4 +1,5 @@
-"""Interfaces for storing cluster data outside the journal, and for contacting a peer that has forgotten this node."""
+"""Interfaces for storing cluster data outside the journal, and for contacting a peer that has
+forgotten this node."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
@@ -12,10 +13,12 @@ from node.protocol.recovery.founding import Founders
 
 
 class FoundingRecord(msgspec.Struct, frozen=True):
-    """Proof that a node has belonged to a cluster. A node with this record must not found another cluster (I3)."""
+    """Proof that a node has belonged to a cluster.
+    A node with this record must not found another cluster (I3)."""
 
     founders: Founders = ()
-    """The cluster's founders. ``gitquorum node reset`` clears them, so that the node joins the cluster of its peers."""
+    """The cluster's founders.
+    ``gitquorum node reset`` clears them, so that the node joins the cluster of its peers."""
     vouchers: Mapping[NodeId, bytes] = {}
     """The vouchers that peers have signed for this node (I6)."""
     grown_at: JournalEpoch | None = None
@@ -25,13 +28,15 @@ class FoundingRecord(msgspec.Struct, frozen=True):
 
 
 class NodeFolder(Protocol):
-    """The data directory, or the folder of the private key. Writes are atomic and durable, and raise ``OSError``."""
+    """The data directory, or the folder of the private key.
+    Writes are atomic and durable, and raise ``OSError``."""
 
     @property
     def writable(self) -> bool: ...
 
     async def load(self) -> tuple[FoundingRecord | None, NodeList | None]:
-        """Loads the founding record and the node list. Either is ``None`` if its file is missing or damaged."""
+        """Loads the founding record and the node list.
+        Either is ``None`` if its file is missing or damaged."""
         ...
 
     async def save_founding(self, record: FoundingRecord) -> None: ...

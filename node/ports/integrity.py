@@ -21,20 +21,23 @@ class NamedFiles(NamedTuple):
 
 
 class JournalIntegrity(Protocol):
-    """The journal operations that the scrub and the repair code use. Reads come from the disk, not from memory. Writes are
-    durable when the call returns, and never modify an acceptor record."""
+    """The journal operations that the scrub and the repair code use. Reads come from the disk, not
+    from memory. Writes are durable when the call returns, and never modify an acceptor record."""
 
     @property
     def untouched(self) -> bool:
-        """Whether the journal's file was shut down cleanly and stayed unchanged until this process opened it."""
+        """Whether the journal's file was shut down cleanly and stayed unchanged until this process
+        opened it."""
         ...
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Returns a sorted page of the journal's repositories, including deleted ones and those with only a promise."""
+        """Returns a sorted page of the journal's repositories, including deleted ones and those
+        with only a promise."""
         ...
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
-        """Returns the repositories that have a garbage collection mark (K3), most recently changed first."""
+        """Returns the repositories that have a garbage collection mark (K3), most recently changed
+        first."""
         ...
 
     async def file_prefixes(self) -> set[str]:
@@ -46,31 +49,40 @@ class JournalIntegrity(Protocol):
         ...
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
-        """Lists the repositories whose replicas are set aside. ``cause`` optionally filters the list."""
+        """Lists the repositories whose replicas are set aside.
+        ``cause`` optionally filters the list."""
         ...
 
     async def committed(self, repository: RepoId) -> Position:
-        """Returns the committed position. Raises ``JournalDamaged`` for a damaged acceptor record, but ignores other rows."""
+        """Returns the committed position.
+        Raises ``JournalDamaged`` for a damaged acceptor record, but ignores other rows."""
         ...
 
-    async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
-        """Returns the damaged rows and the next value for ``since``. Start with 0, and stop when the next value is ``None``."""
+    async def verify(
+        self, repository: RepoId, since: int
+    ) -> tuple[Sequence[JournalDamaged], int | None]:
+        """Returns the damaged rows and the next value for ``since``.
+        Start with 0, and stop when the next value is ``None``."""
         ...
 
     async def verify_database(self, rest_s: float) -> str:
-        """Runs SQLite's check of the whole file, with pauses of ``rest_s``. Returns the first problem, or an empty string."""
+        """Runs SQLite's check of the whole file, with pauses of ``rest_s``.
+        Returns the first problem, or an empty string."""
         ...
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Lists repositories after the given key that have at least one uncompressed history block, however recent (K7)."""
+        """Lists repositories after the given key that have at least one uncompressed history block,
+        however recent (K7)."""
         ...
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
-        """Compresses one block of changes older than ``before_ms`` (K7). Returns bytes saved, or ``None`` if nothing is due."""
+        """Compresses one block of changes older than ``before_ms`` (K7).
+        Returns bytes saved, or ``None`` if nothing is due."""
         ...
 
     async def erase_deleted(self) -> bool:
-        """Erases the small packs of synced changes from all journal files (K3). Returns false if it must be retried later."""
+        """Erases the small packs of synced changes from all journal files (K3).
+        Returns false if it must be retried later."""
         ...
 
     async def reindex(self) -> None:
@@ -78,9 +90,9 @@ class JournalIntegrity(Protocol):
         ...
 
     async def rebuild(self) -> None:
-        """Rewrites the whole file while nothing else accesses it. Rows may be lost, so the journal must be marked as
-        rejoining. Raises ``StorageError`` if the rewrite fails or leaves damage. The journal then counts as failed, and its
-        file is moved aside at the next startup."""
+        """Rewrites the whole file while nothing else accesses it. Rows may be lost, so the journal
+        must be marked as rejoining. Raises ``StorageError`` if the rewrite fails or leaves damage.
+        The journal then counts as failed, and its file is moved aside at the next startup."""
         ...
 
     async def repair_history(self, entry: HistoryEntry) -> None:
@@ -88,15 +100,18 @@ class JournalIntegrity(Protocol):
         ...
 
     async def repair_value(self, value: Register) -> bool:
-        """Sets refs, name, HEAD and voters to the values derived from history. Returns false if history grew meanwhile."""
+        """Sets refs, name, HEAD and voters to the values derived from history.
+        Returns false if history grew meanwhile."""
         ...
 
     async def repair_index(self, repository: RepoId) -> None:
-        """Uses history and the acceptor record to rebuild the index that lists transactions and needed packs."""
+        """Uses history and the acceptor record to rebuild the index that lists transactions and
+        needed packs."""
         ...
 
     async def waited_for(self, repository: RepoId) -> Sequence[PackRef]:
-        """Returns the packs needed by the accepted change, or by a committed change that is not synced yet."""
+        """Returns the packs needed by the accepted change, or by a committed change that is not
+        synced yet."""
         ...
 
     async def repair_pack(self, pack: InlinePack) -> None: ...
@@ -104,5 +119,6 @@ class JournalIntegrity(Protocol):
     async def drop_pack(self, sha256: Digest) -> None: ...
 
     async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-        """Undoes ``Journal.set_aside`` if the stored reason equals ``aside``. Otherwise only returns the stored reason."""
+        """Undoes ``Journal.set_aside`` if the stored reason equals ``aside``.
+        Otherwise only returns the stored reason."""
         ...

@@ -1,4 +1,5 @@
-"""The journal stores what this node has promised, accepted and committed. A write is durable when its call returns."""
+"""The journal stores what this node has promised, accepted and committed.
+A write is durable when its call returns."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -27,7 +28,8 @@ from node.protocol.unset import UNSET, Unset
 
 @dataclass
 class LevelState:
-    """This node's levels, shared by its journal and its codec. ``prepared`` and ``active`` show durable values only."""
+    """This node's levels, shared by its journal and its codec.
+    ``prepared`` and ``active`` show durable values only."""
 
     current: Levels = FINAL
 
@@ -44,7 +46,8 @@ class LevelStore(Protocol):
 
 
 class Changed(NamedTuple):
-    """When a repository last changed. ``sequence`` is that change's sequence number in this journal."""
+    """When a repository last changed.
+    ``sequence`` is that change's sequence number in this journal."""
 
     sequence: int
     repository: RepoId
@@ -53,7 +56,8 @@ class Changed(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """One row of history, without the content of the change. ``name`` is the repository's current name."""
+    """One row of history, without the content of the change.
+    ``name`` is the repository's current name."""
 
     repository: RepoId
     name: str
@@ -62,7 +66,8 @@ class Committed(NamedTuple):
 
 
 class Held(NamedTuple):
-    """A repository's journal row. Its checksum is not verified, so use it only for planning. Version 0 means "no copy"."""
+    """A repository's journal row. Its checksum is not verified, so use it only for planning.
+    Version 0 means "no copy"."""
 
     repository: RepoId
     position: Position
@@ -90,16 +95,19 @@ class Loaded:
     record: AcceptorRecord
     register: Register
     aside: SetAside | None = None
-    """The reason why this replica is set aside, if it is. Such a replica casts no votes and serves no reads."""
+    """The reason why this replica is set aside, if it is.
+    Such a replica casts no votes and serves no reads."""
     synced: int = 0
     """Version up to which the repository is known to be on stable storage."""
     departure: Moved | None = None
-    """The repository's new location, if this node deleted its copy (P7). The register then has version 0 and the new voters."""
+    """The repository's new location, if this node deleted its copy (P7).
+    The register then has version 0 and the new voters."""
 
 
 @dataclass(frozen=True, slots=True)
 class TransactionRecord:
-    """This node's record of one transaction, for ``GET /transactions/{id}`` and ``tx show``. Times are in milliseconds."""
+    """This node's record of one transaction, for ``GET /transactions/{id}`` and ``tx show``.
+    Times are in milliseconds."""
 
     txn: TxnId
     repository: RepoId
@@ -126,11 +134,13 @@ class TransactionRecord:
     """Which node settled the transaction and how, if the transaction was in doubt."""
     reason_code: str | Unset = UNSET
     ref_codes: tuple[tuple[RefName, str], ...] | Unset = UNSET
-    """As in ``Outcome``. Older nodes ignore both fields, in their journals and in their peers' reports (U2)."""
+    """As in ``Outcome``.
+    Older nodes ignore both fields, in their journals and in their peers' reports (U2)."""
 
 
 class Journal(Protocol):
-    """The source of truth. It has one writer, and concurrent writes share one transaction and one fsync (group commit).
+    """The source of truth. It has one writer, and concurrent writes share one transaction and one
+    fsync (group commit).
 
     Every method may raise ``StorageError``; after a failed fsync all later writes are refused.
     """
@@ -146,7 +156,8 @@ class Journal(Protocol):
 
     @property
     def sequence(self) -> int:
-        """The number of changes committed by this journal across all repositories. It never decreases."""
+        """The number of changes committed by this journal across all repositories.
+        It never decreases."""
         ...
 
     @property
@@ -156,27 +167,31 @@ class Journal(Protocol):
 
     @property
     def write_delay_s(self) -> float:
-        """How long a durable write takes now: the smoothed time of recent syncs, or the age of the running one if that is
-        longer. An idle journal keeps its last value."""
+        """How long a durable write takes now: the smoothed time of recent syncs, or the age of the
+        running one if that is longer. An idle journal keeps its last value."""
         ...
 
     async def measure_write_delay(self) -> None:
-        """Updates ``write_delay_s``. Waits for the running sync or, if there is none, for a write that changes nothing."""
+        """Updates ``write_delay_s``.
+        Waits for the running sync or, if there is none, for a write that changes nothing."""
         ...
 
     @property
     def failed(self) -> str:
-        """Why the journal refuses all writes until the next restart. Empty while the journal accepts writes."""
+        """Why the journal refuses all writes until the next restart.
+        Empty while the journal accepts writes."""
         ...
 
     def fail(self, reason: str) -> None:
-        """Refuses all further writes until the node is restarted, because the journal's disk has failed."""
+        """Refuses all further writes until the node is restarted, because the journal's disk has
+        failed."""
         ...
 
     @property
     def gone(self) -> str:
-        """Why this journal is permanently unreadable (its files were removed, renamed or replaced), or an empty string. Once
-        the journal is gone, ``failed`` also stays set, and the node switches to another journal."""
+        """Why this journal is permanently unreadable (its files were removed, renamed or replaced),
+        or an empty string. Once the journal is gone, ``failed`` also stays set, and the node
+        switches to another journal."""
         ...
 
     async def check_gone(self) -> None:
@@ -191,7 +206,8 @@ class Journal(Protocol):
 
     @property
     def files_removed(self) -> Mapping[str, int]:
-        """Counts the large files dropped since startup. The counts are grouped by the first two digits of the file name."""
+        """Counts the large files dropped since startup.
+        The counts are grouped by the first two digits of the file name."""
         ...
 
     @property
@@ -207,7 +223,8 @@ class Journal(Protocol):
         ...
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
-        """Loads a repository's record and register. ``members`` is the default voter set for an uncreated repository."""
+        """Loads a repository's record and register.
+        ``members`` is the default voter set for an uncreated repository."""
         ...
 
     def write(
@@ -219,26 +236,31 @@ class Journal(Protocol):
         packs: Sequence[InlinePack] = (),
         later: bool = False,
     ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
-        """Runs ``op`` on the current record, inside the transaction. Stores the result with its related data: the small packs
-        of an accepted change, or the history row, refs and certificate of a commit. Writes are performed, and their futures
-        resolved, in call order. A write is durable when its future has a result.
+        """Runs ``op`` on the current record, inside the transaction. Stores the result with its
+        related data: the small packs of an accepted change, or the history row, refs and
+        certificate of a commit. Writes are performed, and their futures resolved, in call order. A
+        write is durable when its future has a result.
 
-        Set ``later`` for a commit that is already in effect. Such a write waits for the next transaction (J1), survives a full
-        disk (J2), and is performed before history is read (J3)."""
+        Set ``later`` for a commit that is already in effect. Such a write waits for the next
+        transaction (J1), survives a full disk (J2), and is performed before history is read
+        (J3)."""
         ...
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
-        """Durably drops a repository that has moved away. Its replica must not be loaded. Keeps only ``moved``, and a promise
-        that outranks all earlier voter sets (P7). If the journal has a later voter set, drops nothing and returns false."""
+        """Durably drops a repository that has moved away. Its replica must not be loaded. Keeps
+        only ``moved``, and a promise that outranks all earlier voter sets (P7). If the journal has
+        a later voter set, drops nothing and returns false."""
         ...
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
-        """Durably stores why this replica is set aside. If a reason is already stored, the harder-to-clear reason wins."""
+        """Durably stores why this replica is set aside.
+        If a reason is already stored, the harder-to-clear reason wins."""
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        """Records that this journal may have lost writes, so that everything must be relearned from other nodes (R4). The
-        caller must also call ``Membership.lose`` on the node that uses this journal."""
+        """Records that this journal may have lost writes, so that everything must be relearned from
+        other nodes (R4). The caller must also call ``Membership.lose`` on the node that uses this
+        journal."""
         ...
 
     async def add_certificate(self, certificate: Certificate) -> None:
@@ -246,20 +268,24 @@ class Journal(Protocol):
         ...
 
     async def mark_synced(self, repository: RepoId, version: int) -> None:
-        """Lazily records that the repository is durable up to ``version``, so that the journal may drop its small packs."""
+        """Lazily records that the repository is durable up to ``version``, so that the journal may
+        drop its small packs."""
         ...
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
-        """Returns (repository, synced version) for each repository that may not be durable. These are replayed at startup."""
+        """Returns (repository, synced version) for each repository that may not be durable.
+        These are replayed at startup."""
         ...
 
     async def in_doubt(self) -> Sequence[RepoId]:
-        """Returns the repositories with an in-doubt change: one that is accepted on top of the committed position."""
+        """Returns the repositories with an in-doubt change: one that is accepted on top of the
+        committed position."""
         ...
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-        """Returns up to ``limit`` committed changes after version ``since``, oldest first. Stops early if the changes are
-        large, or at a change that a snapshot skipped. Raises ``HistorySkipped`` if the very first change was skipped."""
+        """Returns up to ``limit`` committed changes after version ``since``, oldest first. Stops
+        early if the changes are large, or at a change that a snapshot skipped. Raises
+        ``HistorySkipped`` if the very first change was skipped."""
         ...
 
     async def skipped(self, repository: RepoId) -> range:
@@ -267,24 +293,32 @@ class Journal(Protocol):
         ...
 
     async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Returns the repositories that have skipped versions, in key order, starting after the key ``after``."""
+        """Returns the repositories that have skipped versions, in key order, starting after the key
+        ``after``."""
         ...
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
-        """Backfills the end of a gap in history. The caller verifies ``entries``. Does nothing if the gap has since grown."""
+        """Backfills the end of a gap in history. The caller verifies ``entries``.
+        Does nothing if the gap has since grown."""
         ...
 
-    async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
-        """Finds the committed change that contains this transaction. With ``retries``, also matches ``txn.2`` and so on."""
+    async def find(
+        self, txn: TxnId, *, retries: bool = False
+    ) -> tuple[RepoId, HistoryEntry] | None:
+        """Finds the committed change that contains this transaction.
+        With ``retries``, also matches ``txn.2`` and so on."""
         ...
 
-    async def find_key(self, repository: RepoId, key: str, *, flush: bool = True) -> HistoryEntry | None:
-        """The first committed change that contains a request with this idempotency key. Without ``flush``, the query causes no
-        write, and may miss a commit that is still queued (J3)."""
+    async def find_key(
+        self, repository: RepoId, key: str, *, flush: bool = True
+    ) -> HistoryEntry | None:
+        """The first committed change that contains a request with this idempotency key. Without
+        ``flush``, the query causes no write, and may miss a commit that is still queued (J3)."""
         ...
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        """Returns a page of existing repositories in key order, omitting their refs, packs, large files and locks."""
+        """Returns a page of existing repositories in key order, omitting their refs, packs, large
+        files and locks."""
         ...
 
     async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
@@ -292,7 +326,8 @@ class Journal(Protocol):
         ...
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
-        """Returns the existing repositories last changed before sequence number ``before``, most recent first."""
+        """Returns the existing repositories last changed before sequence number ``before``, most
+        recent first."""
         ...
 
     async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
@@ -304,12 +339,15 @@ class Journal(Protocol):
         ...
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        """Summarizes a page of repositories that changed after ``since``. Also returns the page's last sequence number."""
+        """Summarizes a page of repositories that changed after ``since``.
+        Also returns the page's last sequence number."""
         ...
 
-    async def changed(self, since: int, limit: int, *, flush: bool = True) -> tuple[int, Sequence[Held]]:
-        """Like ``summaries``, but also reports each repository's voters, and whether the repository has left this node. Without
-        ``flush``, queued commits are left for a later call."""
+    async def changed(
+        self, since: int, limit: int, *, flush: bool = True
+    ) -> tuple[int, Sequence[Held]]:
+        """Like ``summaries``, but also reports each repository's voters, and whether the repository
+        has left this node. Without ``flush``, queued commits are left for a later call."""
         ...
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
@@ -317,11 +355,13 @@ class Journal(Protocol):
         ...
 
     async def without_history(self, repositories: Sequence[RepoId]) -> Sequence[RepoId]:
-        """Returns the given repositories that have neither a committed change nor a tombstone on this node."""
+        """Returns the given repositories that have neither a committed change nor a tombstone on
+        this node."""
         ...
 
     async def receive_list(self) -> IncomingList | None:
-        """Returns on-disk storage for a snapshot's long repository list, or ``None`` if the journal is not on disk."""
+        """Returns on-disk storage for a snapshot's long repository list, or ``None`` if the journal
+        is not on disk."""
         ...
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
@@ -329,7 +369,8 @@ class Journal(Protocol):
         ...
 
     async def packs_in_use(self) -> set[str]:
-        """Returns the SHA-256 of every pack used by an accepted or committed change that is not synced yet (O4)."""
+        """Returns the SHA-256 of every pack used by an accepted or committed change that is not
+        synced yet (O4)."""
         ...
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None: ...
@@ -339,7 +380,8 @@ class Journal(Protocol):
         ...
 
     def keep_transaction(self, record: TransactionRecord) -> None:
-        """Stores a record without waiting for the write. If there are too many records, drops the oldest settled ones first."""
+        """Stores a record without waiting for the write.
+        If there are too many records, drops the oldest settled ones first."""
         ...
 
     async def close(self) -> None: ...

@@ -1,4 +1,5 @@
-"""Storage for large files: this node's disk, or a bucket. A node keeps each file once, for all repositories."""
+"""Storage for large files: this node's disk, or a bucket.
+A node keeps each file once, for all repositories."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractContextManager, aclosing, suppress
@@ -9,11 +10,13 @@ from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
-"""A file is synced each time this many bytes are written. An upload runs at most this far ahead of a quorum's disks (L2)."""
+"""A file is synced each time this many bytes are written.
+An upload runs at most this far ahead of a quorum's disks (L2)."""
 
 
 class IncomingFile(Protocol):
-    """A file that is being written. It gets its final name once it is complete, verified and durable."""
+    """A file that is being written.
+    It gets its final name once it is complete, verified and durable."""
 
     @property
     def size_bytes(self) -> int:
@@ -27,7 +30,8 @@ class IncomingFile(Protocol):
         ...
 
     async def finish(self) -> None:
-        """Completes the file. Raises ``FileRefused`` if the bytes do not match the expected file."""
+        """Completes the file.
+        Raises ``FileRefused`` if the bytes do not match the expected file."""
         ...
 
     def close(self) -> None:
@@ -38,30 +42,42 @@ class IncomingFile(Protocol):
 class FileStore(Protocol):
     """The large files on this node's disk. Methods raise ``StorageError``."""
 
-    async def lacking(self, files: Collection[LargeFile], *, durably: bool = False) -> Sequence[LargeFile]:
-        """Returns the files that are absent or incomplete. With ``durably``, also syncs the files if all are present."""
+    async def lacking(
+        self, files: Collection[LargeFile], *, durably: bool = False
+    ) -> Sequence[LargeFile]:
+        """Returns the files that are absent or incomplete.
+        With ``durably``, also syncs the files if all are present."""
         ...
 
     def kept(self, files: Collection[LargeFile]) -> AbstractContextManager[None]:
-        """Inside this context, files found by ``lacking`` cannot be removed. This gives the journal time to list them."""
+        """Inside this context, files found by ``lacking`` cannot be removed.
+        This gives the journal time to list them."""
         ...
 
     async def begin(self, file: LargeFile) -> IncomingFile: ...
 
     def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
-        """Streams a file. If a read from offset 0 finds damage, it removes the file and raises ``FileRefused`` before the last
-        chunk. A ``Stored`` chunk is valid until the next chunk is requested."""
+        """Streams a file. If a read from offset 0 finds damage, it removes the file and raises
+        ``FileRefused`` before the last chunk. A ``Stored`` chunk is valid until the next chunk is
+        requested."""
         ...
 
     async def prefixes(self) -> set[str]:
-        """Returns the distinct two-digit prefixes of all file names. Also removes unfinished files from earlier processes."""
+        """Returns the distinct two-digit prefixes of all file names.
+        Also removes unfinished files from earlier processes."""
         ...
 
     async def remove_others(
-        self, prefix: str, named: Callable[[], Awaitable[Collection[str]]], older_s: float, *, rescue: bool
+        self,
+        prefix: str,
+        named: Callable[[], Awaitable[Collection[str]]],
+        older_s: float,
+        *,
+        rescue: bool,
     ) -> tuple[int, int]:
-        """Removes files that have not been in the ``named`` set for ``older_s`` seconds. With ``rescue``, moves them aside
-        instead. Calls must not overlap. Returns how many files were removed, and how many unlisted files remain."""
+        """Removes files that have not been in the ``named`` set for ``older_s`` seconds. With
+        ``rescue``, moves them aside instead. Calls must not overlap. Returns how many files were
+        removed, and how many unlisted files remain."""
         ...
 
     async def owner(self) -> str:
@@ -69,7 +85,8 @@ class FileStore(Protocol):
         ...
 
     async def own(self, journal: str) -> None:
-        """Records the given journal as the folder's owner. The owner is trusted to list every file that is needed."""
+        """Records the given journal as the folder's owner.
+        The owner is trusted to list every file that is needed."""
         ...
 
 
@@ -79,7 +96,8 @@ class Bucket(Protocol):
     problem: str
     """Why the bucket failed its last check, or an empty string."""
     verifies: bool
-    """Whether the bucket rejects uploads with a wrong checksum. Valid only after ``check`` or ``put`` has run."""
+    """Whether the bucket rejects uploads with a wrong checksum.
+    Valid only after ``check`` or ``put`` has run."""
 
     async def check(self) -> None:
         """Tests the bucket and its credentials, and updates ``problem``."""
@@ -94,7 +112,8 @@ class Bucket(Protocol):
     async def has(self, file: LargeFile) -> bool: ...
 
     def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
-        """Yields the files that were uploaded before ``before_ms`` and whose names start with ``prefix``."""
+        """Yields the files that were uploaded before ``before_ms`` and whose names start with
+        ``prefix``."""
         ...
 
     async def delete(self, file: LargeFile) -> None: ...
@@ -103,7 +122,8 @@ class Bucket(Protocol):
 
 
 async def truncated_on_error(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
-    """Streams a large file, and stops silently on an error. The reader notices the missing bytes; other code logs damage."""
+    """Streams a large file, and stops silently on an error.
+    The reader notices the missing bytes; other code logs damage."""
     with suppress(NodeError):
         async with aclosing(pieces):
             async for piece in pieces:

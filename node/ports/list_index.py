@@ -1,4 +1,5 @@
-"""Index files keep names and rights on disk instead of in memory (N7). All data in these files is redundant."""
+"""Index files keep names and rights on disk instead of in memory (N7).
+All data in these files is redundant."""
 
 from collections.abc import Mapping, Sequence
 from typing import Protocol
@@ -9,14 +10,17 @@ from node.protocol.model.refs import Ref, RefTable
 
 
 class IndexFile(Protocol):
-    """The index terms and the blobs of one version of ``gitquorum/access``. Every method may raise ``ListUnreadable``.
+    """The index terms and the blobs of one version of ``gitquorum/access``. Every method may raise
+    ``ListUnreadable``.
 
-    ``terms`` and ``blob`` block briefly, and may be called on the event loop: each reads a few adjacent pages of a local file.
+    ``terms`` and ``blob`` block briefly, and may be called on the event loop: each reads a few
+    adjacent pages of a local file.
     """
 
     @property
     def position(self) -> Position | None:
-        """The position of ``gitquorum/access`` that the file reflects, or ``None`` while the file is being built."""
+        """The position of ``gitquorum/access`` that the file reflects, or ``None`` while the file
+        is being built."""
 
     @property
     def damaged(self) -> bool:
@@ -26,8 +30,11 @@ class IndexFile(Protocol):
 
     def blob(self, oid: Oid) -> bytes | None: ...
 
-    async def save(self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None) -> None:
-        """Writes the changes, the blobs and the position atomically. A crash may undo the latest saves."""
+    async def save(
+        self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None
+    ) -> None:
+        """Writes the changes, the blobs and the position atomically.
+        A crash may undo the latest saves."""
 
     async def check(self) -> None:
         """Reads all terms, and compares them with their checksum."""
@@ -40,7 +47,8 @@ class IndexFolder(Protocol):
         """Returns the newest complete file, if there is one."""
 
     async def create(self) -> IndexFile:
-        """Returns a new, empty index file, and deletes all other index files. A deleted file stays readable while open."""
+        """Returns a new, empty index file, and deletes all other index files.
+        A deleted file stays readable while open."""
 
     async def close(self) -> None: ...
 
@@ -49,7 +57,9 @@ class IncomingList(Protocol):
     """The tags of the repository list in an incoming snapshot."""
 
     async def add(self, tags: Sequence[tuple[RefName, Oid, Oid | None]]) -> None:
-        """Adds tags. Raises ``ValueError`` if a tag is invalid or repeated. May also raise ``ListUnreadable``."""
+        """Adds tags. Raises ``ValueError`` if a tag is invalid or repeated.
+        May also raise ``ListUnreadable``."""
 
     def with_rest(self, resident: Mapping[RefName, Ref]) -> RefTable:
-        """Combines the received tags with the ``resident`` refs, and returns the snapshot's complete ref table."""
+        """Combines the received tags with the ``resident`` refs, and returns the snapshot's
+        complete ref table."""

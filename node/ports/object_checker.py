@@ -13,7 +13,8 @@ class Finding:
     """A part of a repository on disk that does not match the journal."""
 
     part: str
-    """One of refs, HEAD, config, pack, index or objects. It is "repository" if the repository cannot be checked at all."""
+    """One of refs, HEAD, config, pack, index or objects.
+    It is "repository" if the repository cannot be checked at all."""
     detail: str
     pack: PackRef | None = None
     """The pack that must be downloaded again, if any."""
@@ -28,10 +29,12 @@ INDEX_OVER_PACKS = f"objects/pack/{PART_INDEX}"
 
 @dataclass(frozen=True, slots=True)
 class Suspicion:
-    """The files of a repository that need checking, because another program modified them or they were never checked."""
+    """The files of a repository that need checking, because another program modified them or they
+    were never checked."""
 
     first: bool
-    """Whether this process is seeing the repository for the first time. If so, none of its files has been checked yet."""
+    """Whether this process is seeing the repository for the first time.
+    If so, none of its files has been checked yet."""
     files: Mapping[str, int] = field(default_factory=dict)
     """Maps each file's path within the repository to a signature of the file's state."""
     compared: int = field(default=0, compare=False)
@@ -48,14 +51,16 @@ class Suspicion:
 
 
 Spend = Callable[[int], Awaitable[None]]
-"""A rate limiter. It is called with the number of bytes just read, and waits until another read of that size is allowed."""
+"""A rate limiter. It is called with the number of bytes just read, and waits until another read of
+that size is allowed."""
 
 
 class IntegrityChecker(Protocol):
     """Checks repositories on disk. It is available as ``ObjectStore.checker``."""
 
     async def suspicion(self, name: str) -> Suspicion:
-        """Returns the files that changed since this program wrote them. It compares each file's stat, not its content."""
+        """Returns the files that changed since this program wrote them.
+        It compares each file's stat, not its content."""
         ...
 
     async def trust(self, name: str, suspicion: Suspicion) -> None:
@@ -63,7 +68,8 @@ class IntegrityChecker(Protocol):
         ...
 
     async def verify_refs(self, register: Register) -> Sequence[Finding]:
-        """Read refs, HEAD and configuration from the disk, bypassing all caches, and compare them with ``register``."""
+        """Read refs, HEAD and configuration from the disk, bypassing all caches, and compare them
+        with ``register``."""
         ...
 
     async def verify_pack(self, name: str, pack: PackRef, spend: Spend) -> Finding | None:
@@ -71,11 +77,13 @@ class IntegrityChecker(Protocol):
         ...
 
     async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:
-        """Reports which of these packs are missing or have the wrong length. Their content is not read."""
+        """Reports which of these packs are missing or have the wrong length.
+        Their content is not read."""
         ...
 
     async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Checks small packs against their checksums, and returns the intact ones. ``verify_pack`` explains a failure."""
+        """Checks small packs against their checksums, and returns the intact ones.
+        ``verify_pack`` explains a failure."""
         ...
 
     async def verify_index(self, name: str) -> Finding | None:
@@ -83,7 +91,8 @@ class IntegrityChecker(Protocol):
         ...
 
     async def verify_objects(self, name: str) -> Finding | None:
-        """Runs git's own check at low priority: every ref leads to existing objects, and the multi-pack index is intact.
+        """Runs git's own check at low priority: every ref leads to existing objects, and the
+        multi-pack index is intact.
 
         Raises:
             StorageError: git could not run the check, so there is no result.

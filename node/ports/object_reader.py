@@ -11,43 +11,56 @@ from node.protocol.model.register import Register
 
 
 class ObjectReader(Protocol):
-    """Reads packs, blobs and exports from repositories. It is available as ``ObjectStore.reader``."""
+    """Reads packs, blobs and exports from repositories.
+    It is available as ``ObjectStore.reader``."""
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
-        """Reads a batch of small packs for a lagging peer. The packs come from memory or from repository ``name``."""
+        """Reads a batch of small packs for a lagging peer.
+        The packs come from memory or from repository ``name``."""
         ...
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """Returns the content of small files in repository ``name``. Missing or damaged files are omitted."""
+        """Returns the content of small files in repository ``name``.
+        Missing or damaged files are omitted."""
         ...
 
-    async def open_pack(self, name: str, pack: PackRef, index: bool, offset: int) -> AsyncIterator[bytes] | None:
-        """Streams a pack or its index from the staging area or from repository ``name``. Returns ``None`` if not found."""
+    async def open_pack(
+        self, name: str, pack: PackRef, index: bool, offset: int
+    ) -> AsyncIterator[bytes] | None:
+        """Streams a pack or its index from the staging area or from repository ``name``.
+        Returns ``None`` if not found."""
         ...
 
-    def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-        """Streams the answer of ``git upload-pack --stateless-rpc`` to one request, with back-pressure. Closing the iterator
-        ends the process. ``protocol`` is the client's validated ``Git-Protocol`` header, or an empty string.
+    def upload_pack(
+        self, name: str, *, protocol: str, request: bytes
+    ) -> AsyncGenerator[bytes, None]:
+        """Streams the answer of ``git upload-pack --stateless-rpc`` to one request, with
+        back-pressure. Closing the iterator ends the process. ``protocol`` is the client's validated
+        ``Git-Protocol`` header, or an empty string.
 
         Raises, during iteration:
             RepositoryAbsent: the repository is not on this disk.
-            FetchFailed: git failed. If nothing was yielded yet, the error contains git's output so far.
+            FetchFailed: git failed. If nothing was yielded yet, the error contains git's output so
+                far.
         """
         ...
 
-    def export(self, name: str, wanted: "Export | RemoteArchive | Log") -> AsyncGenerator[bytes, None]:
+    def export(
+        self, name: str, wanted: "Export | RemoteArchive | Log"
+    ) -> AsyncGenerator[bytes, None]:
         """Streams an export like ``upload_pack``, and raises the same errors."""
         ...
 
     def pack_between(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
     ) -> AsyncGenerator[bytes, None]:
-        """Packs the objects reachable from ``tips`` but not from ``known``. Looks for objects in both repositories, and
-        raises the same errors as ``export``."""
+        """Packs the objects reachable from ``tips`` but not from ``known``. Looks for objects in
+        both repositories, and raises the same errors as ``export``."""
         ...
 
     async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
-        """Whether ``ancestor`` is in the history of ``commit``. Uses both repositories. Returns false if git cannot tell."""
+        """Whether ``ancestor`` is in the history of ``commit``. Uses both repositories.
+        Returns false if git cannot tell."""
         ...
 
     async def size_bytes(self, name: str) -> int:
@@ -57,18 +70,21 @@ class ObjectReader(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """Describes a download: a file's content, or a commit's patch, time or archive. Archive paths get ``prefix``."""
+    """Describes a download: a file's content, or a commit's patch, time or archive.
+    Archive paths get ``prefix``."""
 
     form: Literal["blob", "patch", "time", "tar", "tar.gz", "zip"]
     oid: str
     prefix: str = ""
     register: Register | None = None
-    """For an archive, the repository's state. ``export-subst`` can write the names of its refs into files."""
+    """For an archive, the repository's state.
+    ``export-subst`` can write the names of its refs into files."""
 
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """``git log -z``: the first ``count`` commits reachable from ``tip`` but not from ``known``, children first."""
+    """``git log -z``: the first ``count`` commits reachable from ``tip`` but not from ``known``,
+    children first."""
 
     tip: Oid
     known: Oid

@@ -1,6 +1,16 @@
-"""Object storage: the quarantines of pushes, the staging area for packs, and the bare repositories that git reads."""
+"""Object storage: the quarantines of pushes, the staging area for packs, and the bare repositories
+that git reads."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from pathlib import Path
 from types import TracebackType
 from typing import Protocol
@@ -19,11 +29,13 @@ from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 
 EMPTY_PACK = ObjectFormat.SHA1.empty_pack
-"""A pack without objects. A repository of any object format accepts it as the pack of a push that needs no objects."""
+"""A pack without objects.
+A repository of any object format accepts it as the pack of a push that needs no objects."""
 
 
 WriteOut = Callable[[], Awaitable[None]]
-"""A callback that writes the repository's objects to disk. It is awaited before git reads them for a push (F2)."""
+"""A callback that writes the repository's objects to disk.
+It is awaited before git reads them for a push (F2)."""
 
 
 async def already_on_disk() -> None:
@@ -31,19 +43,24 @@ async def already_on_disk() -> None:
 
 
 class Quarantine(Protocol):
-    """The objects of one push. They have been received, indexed and checked by git, but are not visible yet. Any files that
-    remain at the end of ``async with`` are removed in the background."""
+    """The objects of one push. They have been received, indexed and checked by git, but are not
+    visible yet. Any files that remain at the end of ``async with`` are removed in the
+    background."""
 
     packs: tuple[PackRef, ...]
     inline: tuple[InlinePack, ...]
     """The packs that are small enough to be embedded in messages and in the journal."""
 
-    async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
-        """Returns the updates with ``peeled`` filled in, and git's reason for refusing each bad ref (e.g. a missing object)."""
+    async def examine(
+        self, updates: Sequence[RefUpdate]
+    ) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
+        """Returns the updates with ``peeled`` filled in, and git's reason for refusing each bad ref
+        (e.g. a missing object)."""
         ...
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """Whether commit ``new`` has ``old`` in its history, or ``None`` if either is missing. Call it only before ``promote``.
+        """Whether commit ``new`` has ``old`` in its history, or ``None`` if either is missing. Call
+        it only before ``promote``.
 
         Raises:
             Busy: too many pushes are under way.
@@ -51,10 +68,15 @@ class Quarantine(Protocol):
         ...
 
     async def run_pre_receive(
-        self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
+        self,
+        program: Path,
+        updates: Sequence[RefUpdate],
+        environment: Mapping[str, str],
+        say: Callable[[str], None],
     ) -> str:
-        """Runs the operator's program like git's ``pre-receive`` hook. Returns why it refuses the push, or an empty string.
-        ``say`` is called with the output. The repository must exist on this disk. Call this method only before ``promote``.
+        """Runs the operator's program like git's ``pre-receive`` hook. Returns why it refuses the
+        push, or an empty string. ``say`` is called with the output. The repository must exist on
+        this disk. Call this method only before ``promote``.
 
         Raises:
             Busy: too many pushes are under way.
@@ -63,8 +85,9 @@ class Quarantine(Protocol):
         ...
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
-        """Replaces the packs with at most one pack, containing the objects reachable from ``tips`` but not from ``refs`` (K3).
-        Objects that the client omitted are copied from the repository. This method also works after ``promote``.
+        """Replaces the packs with at most one pack, containing the objects reachable from ``tips``
+        but not from ``refs`` (K3). Objects that the client omitted are copied from the repository.
+        This method also works after ``promote``.
 
         Raises:
             PackRefused: an object is missing.
@@ -72,8 +95,9 @@ class Quarantine(Protocol):
         ...
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        """Finds the LFS pointers in the packs, and maps each pointer to its large file (L4). Call this method only before
-        ``promote``. If ``with_git`` is false, packs that are too large to read in memory are skipped."""
+        """Finds the LFS pointers in the packs, and maps each pointer to its large file (L4). Call
+        this method only before ``promote``. If ``with_git`` is false, packs that are too large to
+        read in memory are skipped."""
         ...
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
@@ -81,17 +105,22 @@ class Quarantine(Protocol):
         ...
 
     async def promote(self) -> None:
-        """Durably moves all non-inline packs to the staging area. The quarantine is empty afterwards."""
+        """Durably moves all non-inline packs to the staging area.
+        The quarantine is empty afterwards."""
         ...
 
     async def discard(self) -> None:
-        """Removes the remaining files, and waits until they are gone. It may be called repeatedly, and after ``promote``."""
+        """Removes the remaining files, and waits until they are gone.
+        It may be called repeatedly, and after ``promote``."""
         ...
 
     async def __aenter__(self) -> "Quarantine": ...
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        value: BaseException | None,
+        trace: TracebackType | None,
     ) -> None: ...
 
 
@@ -99,13 +128,15 @@ class Cleanup(Protocol):
     """Removes leftovers, and moves folders aside. It is available as ``ObjectStore.cleanup``."""
 
     async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
-        """Runs at startup, under the data directory's lock. Removes orphaned quarantines, unused staged packs, and the trash of
-        deleted repositories, and returns their counts. Keeps all staged packs if ``packs_in_use`` is ``None``."""
+        """Runs at startup, under the data directory's lock. Removes orphaned quarantines, unused
+        staged packs, and the trash of deleted repositories, and returns their counts. Keeps all
+        staged packs if ``packs_in_use`` is ``None``."""
         ...
 
     async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
-        """Removes stale ``*.lock`` and ``tmp_*`` files from a repository. After startup, removes only files that are older than
-        this process. Returns how many files of each kind were removed."""
+        """Removes stale ``*.lock`` and ``tmp_*`` files from a repository. After startup, removes
+        only files that are older than this process. Returns how many files of each kind were
+        removed."""
         ...
 
     def folders(self) -> AsyncGenerator[str, None]:
@@ -121,8 +152,9 @@ class Cleanup(Protocol):
         ...
 
     async def rescue(self, register: Register, label: str) -> str:
-        """Takes a repository out of service. Preserves all its objects, and saves its refs under ``refs/rescued/{label}/``.
-        Returns the new path, or an empty string if there is no repository."""
+        """Takes a repository out of service. Preserves all its objects, and saves its refs under
+        ``refs/rescued/{label}/``. Returns the new path, or an empty string if there is no
+        repository."""
         ...
 
     async def keep_aside(self, name: str) -> str:
@@ -130,7 +162,8 @@ class Cleanup(Protocol):
         ...
 
     async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        """Backs up the folder, once per label, if any of its packs is not ``listed``. Returns the new backup's path, or ""."""
+        """Backs up the folder, once per label, if any of its packs is not ``listed``.
+        Returns the new backup's path, or ""."""
         ...
 
 
@@ -138,7 +171,8 @@ class Repairer(Protocol):
     """Rewrites refs, indexes and packs. It is available as ``ObjectStore.repairer``."""
 
     async def repair_refs(self, register: Register) -> None:
-        """Rewrites the refs and HEAD like ``write_refs``, and also restores git's configuration file."""
+        """Rewrites the refs and HEAD like ``write_refs``, and also restores git's configuration
+        file."""
         ...
 
     async def repair_index(self, name: str) -> None:
@@ -146,20 +180,26 @@ class Repairer(Protocol):
         ...
 
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Replace these packs on disk with the given copies, whose checksums are correct. ``sync`` makes them durable."""
+        """Replace these packs on disk with the given copies, whose checksums are correct.
+        ``sync`` makes them durable."""
         ...
 
-    async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
-        """Like ``stage_downloaded``, but for a damaged or missing pack. Any files already staged for the pack are ignored."""
+    async def restage(
+        self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]
+    ) -> None:
+        """Like ``stage_downloaded``, but for a damaged or missing pack.
+        Any files already staged for the pack are ignored."""
         ...
 
     async def restore_pack(self, name: str, pack: PackRef) -> None:
-        """Replaces this pack on disk with its staged copy. The replacement is durable after ``sync``."""
+        """Replaces this pack on disk with its staged copy.
+        The replacement is durable after ``sync``."""
         ...
 
 
 class ObjectStore(Protocol):
-    """Stores bare Git repositories and quarantines. Also stages packs, by checksum, until their changes are applied."""
+    """Stores bare Git repositories and quarantines.
+    Also stages packs, by checksum, until their changes are applied."""
 
     @property
     def repacker(self) -> Repacker | None:
@@ -168,7 +208,8 @@ class ObjectStore(Protocol):
 
     @property
     def obsolete_packs(self) -> ObsoletePacks | None:
-        """The object that removes obsolete packs. If it is ``None``, packs cannot be removed, so the node does not repack."""
+        """The object that removes obsolete packs.
+        If it is ``None``, packs cannot be removed, so the node does not repack."""
         ...
 
     @property
@@ -200,11 +241,12 @@ class ObjectStore(Protocol):
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> Quarantine:
-        """Runs git to index and check the pack of a push. ``head`` is the start of the pack, or all of it. The remainder is
-        streamed from ``rest`` in bounded memory, and exceptions from ``rest`` propagate. With ``urgent``, all free disk space
-        may be used. If this node builds the pack from a stored repository, ``source_bytes`` is that repository's size, and the
-        size and CPU limits for client pushes do not apply. The result is inline if the completed pack and its index total at
-        most ``inline_bytes_max`` bytes.
+        """Runs git to index and check the pack of a push. ``head`` is the start of the pack, or all
+        of it. The remainder is streamed from ``rest`` in bounded memory, and exceptions from
+        ``rest`` propagate. With ``urgent``, all free disk space may be used. If this node builds
+        the pack from a stored repository, ``source_bytes`` is that repository's size, and the size
+        and CPU limits for client pushes do not apply. The result is inline if the completed pack
+        and its index total at most ``inline_bytes_max`` bytes.
 
         Raises:
             PackRefused: in git's own words; nothing is left behind.
@@ -217,83 +259,108 @@ class ObjectStore(Protocol):
         ...
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
-        """Returns the packs of ``change`` that are neither staged nor in the repository. The packs that are present are
-        retained until the change is applied or discarded (O4)."""
+        """Returns the packs of ``change`` that are neither staged nor in the repository. The packs
+        that are present are retained until the change is applied or discarded (O4)."""
         ...
 
-    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
-        """Checks small packs, and keeps them in a bounded cache until the journal stores them. Non-tiny packs may go to the
-        staging area instead. Set ``own`` for packs from this node's quarantine, whose checksums were already computed from the
-        same bytes in memory. Raises ``PackRefused``, ``Busy`` or ``StorageError``."""
+    async def stage_inline(
+        self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False
+    ) -> None:
+        """Checks small packs, and keeps them in a bounded cache until the journal stores them.
+        Non-tiny packs may go to the staging area instead. Set ``own`` for packs from this node's
+        quarantine, whose checksums were already computed from the same bytes in memory. Raises
+        ``PackRefused``, ``Busy`` or ``StorageError``."""
         ...
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
         """Returns the ``packs`` that are held in memory, for the journal and for messages."""
         ...
 
-    def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """A non-blocking fast path for calling ``stage_inline(along)`` and then ``missing(change)``. Returns the packs of
-        ``change`` if all are in memory, and ``None`` otherwise. Raises the same errors as ``stage_inline``."""
+    def at_hand(
+        self, change: Change, along: Sequence[InlinePack] = ()
+    ) -> tuple[InlinePack, ...] | None:
+        """A non-blocking fast path for calling ``stage_inline(along)`` and then
+        ``missing(change)``. Returns the packs of ``change`` if all are in memory, and ``None``
+        otherwise. Raises the same errors as ``stage_inline``."""
         ...
 
-    async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
-        """Download pack and index with ``read(index, offset)``, resuming earlier downloads. Verify both checksums, and the
-        trailers of pack and index. fsync file and directory. Raises ``PackRefused`` or errors from ``read``."""
+    async def stage_downloaded(
+        self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]
+    ) -> None:
+        """Download pack and index with ``read(index, offset)``, resuming earlier downloads. Verify
+        both checksums, and the trailers of pack and index. fsync file and directory. Raises
+        ``PackRefused`` or errors from ``read``."""
         ...
 
     async def stage_linked(self, name: str, pack: PackRef) -> bool:
-        """Stages a fork's pack by linking to the pack's files in repository ``name``, provided that their checksums match."""
+        """Stages a fork's pack by linking to the pack's files in repository ``name``, provided that
+        their checksums match."""
         ...
 
     async def discard(self, change: Change | Needs) -> None:
         """Drops the staged packs of a change that cannot be committed."""
         ...
 
-    async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
-        """Writes the objects of consecutive changes, and then the refs and HEAD from ``after`` (V6). The call is idempotent.
-        ``packs`` are the small packs from the journal. A deletion must not be combined with other changes."""
+    async def apply(
+        self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]
+    ) -> None:
+        """Writes the objects of consecutive changes, and then the refs and HEAD from ``after``
+        (V6). The call is idempotent. ``packs`` are the small packs from the journal. A deletion
+        must not be combined with other changes."""
         ...
 
-    async def write_objects(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+    async def write_objects(
+        self, register: Register, needs: Needs, packs: Sequence[InlinePack]
+    ) -> None:
         """Writes the objects of ``needs`` as ``apply`` does, but changes no ref."""
         ...
 
     async def clear(self, register: Register) -> None:
-        """Removes packs not in ``register``, such as those of a deleted repository with the same name (ignoring case)."""
+        """Removes packs not in ``register``, such as those of a deleted repository with the same
+        name (ignoring case)."""
         ...
 
-    async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Writes small packs of decided changes into the repository, ahead of ``apply`` (F2). Raises ``RepositoryAbsent``."""
+    async def write_small_packs(
+        self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]
+    ) -> None:
+        """Writes small packs of decided changes into the repository, ahead of ``apply`` (F2).
+        Raises ``RepositoryAbsent``."""
         ...
 
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Rewrites each given pack whose copy in the repository is torn (F4). Missing packs are not created (F1)."""
+        """Rewrites each given pack whose copy in the repository is torn (F4).
+        Missing packs are not created (F1)."""
         ...
 
     async def write_refs(self, register: Register) -> None:
-        """Resets the refs and HEAD on disk to match ``register``. Discards staged changes up to the register's version."""
+        """Resets the refs and HEAD on disk to match ``register``.
+        Discards staged changes up to the register's version."""
         ...
 
     async def sync(self, name: str) -> str:
-        """Fsyncs all changes applied to the repository, including a deletion. Returns git's message if git could not read all
-        packs for the multi-pack index. After an error, call ``apply`` and ``write_refs`` again before retrying: they write
-        new files, which can then be synced."""
+        """Fsyncs all changes applied to the repository, including a deletion. Returns git's message
+        if git could not read all packs for the multi-pack index. After an error, call ``apply`` and
+        ``write_refs`` again before retrying: they write new files, which can then be synced."""
         ...
 
     async def close(self) -> None:
-        """Stops all downloads, processes and threads. Work already running in a thread is allowed to finish."""
+        """Stops all downloads, processes and threads.
+        Work already running in a thread is allowed to finish."""
         ...
 
     def spool(self) -> "Spool":
-        """Returns temporary storage for data shared by several readers. The storage is allocated on the first write."""
+        """Returns temporary storage for data shared by several readers.
+        The storage is allocated on the first write."""
         ...
 
     def used_share(self) -> float:
-        """How full the disk is, from 0 to 1. Like ``free_bytes``, the value may be slightly out of date."""
+        """How full the disk is, from 0 to 1. Like ``free_bytes``, the value may be slightly out of
+        date."""
         ...
 
     def free_bytes(self) -> int:
-        """Returns a recent value for the free space on the data directory's disk. It never waits for the disk."""
+        """Returns a recent value for the free space on the data directory's disk.
+        It never waits for the disk."""
         ...
 
 
@@ -309,5 +376,6 @@ class Spool(Protocol):
         ...
 
     def close(self) -> None:
-        """Releases the storage. Call it only when no read or write is under way. It is safe to call again."""
+        """Releases the storage. Call it only when no read or write is under way.
+        It is safe to call again."""
         ...

@@ -1,4 +1,5 @@
-"""Bytes that stay in the page cache until they are sent, so that they take none of this process's memory."""
+"""Bytes that stay in the page cache until they are sent, so that they take none of this process's
+memory."""
 
 import asyncio
 import os
@@ -13,10 +14,12 @@ COPIED_BYTES = 256 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A byte range of a file in the page cache. The range is sent directly, without being read into this process."""
+    """A byte range of a file in the page cache.
+    The range is sent directly, without being read into this process."""
 
     file: IO[bytes]
-    """The open file. If the reader loses its slot, the file is closed and the response is truncated."""
+    """The open file.
+    If the reader loses its slot, the file is closed and the response is truncated."""
     at: int
     size: int
 
@@ -25,12 +28,14 @@ class Stored:
 
 
 async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerator[bytes, None]:
-    """Copies ``Stored`` pieces into memory, for a reader that needs their content. Closes ``pieces``."""
+    """Copies ``Stored`` pieces into memory, for a reader that needs their content.
+    Closes ``pieces``."""
     async with aclosing(pieces):
         async for piece in pieces:
             if isinstance(piece, Stored):
                 for at in range(piece.at, end := piece.at + piece.size, COPIED_BYTES):
-                    await asyncio.sleep(0)  # nothing else may make a fast reader yield to other tasks
+                    # Nothing else may make a fast reader yield to other tasks.
+                    await asyncio.sleep(0)
                     yield os.pread(piece.file.fileno(), min(COPIED_BYTES, end - at), at)
             else:
                 yield piece

@@ -7,7 +7,8 @@ from node.protocol.reads.staleness import Instant
 
 
 class Clock(Protocol):
-    """Monotonic time for deadlines, and wall time. Components get a ``ClusterClock``, which corrects the wall time."""
+    """Monotonic time for deadlines, and wall time.
+    Components get a ``ClusterClock``, which corrects the wall time."""
 
     def now(self) -> float:
         """Monotonic seconds."""
@@ -18,7 +19,8 @@ class Clock(Protocol):
         ...
 
     def instant(self) -> Instant:
-        """Returns a timestamp for measuring ages that must stay correct across a suspend of the machine (B2)."""
+        """Returns a timestamp for measuring ages that must stay correct across a suspend of the
+        machine (B2)."""
         ...
 
 
@@ -57,9 +59,11 @@ class Signer(Protocol):
     def sign(self, message: bytes) -> bytes: ...
 
     def verify(self, node: NodeId, message: bytes, signature: bytes) -> bool:
-        """Whether this signature was made with a current key of ``node``. Returns false for an unknown node."""
+        """Whether this signature was made with a current key of ``node``.
+        Returns false for an unknown node."""
         ...
 
     def verify_history(self, node: NodeId, message: bytes, signature: bytes) -> bool:
-        """Like ``verify``, but also accepts retired keys, which may have signed older certificates."""
+        """Like ``verify``, but also accepts retired keys, which may have signed older
+        certificates."""
         ...

@@ -13,7 +13,8 @@ class TaggedMessage:
     """One message with its ID. An envelope contains one or more messages."""
 
     id: str
-    """For a request, an ID that is unique per sender. For a reply, the ID of the request being answered."""
+    """For a request, an ID that is unique per sender.
+    For a reply, the ID of the request being answered."""
     message: Message
 
 
@@ -25,12 +26,14 @@ class MessageSink(Protocol):
         ...
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Reports that messages to this peer did not arrive. They were sent ``after_s`` seconds ago."""
+        """Reports that messages to this peer did not arrive.
+        They were sent ``after_s`` seconds ago."""
         ...
 
 
 class Transport(Protocol):
-    """Carries claims, prepares, aborts, commits and their replies, over RabbitMQ or direct HTTP. Any envelope may be lost."""
+    """Carries claims, prepares, aborts, commits and their replies, over RabbitMQ or direct HTTP.
+    Any envelope may be lost."""
 
     name: str
     """The display name: ``rabbitmq`` or ``direct``."""
@@ -41,7 +44,8 @@ class Transport(Protocol):
         ...
 
     async def turned(self) -> None:
-        """Waits until ``up`` may have changed since the last call. Only one task calls this method."""
+        """Waits until ``up`` may have changed since the last call.
+        Only one task calls this method."""
         ...
 
     @property
@@ -50,7 +54,8 @@ class Transport(Protocol):
         ...
 
     async def start(self, sink: MessageSink) -> None:
-        """Starts serving and connecting. It returns without waiting for the broker, and keeps reconnecting forever."""
+        """Starts serving and connecting.
+        It returns without waiting for the broker, and keeps reconnecting forever."""
         ...
 
     async def stop(self) -> None:
@@ -58,8 +63,9 @@ class Transport(Protocol):
         ...
 
     async def renew_copies(self, *, empty: bool) -> None:
-        """Renews the message copies that the broker keeps for inspection (K3). With ``empty``, all copies are removed. The
-        broker then keeps no copies for a node until that node calls this method.
+        """Renews the message copies that the broker keeps for inspection (K3). With ``empty``, all
+        copies are removed. The broker then keeps no copies for a node until that node calls this
+        method.
 
         Raises:
             PeerUnreachable: the copies were not renewed.
@@ -67,8 +73,8 @@ class Transport(Protocol):
         ...
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """Send these requests, or these replies, in as few envelopes as possible. Returns at once. A message that is too large
-        to be sent is logged and left out.
+        """Send these requests, or these replies, in as few envelopes as possible. Returns at once.
+        A message that is too large to be sent is logged and left out.
 
         Raises:
             PeerUnreachable: some or all of the messages were not sent.
@@ -80,15 +86,19 @@ class Respondent(Protocol):
     """Answers peers' requests over direct HTTP."""
 
     async def on_question(self, sender: NodeId, message: DirectRequest, /) -> DirectReply:
-        """Answers any request except a download. All state reported in the reply is durable before this method returns."""
+        """Answers any request except a download.
+        All state reported in the reply is durable before this method returns."""
         ...
 
-    async def on_download(self, sender: NodeId, message: AnyDownload, /) -> AsyncIterator[bytes] | None:
+    async def on_download(
+        self, sender: NodeId, message: AnyDownload, /
+    ) -> AsyncIterator[bytes] | None:
         """The requested bytes, or ``None`` if this node does not have them."""
         ...
 
     async def on_voucher(self, voucher: bytes, /) -> bytes | None:
-        """Handles a voucher, which any client can send. Returns ``None`` unless this node signed the voucher (I6)."""
+        """Handles a voucher, which any client can send.
+        Returns ``None`` unless this node signed the voucher (I6)."""
         ...
 
 
@@ -102,18 +112,23 @@ Answers = Mapping[Query, DirectReply]
 
 
 class Direct(Protocol):
-    """Direct HTTP requests to peers. Queries, requests to stage packs, and downloads never use the broker."""
+    """Direct HTTP requests to peers.
+    Queries, requests to stage packs, and downloads never use the broker."""
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         """Raises ``PeerUnreachable`` or ``NoAnswer``."""
         ...
 
-    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
-        """Like ``request``, for up to ``TOGETHER_MAX`` queries at once. The peer may leave out any of them."""
+    async def query_batch(
+        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+    ) -> Answers:
+        """Like ``request``, for up to ``TOGETHER_MAX`` queries at once.
+        The peer may leave out any of them."""
         ...
 
     def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
-        """Streams the bytes starting at ``message.offset``. Raises ``TransportError`` if nothing arrives for ``stall_s``."""
+        """Streams the bytes starting at ``message.offset``.
+        Raises ``TransportError`` if nothing arrives for ``stall_s``."""
         ...
 
     async def stop(self) -> None: ...
@@ -121,7 +136,8 @@ class Direct(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class DirectAnswer:
-    """The response to ``POST /replicate/{kind}``: a signed envelope, a stream of pack bytes, or a refusal."""
+    """The response to ``POST /replicate/{kind}``: a signed envelope, a stream of pack bytes, or a
+    refusal."""
 
     status: int
     body: bytes | AsyncIterator[bytes]
@@ -131,8 +147,10 @@ class DirectAnswer:
 
 
 class DirectEndpoint(Protocol):
-    """The server side of direct HTTP. ``api/replicate.py`` passes it the requests that arrive on the node's single port."""
+    """The server side of direct HTTP. ``api/replicate.py`` passes it the requests that arrive on
+    the node's single port."""
 
     async def serve(self, kind: str, body: bytes) -> DirectAnswer:
-        """``kind`` is the last part of the path. Never raises; a bad envelope is refused and counted."""
+        """``kind`` is the last part of the path.
+        Never raises; a bad envelope is refused and counted."""
         ...

@@ -5,7 +5,8 @@ from typing import NamedTuple, Protocol
 
 
 class Coverage(NamedTuple):
-    """A statement that a process left when it stopped: the file has every use after the day ``complete_after``."""
+    """A statement that a process left when it stopped: the file has every use after the day
+    ``complete_after``."""
 
     complete_after: int
     boot: int
@@ -15,7 +16,8 @@ class Coverage(NamedTuple):
 
 
 class UseFile(Protocol):
-    """Maps credentials to days since 1970. Every method raises ``StorageError``, after which the file may be empty."""
+    """Maps credentials to days since 1970. Every method raises ``StorageError``, after which the
+    file may be empty."""
 
     async def days(self, credentials: Sequence[str]) -> dict[str, int]: ...
 

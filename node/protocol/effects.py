@@ -1,7 +1,8 @@
-"""Actions that the state machines return to the runtime. They are ordered, so that data is persisted before it is sent.
+"""Actions that the state machines return to the runtime. They are ordered, so that data is
+persisted before it is sent.
 
-The runtime performs effects one after another and feeds their results back as events (``events.py``). A crash may happen
-between any two effects, and the simulator injects such crashes.
+The runtime performs effects one after another and feeds their results back as events
+(``events.py``). A crash may happen between any two effects, and the simulator injects such crashes.
 """
 
 from dataclasses import dataclass
@@ -29,7 +30,8 @@ class Write:
 
 @dataclass(frozen=True, slots=True)
 class WriteLater:
-    """Queue the journal write of a commit that is already in effect (J1). Writes stay in order, and no result event is sent."""
+    """Queue the journal write of a commit that is already in effect (J1).
+    Writes stay in order, and no result event is sent."""
 
     op: CommitOp
     certificate: Certificate | None
@@ -37,7 +39,8 @@ class WriteLater:
 
 @dataclass(frozen=True, slots=True)
 class Decide:
-    """Sign the decision and this node's vote after a quorum votes yes (C4). ``events.Decided`` follows the other effects."""
+    """Sign the decision and this node's vote after a quorum votes yes (C4).
+    ``events.Decided`` follows the other effects."""
 
     change: Change
     ballot: Ballot
@@ -48,8 +51,9 @@ class Decide:
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Send one request to one peer. The reply, if any, arrives as ``events.Received``. For a prepare, the runtime attaches the
-    change's small packs, and lists the nodes that hold its other packs."""
+    """Send one request to one peer. The reply, if any, arrives as ``events.Received``. For a
+    prepare, the runtime attaches the change's small packs, and lists the nodes that hold its other
+    packs."""
 
     to: NodeId
     message: TransportRequest
@@ -57,8 +61,9 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """Reply to a peer's request. If the reply is a yes vote, the runtime signs it. If it is a promise, the runtime attaches
-    the accepted change's small packs, and sets ``staged`` if this node stores that change's objects."""
+    """Reply to a peer's request. If the reply is a yes vote, the runtime signs it. If it is a
+    promise, the runtime attaches the accepted change's small packs, and sets ``staged`` if this
+    node stores that change's objects."""
 
     request: int
     message: TransportReply
@@ -66,7 +71,8 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class SendKeepalive:
-    """Tell these peers that this node is still working on ``ballot``. They receive ``events.Keepalive`` (C14)."""
+    """Tell these peers that this node is still working on ``ballot``.
+    They receive ``events.Keepalive`` (C14)."""
 
     to: tuple[NodeId, ...]
     ballot: Ballot
@@ -74,7 +80,8 @@ class SendKeepalive:
 
 @dataclass(frozen=True, slots=True)
 class StageObjects:
-    """Check the objects of ``change`` and make them durable in the stage; ``events.ObjectsStaged`` has the result."""
+    """Check the objects of ``change`` and make them durable in the stage; ``events.ObjectsStaged``
+    has the result."""
 
     change: Change
     holders: tuple[NodeId, ...]
@@ -84,26 +91,30 @@ class StageObjects:
 
 @dataclass(frozen=True, slots=True)
 class CheckHistory:
-    """Check that a repeated commit matches the history, and store its certificate. A mismatch raises an alarm (V3)."""
+    """Check that a repeated commit matches the history, and store its certificate.
+    A mismatch raises an alarm (V3)."""
 
     certificate: Certificate
 
 
 @dataclass(frozen=True, slots=True)
 class CatchUp:
-    """Download committed history at least up to ``version``, from any of ``holders`` (or any peer)."""
+    """Download committed history at least up to ``version``, from any of ``holders`` (or any
+    peer)."""
 
     version: int
     holders: tuple[NodeId, ...]
     known_committed: Position | None = None
-    """A position that a verified message reported as committed. It proves that all changes up to it are committed (V2). This
-    proof is needed if a coordinator failed and the last change's certificate was lost (``catch_up.steps``)."""
+    """A position that a verified message reported as committed. It proves that all changes up to it
+    are committed (V2). This proof is needed if a coordinator failed and the last change's
+    certificate was lost (``catch_up.steps``)."""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckReadiness:
-    """Ask all ``voters``, including this node, to catch up to ``base`` (P3). The runtime delivers ``events.Ready`` for each
-    voter that has caught up. Meanwhile, other requests for the repository wait for at most ``within_s`` seconds."""
+    """Ask all ``voters``, including this node, to catch up to ``base`` (P3). The runtime delivers
+    ``events.Ready`` for each voter that has caught up. Meanwhile, other requests for the repository
+    wait for at most ``within_s`` seconds."""
 
     voters: VoterSet
     base: Position
@@ -119,7 +130,8 @@ class Discard:
 
 @dataclass(frozen=True, slots=True)
 class Aborted:
-    """Record in the transaction records that a previously accepted change is now definitely aborted."""
+    """Record in the transaction records that a previously accepted change is now definitely
+    aborted."""
 
     change: Change
     reason: str
@@ -127,7 +139,8 @@ class Aborted:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Send a request's outcome to the waiting client. An ``unknown`` outcome may later be followed by the final one."""
+    """Send a request's outcome to the waiting client.
+    An ``unknown`` outcome may later be followed by the final one."""
 
     submitted: TxnId
     outcome: Outcome
@@ -135,7 +148,8 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class DelegateToOwner:
-    """Send attempt ``txn`` of a request to the node that owns round ``in_round``. The result is ``events.Returned`` (C9)."""
+    """Send attempt ``txn`` of a request to the node that owns round ``in_round``.
+    The result is ``events.Returned`` (C9)."""
 
     owner: NodeId
     in_round: int
@@ -145,8 +159,9 @@ class DelegateToOwner:
 
 @dataclass(frozen=True, slots=True)
 class RoundsEnded:
-    """The result of ``events.EndRounds``: this node has claimed round ``in_round``. A request that was delegated before that
-    claim has either committed by ``version`` or will never commit (C12)."""
+    """The result of ``events.EndRounds``: this node has claimed round ``in_round``. A request that
+    was delegated before that claim has either committed by ``version`` or will never commit
+    (C12)."""
 
     in_round: int
     version: int
@@ -154,20 +169,22 @@ class RoundsEnded:
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Resolve a change that has been undecided for too long: query a majority, catch up, and claim a round if needed (R1)."""
+    """Resolve a change that has been undecided for too long: query a majority, catch up, and claim
+    a round if needed (R1)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wake:
-    """Deliver ``events.Tick`` no later than ``at`` (monotonic seconds). This replaces the machine's previous ``Wake``."""
+    """Deliver ``events.Tick`` no later than ``at`` (monotonic seconds).
+    This replaces the machine's previous ``Wake``."""
 
     at: float
 
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """Report a problem to the operator. If ``set_aside`` is true, an invariant was violated. The replica is then set aside,
-    and the runtime receives ``KeepAside`` instead of this effect."""
+    """Report a problem to the operator. If ``set_aside`` is true, an invariant was violated. The
+    replica is then set aside, and the runtime receives ``KeepAside`` instead of this effect."""
 
     reason: str
     set_aside: bool = False
@@ -175,14 +192,16 @@ class Alarm:
 
 @dataclass(frozen=True, slots=True)
 class KeepAside:
-    """Raise an alarm for a replica that was set aside, and write the reason to the journal so that it survives a restart."""
+    """Raise an alarm for a replica that was set aside, and write the reason to the journal so that
+    it survives a restart."""
 
     aside: SetAside
 
 
 @dataclass(frozen=True, slots=True)
 class Broke:
-    """Reports that a voter or coordinator raised an exception, which is a bug. The runtime must answer the waiting requests."""
+    """Reports that a voter or coordinator raised an exception, which is a bug.
+    The runtime must answer the waiting requests."""
 
     error: Exception
 
@@ -230,4 +249,5 @@ Effect = (
     | Broke
     | Note
 )
-"""Any effect of a state machine. ``Decided`` is internal: only the voter returns it, and ``replica.py`` consumes it."""
+"""Any effect of a state machine.
+``Decided`` is internal: only the voter returns it, and ``replica.py`` consumes it."""

@@ -1,4 +1,5 @@
-"""Events that the runtime feeds to the state machines: messages, finished writes, staged objects, new history, and time."""
+"""Events that the runtime feeds to the state machines: messages, finished writes, staged objects,
+new history, and time."""
 
 from dataclasses import dataclass
 
@@ -32,12 +33,14 @@ class Received:
     sender: NodeId
     message: TransportReply
     known: Incarnations = ()
-    """The newest node incarnations known to this node, including those listed in this reply's envelope (R4)."""
+    """The newest node incarnations known to this node, including those listed in this reply's
+    envelope (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The result of a conditional write. ``record`` is what the journal holds now, and it is already durable."""
+    """The result of a conditional write.
+    ``record`` is what the journal holds now, and it is already durable."""
 
     op: Op
     verdict: WriteVerdict
@@ -48,7 +51,8 @@ class Written:
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """Reports that this node's accepted change is decided. The change takes effect now; its commit is written later (J1)."""
+    """Reports that this node's accepted change is decided.
+    The change takes effect now; its commit is written later (J1)."""
 
     change: Change
     certificate: Certificate | None
@@ -56,8 +60,9 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """Reports that ``change`` was committed. It is sent once per version, in order, except that a snapshot skips versions (K9).
-    ``replica.py`` derives it from ``Decided``, and from ``Written`` for changes fetched from peers."""
+    """Reports that ``change`` was committed. It is sent once per version, in order, except that a
+    snapshot skips versions (K9). ``replica.py`` derives it from ``Decided``, and from ``Written``
+    for changes fetched from peers."""
 
     change: Change
     register: Register
@@ -67,7 +72,8 @@ class Committed:
 
 @dataclass(frozen=True, slots=True)
 class ObjectsStaged:
-    """Staging ended. ``problem`` is empty if all objects of the change at ``digest`` are durable on this node."""
+    """Staging ended.
+    ``problem`` is empty if all objects of the change at ``digest`` are durable on this node."""
 
     digest: Digest
     problem: str = ""
@@ -75,7 +81,8 @@ class ObjectsStaged:
 
 @dataclass(frozen=True, slots=True)
 class Submitted:
-    """A client's request waiting to be included in a change. Its objects are already checked and staged on this node."""
+    """A client's request waiting to be included in a change.
+    Its objects are already checked and staged on this node."""
 
     kind: ChangeKind
     request: Request
@@ -86,26 +93,41 @@ class Submitted:
     inline_bytes: int = 0
     """The number of bytes that the request's small packs add to a prepare message."""
     patient_until: float = 0.0
-    """The limit for extending the deadline. The deadline is extended while other changes are being decided."""
+    """The limit for extending the deadline.
+    The deadline is extended while other changes are being decided."""
     after: int | None = None
-    """The expected version of the repository's last deletion. A mismatch rejects the request. This check prevents a creation
-    from inheriting a deleted repository's settings, and prevents a push from referring to a deleted repository's objects."""
+    """The expected version of the repository's last deletion. A mismatch rejects the request. This
+    check prevents a creation from inheriting a deleted repository's settings, and prevents a push
+    from referring to a deleted repository's objects."""
     judged_head: RefName | None = None
-    """The default branch at the time of the branch protection check. Updates to a newer default branch are refused."""
+    """The default branch at the time of the branch protection check.
+    Updates to a newer default branch are refused."""
     list_version: int | None = None
-    """The version of the repository list used to check the request. A newer name or state change rejects the request (N5)."""
+    """The version of the repository list used to check the request.
+    A newer name or state change rejects the request (N5)."""
     tries: int = 1
-    """The number of the request's next attempt. It exceeds 1 if another node has already proposed the request (C6)."""
+    """The number of the request's next attempt.
+    It exceeds 1 if another node has already proposed the request (C6)."""
     may_delegate: bool = False
     """Whether this node may delegate the request to the owner of the round (C9)."""
     write_first: bool = False
     """Whether the request must be durable on this node before it is sent to any voter (C15)."""
     in_round: int | None = None
-    """The only round in which this request may be proposed. Set only if another voter delegated it to this node (C10)."""
+    """The only round in which this request may be proposed.
+    Set only if another voter delegated it to this node (C10)."""
 
     @classmethod
-    def timed(cls, kind: ChangeKind, request: Request, timing: Timing, now: float, *, waited_s: float = 0.0) -> "Submitted":
-        """Starts the deadline of a request. The ``waited_s`` that it has already waited count towards its limit."""
+    def timed(
+        cls,
+        kind: ChangeKind,
+        request: Request,
+        timing: Timing,
+        now: float,
+        *,
+        waited_s: float = 0.0,
+    ) -> "Submitted":
+        """Starts the deadline of a request.
+        The ``waited_s`` that it has already waited count towards its limit."""
         deadline_at = now + timing.of(request).prepare_s
         patient_until = max(deadline_at, now - waited_s + timing.limit_s)
         return cls(kind=kind, request=request, deadline_at=deadline_at, patient_until=patient_until)
@@ -118,14 +140,16 @@ class Announced:
 
 @dataclass(frozen=True, slots=True)
 class Withdrawn:
-    """The client of a request has left. The request is refused, unless it commits through a proposal already made."""
+    """The client of a request has left.
+    The request is refused, unless it commits through a proposal already made."""
 
     txn: TxnId
 
 
 @dataclass(frozen=True, slots=True)
 class Keepalive:
-    """``sender`` is still working on ``ballot``: as its coordinator if it owns the ballot, and otherwise as a voter (C14)."""
+    """``sender`` is still working on ``ballot``: as its coordinator if it owns the ballot, and
+    otherwise as a voter (C14)."""
 
     sender: NodeId
     ballot: Ballot
@@ -133,19 +157,22 @@ class Keepalive:
 
 @dataclass(frozen=True, slots=True)
 class Delayed:
-    """An exchange with another voter now takes up to ``delay_s``, apart from the time for the disk."""
+    """An exchange with another voter now takes up to ``delay_s``, apart from the time for the
+    disk."""
 
     delay_s: float
 
 
 @dataclass(frozen=True, slots=True)
 class Resumed:
-    """This process has not run for a while. It could hear nothing meanwhile, so that time is no evidence of silence (C14)."""
+    """This process has not run for a while.
+    It could hear nothing meanwhile, so that time is no evidence of silence (C14)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """The reply from the node that attempt ``txn`` was delegated to. ``outcome`` is ``None`` if that node reported none."""
+    """The reply from the node that attempt ``txn`` was delegated to.
+    ``outcome`` is ``None`` if that node reported none."""
 
     txn: TxnId
     outcome: Outcome | None
@@ -153,7 +180,8 @@ class Returned:
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """Reports that ``node`` has everything up to ``base`` on its disk: history, objects and large files (P3)."""
+    """Reports that ``node`` has everything up to ``base`` on its disk: history, objects and large
+    files (P3)."""
 
     node: NodeId
     base: Position
@@ -161,21 +189,25 @@ class Ready:
 
 @dataclass(frozen=True, slots=True)
 class SettleNow:
-    """Tells the coordinator to settle an undecided change, because a majority was queried and knows no outcome (R1)."""
+    """Tells the coordinator to settle an undecided change, because a majority was queried and knows
+    no outcome (R1)."""
 
     version: int | None = None
-    """If a read found the undecided change (R5), its base version. ``None`` if this node accepted the change itself."""
+    """If a read found the undecided change (R5), its base version.
+    ``None`` if this node accepted the change itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class EndRounds:
-    """Asks the coordinator to claim a new round, even if it owns the current one. A client needs this to learn the outcome of
-    a delegated request (C12). The event is ignored if this node is not a voter, or is still handling another ``EndRounds``."""
+    """Asks the coordinator to claim a new round, even if it owns the current one. A client needs
+    this to learn the outcome of a delegated request (C12). The event is ignored if this node is not
+    a voter, or is still handling another ``EndRounds``."""
 
 
 @dataclass(frozen=True, slots=True)
 class Enrolled:
-    """This node has persisted a newer incarnation of ``node``. All machines are notified before the reply is sent (R4)."""
+    """This node has persisted a newer incarnation of ``node``.
+    All machines are notified before the reply is sent (R4)."""
 
     node: NodeId
     incarnation: int
@@ -183,7 +215,8 @@ class Enrolled:
 
 @dataclass(frozen=True, slots=True)
 class Suspected:
-    """The nodes that the failure detector currently suspects. The coordinator does not wait for their votes (C8)."""
+    """The nodes that the failure detector currently suspects.
+    The coordinator does not wait for their votes (C8)."""
 
     nodes: frozenset[NodeId]
 

@@ -1,6 +1,8 @@
-"""The cluster level that each feature needs. ``docs/run/upgrading.md`` links here, and lists those of the highest level.
+"""The cluster level that each feature needs. ``docs/run/upgrading.md`` links here, and lists those
+of the highest level.
 
-A feature is listed if a node of an earlier release would misread it or lose it. ``levels.py`` describes how a level is reached.
+A feature is listed if a node of an earlier release would misread it or lose it. ``levels.py``
+describes how a level is reached.
 """
 
 from enum import Enum
@@ -69,6 +71,11 @@ class Feature(Enum):
         return level >= self.level
 
     def refusal(self, what: str, level: int) -> str:
-        """Returns the message that refuses ``what`` at this level, or an empty string if the level allows the feature."""
+        """Returns the message that refuses ``what`` at this level, or an empty string if the level
+        allows the feature."""
         problem = f"{what} needs cluster level {self.level}, and this cluster is at level {level}"
-        return "" if self.allowed_at(level) else f"{problem}: a cluster admin can run 'gitquorum upgrade finalize'"
+        return (
+            ""
+            if self.allowed_at(level)
+            else f"{problem}: a cluster admin can run 'gitquorum upgrade finalize'"
+        )

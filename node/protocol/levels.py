@@ -1,18 +1,21 @@
-"""Cluster levels: which formats and features the nodes may use, and how a running cluster moves to the next level.
+"""Cluster levels: which formats and features the nodes may use, and how a running cluster moves to
+the next level.
 
-A new program uses only the cluster's current level, so old and new programs can run side by side. An operator raises the level
-by preparing one node. Heartbeats carry each node's ``Levels``, and ``advance`` takes every node through three stages:
+A new program uses only the cluster's current level, so old and new programs can run side by side.
+An operator raises the level by preparing one node. Heartbeats carry each node's ``Levels``, and
+``advance`` takes every node through three stages:
 
     stage      begins when              effect on the node
     prepared   any member is prepared   its journal has the new format, which older programs refuse to open
     sending    all are prepared         its envelopes have the new version, which older programs refuse to read
     active     all are sending          it refuses older envelopes (U5), and offers the new features to clients
 
-No node coordinates the upgrade, so a crash only delays it. Each stage waits until every member has reached the previous stage
-(U4), so nodes understand each other throughout. A node whose disk was lost or rolled back copies the stages of its peers.
+No node coordinates the upgrade, so a crash only delays it. Each stage waits until every member has
+reached the previous stage (U4), so nodes understand each other throughout. A node whose disk was
+lost or rolled back copies the stages of its peers.
 
-Data in a new format never reaches a journal that an older program could open (U2). Only a prepared node accepts envelopes of a
-new level, and from then on it sends no envelope of a lower level.
+Data in a new format never reaches a journal that an older program could open (U2). Only a prepared
+node accepts envelopes of a new level, and from then on it sends no envelope of a lower level.
 """
 
 from collections.abc import Collection
@@ -22,12 +25,14 @@ from node.protocol.features import Feature
 
 LOWEST = 1
 HIGHEST = 6
-"""The highest cluster level. Each level needs its own journal format (``storage/journal/levels.py``) and envelope version."""
+"""The highest cluster level.
+Each level needs its own journal format (``storage/journal/levels.py``) and envelope version."""
 
 
 @dataclass(frozen=True, slots=True)
 class Levels:
-    """The level that one node has reached in each stage. The defaults describe a program that predates levels."""
+    """The level that one node has reached in each stage.
+    The defaults describe a program that predates levels."""
 
     supported: int = LOWEST
     """The highest level that the node's program supports."""
@@ -37,33 +42,44 @@ class Levels:
 
     def __post_init__(self) -> None:
         if not LOWEST <= self.active <= self.sending <= self.prepared <= self.supported:
-            raise ValueError("invalid levels: must satisfy active <= sending <= prepared <= supported")
+            raise ValueError(
+                "invalid levels: must satisfy active <= sending <= prepared <= supported"
+            )
 
     def allows(self, feature: Feature) -> bool:
         return feature.allowed_at(self.active)
 
     def accepts(self, level: int) -> bool:
-        """Whether this node accepts messages of this envelope level. Heartbeats are exempt, because they announce upgrades."""
+        """Whether this node accepts messages of this envelope level.
+        Heartbeats are exempt, because they announce upgrades."""
         return self.active <= level <= self.prepared
 
     def received(self, level: int) -> "Levels":
-        """Raise ``sending`` to the level of a received envelope, because this node may forward the envelope's content."""
+        """Raise ``sending`` to the level of a received envelope, because this node may forward the
+        envelope's content."""
         return replace(self, sending=level) if level > self.sending else self
 
     def restarted(self) -> "Levels":
-        """Return the levels after a restart. ``sending`` is not stored, so it is assumed to equal the prepared level."""
+        """Return the levels after a restart.
+        ``sending`` is not stored, so it is assumed to equal the prepared level."""
         return replace(self, sending=self.prepared)
 
     def merged(self, other: "Levels") -> "Levels":
-        """Combine two ``Levels`` by taking the maximum for each stage. No stage exceeds this node's ``supported`` level."""
-        stages = ((self.prepared, other.prepared), (self.sending, other.sending), (self.active, other.active))
+        """Combine two ``Levels`` by taking the maximum for each stage.
+        No stage exceeds this node's ``supported`` level."""
+        stages = (
+            (self.prepared, other.prepared),
+            (self.sending, other.sending),
+            (self.active, other.active),
+        )
         return Levels(self.supported, *(min(max(pair), self.supported) for pair in stages))
 
 
 UNAWARE = Levels()
 """The levels assumed for a member that has not reported its own."""
 INITIAL = Levels(HIGHEST)
-"""A new journal starts at the lowest level, because it may belong to a cluster of older programs."""
+"""A new journal starts at the lowest level, because it may belong to a cluster of older
+programs."""
 FINAL = Levels(HIGHEST, HIGHEST, HIGHEST, HIGHEST)
 
 

@@ -1,10 +1,12 @@
-"""The messages between nodes. The codec verifies them before a machine sees them; each one is safe to repeat.
+"""The messages between nodes. The codec verifies them before a machine sees them; each one is safe
+to repeat.
 
-The envelope identifies the sender and its journal epoch, and lists the incarnations known to the sender (R4).
+The envelope identifies the sender and its journal epoch, and lists the incarnations known to the
+sender (R4).
 
-Claim, prepare, abort and commit travel over the transport (AMQP or direct HTTP), as do their replies: promise, refused and
-vote. All other requests (``DirectRequest``) and their replies always use direct HTTP, so reads and catch-up work while the
-broker is down.
+Claim, prepare, abort and commit travel over the transport (AMQP or direct HTTP), as do their
+replies: promise, refused and vote. All other requests (``DirectRequest``) and their replies always
+use direct HTTP, so reads and catch-up work while the broker is down.
 """
 
 from collections.abc import Iterable
@@ -24,7 +26,16 @@ from node.protocol.model.names import check_repo_id, check_txn_id
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import ListedPack
-from node.protocol.queries import Latest, LatestPage, Locate, Locations, LockPage, LockQuery, UseQuery, UseReport
+from node.protocol.queries import (
+    Latest,
+    LatestPage,
+    Locate,
+    Locations,
+    LockPage,
+    LockQuery,
+    UseQuery,
+    UseReport,
+)
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord
 from node.protocol.recovery.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.recovery.incarnations import Incarnations
@@ -32,12 +43,14 @@ from node.protocol.reports import OutpostReport, Progress
 from node.protocol.unset import UNSET, Struct, Unset, field
 
 INLINE_PACK_BYTES_MAX = 512 * 1024
-"""The size limit for a small pack with its index. A small pack is sent in the prepare and stored in the journal (O1).
-Voters download larger packs. Only the node that receives a push applies the limit."""
+"""The size limit for a small pack with its index. A small pack is sent in the prepare and stored in
+the journal (O1). Voters download larger packs. Only the node that receives a push applies the
+limit."""
 
 TINY_PACK_BYTES_MAX = 64 * 1024
-"""The size limit for small packs without ``Feature.LARGER_INLINE_PACKS``. Packs this tiny are always handled in bulk: they are
-included in history pages, verified in batches, and merged by every repack."""
+"""The size limit for small packs without ``Feature.LARGER_INLINE_PACKS``. Packs this tiny are
+always handled in bulk: they are included in history pages, verified in batches, and merged by every
+repack."""
 
 INLINE_TOTAL_BYTES_MAX = 1024 * 1024
 """The maximum total size of the packs in one message. A batch that would exceed it is split."""
@@ -48,7 +61,8 @@ Seen = tuple[tuple[NodeId, JournalEpoch], ...]
 
 @dataclass(frozen=True, slots=True)
 class InlinePack:
-    """A small pack and its index, as part of a message; identified by the checksums in its ``PackRef``."""
+    """A small pack and its index, as part of a message; identified by the checksums in its
+    ``PackRef``."""
 
     sha256: Digest
     pack: bytes
@@ -57,7 +71,11 @@ class InlinePack:
 
 def inline_bytes_max(level: int) -> int:
     """Returns the size limit for small packs while ``level`` is active."""
-    return INLINE_PACK_BYTES_MAX if Feature.LARGER_INLINE_PACKS.allowed_at(level) else TINY_PACK_BYTES_MAX
+    return (
+        INLINE_PACK_BYTES_MAX
+        if Feature.LARGER_INLINE_PACKS.allowed_at(level)
+        else TINY_PACK_BYTES_MAX
+    )
 
 
 def for_one_message(packs: Iterable[InlinePack]) -> tuple[InlinePack, ...]:
@@ -96,7 +114,8 @@ class Claim:
     ballot: Ballot
     deadline_s: float
     committed: Position | Unset = UNSET
-    """The sender's position, sent only after a handover. A voter that missed the handover catches up to it (P1)."""
+    """The sender's position, sent only after a handover.
+    A voter that missed the handover catches up to it (P1)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -117,12 +136,14 @@ class Promise:
     packs: tuple[InlinePack, ...] = ()
     """The accepted change's small packs."""
     seen: Seen | Unset = UNSET
-    """The newest known epoch of every voter, including the sender. These epochs reveal a rolled-back disk (R4)."""
+    """The newest known epoch of every voter, including the sender.
+    These epochs reveal a rolled-back disk (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """Reports that the request named an earlier voter set, and that ``voters`` is in force at ``committed`` (P1)."""
+    """Reports that the request named an earlier voter set, and that ``voters`` is in force at
+    ``committed`` (P1)."""
 
     committed: Position
     voters: VoterSet
@@ -130,7 +151,8 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """Refuses a request, because a higher ballot was promised or because ``reason`` prevents the voter from promising."""
+    """Refuses a request, because a higher ballot was promised or because ``reason`` prevents the
+    voter from promising."""
 
     repository: RepoId
     ballot: Ballot
@@ -149,7 +171,8 @@ class Prepare:
     change: Change
     quorum: int
     deadline_s: float
-    """How long the coordinator counts votes after sending this message. It is a duration, so clocks need not agree."""
+    """How long the coordinator counts votes after sending this message.
+    It is a duration, so clocks need not agree."""
     packs: tuple[InlinePack, ...] = ()
     holders: tuple[NodeId, ...] = ()
     """Nodes that have the objects, the sender first."""
@@ -162,7 +185,8 @@ class Prepare:
 
 @dataclass(frozen=True, slots=True)
 class Abort:
-    """Asks a voter to accept "no change" as the value that follows ``base``. Otherwise it works like a prepare (V4)."""
+    """Asks a voter to accept "no change" as the value that follows ``base``.
+    Otherwise it works like a prepare (V4)."""
 
     repository: RepoId
     voters: Digest
@@ -177,7 +201,8 @@ class Abort:
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """The answer to a prepare or abort. A yes vote identifies the accepted value, and is signed for the certificate."""
+    """The answer to a prepare or abort.
+    A yes vote identifies the accepted value, and is signed for the certificate."""
 
     repository: RepoId
     voters: Digest
@@ -193,7 +218,8 @@ class Vote:
     reason: str = ""
     signature: bytes = b""
     held_ms: float | None = None
-    """How long the voter took to answer. This field and ``disk_ms`` are only for display; older releases omit both."""
+    """How long the voter took to answer.
+    This field and ``disk_ms`` are only for display; older releases omit both."""
     disk_ms: float | None = None
     """The part of ``held_ms`` that the voter spent waiting for its journal."""
 
@@ -201,12 +227,21 @@ class Vote:
     def statement(self) -> Statement:
         """The statement that a yes vote signs."""
         kind = StatementKind.YES_NONE if self.none else StatementKind.YES_CHANGE
-        return Statement(kind, self.repository, self.voters, self.quorum, self.position, self.ballot, self.incarnation)
+        return Statement(
+            kind,
+            self.repository,
+            self.voters,
+            self.quorum,
+            self.position,
+            self.ballot,
+            self.incarnation,
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """Announces that the change leading to ``position`` is decided, as ``certificate`` proves (V3)."""
+    """Announces that the change leading to ``position`` is decided, as ``certificate`` proves
+    (V3)."""
 
     repository: RepoId
     voters: Digest
@@ -222,7 +257,8 @@ KEEPALIVES_MAX = 1024
 
 @dataclass(frozen=True, slots=True)
 class Keepalives:
-    """Says that the sender is still working on these ballots, as their coordinator or as a voter (C14). It needs level 5."""
+    """Says that the sender is still working on these ballots, as their coordinator or as a voter
+    (C14). It needs level 5."""
 
     ballots: tuple[tuple[RepoId, Ballot], ...]
 
@@ -234,23 +270,26 @@ class KeepalivesSeen:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """Asks a voter to download objects before the change exists. It replies when they are durable (O3)."""
+    """Asks a voter to download objects before the change exists.
+    It replies when they are durable (O3)."""
 
     repository: RepoId
     packs: tuple[PackRef, ...]
     holders: tuple[NodeId, ...]
     replaces: tuple[str, ...] = ()
-    """For a repack, the packs that the single new pack replaces. The receiver also verifies the repack (K2)."""
+    """For a repack, the packs that the single new pack replaces.
+    The receiver also verifies the repack (K2)."""
     version: int = 0
     """A repository version that still contains the packs in ``replaces``."""
     marked: int = 0
-    """For a garbage collection, the version of the mark that started it. The new pack contains only the objects to be retained
-    (K3)."""
+    """For a garbage collection, the version of the mark that started it. The new pack contains only
+    the objects to be retained (K3)."""
     parent: str = ""
-    """For a fork, the parent repository. If the receiver stores the parent, it reuses the parent's packs by linking them."""
+    """For a fork, the parent repository.
+    If the receiver stores the parent, it reuses the parent's packs by linking them."""
     part: Literal["piece", "rest"] | Unset = UNSET
-    """Set if a garbage collection is split into several packs (level 3). The last pack is ``rest``, and the others are
-    ``piece`` (K3)."""
+    """Set if a garbage collection is split into several packs (level 3). The last pack is ``rest``,
+    and the others are ``piece`` (K3)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -260,7 +299,8 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class StageFile:
-    """Asks a voter to copy a large file while it is being uploaded to the sender. It replies when the file is durable (L2)."""
+    """Asks a voter to copy a large file while it is being uploaded to the sender.
+    It replies when the file is durable (L2)."""
 
     repository: RepoId
     file: LargeFile
@@ -273,7 +313,8 @@ class StageFile:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """Describes data that the sender could not obtain from any node. The receiver's copy counts as complete without it."""
+    """Describes data that the sender could not obtain from any node.
+    The receiver's copy counts as complete without it."""
 
     versions: tuple[int, int] = (0, 0)
     """A range of skipped history."""
@@ -282,7 +323,8 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class MakeCopy:
-    """Asks a future voter to copy the repository up to ``committed``. It is repeated until the copy is complete."""
+    """Asks a future voter to copy the repository up to ``committed``.
+    It is repeated until the copy is complete."""
 
     repository: RepoId
     committed: Position
@@ -303,7 +345,8 @@ class CheckCopy:
     repository: RepoId
     committed: Position
     thorough: bool = False
-    """Whether the receiver must also check that its pack files exist, because the sender wants to delete its copy (P13)."""
+    """Whether the receiver must also check that its pack files exist, because the sender wants to
+    delete its copy (P13)."""
     lost: Lost = Lost()
 
     def __post_init__(self) -> None:
@@ -321,7 +364,8 @@ class CopyState:
 
 
 class Delegate(Struct, frozen=True):
-    """Asks a voter to coordinate a request that the sender has validated at ``committed`` (P15, C9)."""
+    """Asks a voter to coordinate a request that the sender has validated at ``committed`` (P15,
+    C9)."""
 
     repository: RepoId
     committed: Position
@@ -335,7 +379,8 @@ class Delegate(Struct, frozen=True):
     judged_head: RefName | None = None
     list_version: int | None = field(name="listed", default=None)
     in_round: int | Unset = UNSET
-    """See ``Submitted.in_round``. It is set only from level 3, because an older node would ignore it."""
+    """See ``Submitted.in_round``.
+    It is set only from level 3, because an older node would ignore it."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -343,7 +388,8 @@ class Delegate(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Delegated:
-    """The reply to ``Delegate``. If it has no outcome, nothing was submitted, and the sender may try another voter."""
+    """The reply to ``Delegate``.
+    If it has no outcome, nothing was submitted, and the sender may try another voter."""
 
     outcome: Outcome | None
     refusal: str = ""
@@ -382,7 +428,8 @@ class Summary:
 
 @dataclass(frozen=True, slots=True)
 class SummaryPage:
-    """The reply to ``Summaries``, oldest first. Request further pages from ``sequence`` until that number stops growing."""
+    """The reply to ``Summaries``, oldest first.
+    Request further pages from ``sequence`` until that number stops growing."""
 
     journal: str
     sequence: int
@@ -394,14 +441,16 @@ PodHints = tuple[tuple[NodeId, tuple[str, ...]], ...]
 
 
 class Ping(Struct, frozen=True):
-    """A heartbeat. It asks whether the receiver is alive and has new history. It also carries two journal epochs, which
-    reveal disk rollbacks: the sender's own epoch, and the last epoch that the sender saw from the receiver (R4)."""
+    """A heartbeat. It asks whether the receiver is alive and has new history. It also carries two
+    journal epochs, which reveal disk rollbacks: the sender's own epoch, and the last epoch that the
+    sender saw from the receiver (R4)."""
 
     epoch: JournalEpoch | None = field(name="life", default=None)
     seen: JournalEpoch | None = None
     member_record: MemberRecord | None = None
     granted: int = 1
-    """The receiver's newest incarnation, as known to the sender. Answers from an older incarnation no longer count."""
+    """The receiver's newest incarnation, as known to the sender.
+    Answers from an older incarnation no longer count."""
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
@@ -410,19 +459,24 @@ class Ping(Struct, frozen=True):
     nodes: bytes = b""
     """The node list itself, unless the receiver is known to have it."""
     unreached: tuple[NodeId, ...] | Unset = UNSET
-    """Peers that the sender cannot reach during startup. The receiver asks them for the sender's epoch, then replies (R4)."""
+    """Peers that the sender cannot reach during startup.
+    The receiver asks them for the sender's epoch, then replies (R4)."""
     about: NodeId | Unset = UNSET
     """Set if the sender is asking on behalf of another node that is starting up."""
     since: int | Unset = UNSET
     """Same as ``Summaries.since``. The reply may include the first page of summaries."""
     lost: tuple[NodeId, ...] | Unset = UNSET
-    """The peers that have stopped answering the sender. The receiver pings them itself. Set only in a large cluster."""
+    """The peers that have stopped answering the sender. The receiver pings them itself.
+    Set only in a large cluster."""
     measure: bool | Unset = UNSET
-    """Asks the receiver to measure its write delay, because the sender suspects that its own disk is slow."""
+    """Asks the receiver to measure its write delay, because the sender suspects that its own disk
+    is slow."""
     copy: bool | Unset = UNSET
-    """Set by a process that has stopped because it only copies its node (I9). It then names no epoch."""
+    """Set by a process that has stopped because it only copies its node (I9).
+    It then names no epoch."""
     pod: tuple[str, ...] | Unset = UNSET
-    """The IP addresses of the sender's pod, while DNS caches may still have the former ones (I9)."""
+    """The IP addresses of the sender's pod, while DNS caches may still have the former ones
+    (I9)."""
     leave: bool | Unset = UNSET
     """Asks the receiver to leave its load balancers, because it is about to be removed."""
 
@@ -439,7 +493,8 @@ class Condition(Struct, frozen=True):
 
 
 class Pong(Struct, frozen=True):
-    """The reply to ``Ping``. ``journal`` is the journal's UUID, and ``sequence`` grows by one with each change it commits."""
+    """The reply to ``Ping``.
+    ``journal`` is the journal's UUID, and ``sequence`` grows by one with each change it commits."""
 
     journal: str
     incarnation: int
@@ -463,11 +518,13 @@ class Pong(Struct, frozen=True):
     free_bytes: int | None = None
     """Free space on the answering node's disk at its last check, for display only."""
     behind_s: float | Unset = UNSET
-    """Upper bound on the age of the answering node's copies, for display only. Set only in a cluster with several regions."""
+    """Upper bound on the age of the answering node's copies, for display only.
+    Set only in a cluster with several regions."""
     host_keys: tuple[str, ...] = ()
     """The fingerprints of the answering node's SSH host keys (S8)."""
     http_fallback: bool = False
-    """Whether the answering node accepts protocol messages over HTTP as well as through its broker."""
+    """Whether the answering node accepts protocol messages over HTTP as well as through its
+    broker."""
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
@@ -479,40 +536,53 @@ class Pong(Struct, frozen=True):
     progress: Progress | None = None
     """The progress of the sender's repository moves, once the cluster has a node list."""
     others: Seen | Unset = UNSET
-    """The newest known epochs of the nodes in ``unheard`` and ``Ping.about``. Relaying them helps to detect rollbacks (R4)."""
+    """The newest known epochs of the nodes in ``unheard`` and ``Ping.about``.
+    Relaying them helps to detect rollbacks (R4)."""
     outposts: tuple[OutpostReport, ...] | Unset = UNSET
     changes: SummaryPage | Unset = UNSET
-    """The summaries of changes after ``Ping.since``. Omitted if there are none, or if reading them would delay the reply."""
+    """The summaries of changes after ``Ping.since``.
+    Omitted if there are none, or if reading them would delay the reply."""
     voucher: bytes | Unset = UNSET
-    """Proof of the asking node's membership. The asking node saves it in case the answering node forgets this member (I6)."""
+    """Proof of the asking node's membership.
+    The asking node saves it in case the answering node forgets this member (I6)."""
     access: tuple[int, float] | Unset = UNSET
-    """The last version of ``gitquorum/access`` confirmed by a majority read, and the seconds since that read started."""
+    """The last version of ``gitquorum/access`` confirmed by a majority read, and the seconds since
+    that read started."""
     time: tuple[int, int] | Unset = UNSET
-    """The earliest and the latest time, if the answering node knows a majority of the clocks and they agree."""
+    """The earliest and the latest time, if the answering node knows a majority of the clocks and
+    they agree."""
     condition: Condition | Unset = UNSET
-    """Tells degraded nodes where to forward their clients' requests. Releases before 0.6.0 do not send it."""
+    """Tells degraded nodes where to forward their clients' requests.
+    Releases before 0.6.0 do not send it."""
     copy: bool | Unset = UNSET
-    """Tells the asking process that another one answers at its node's URL, so that it must stop (I9)."""
+    """Tells the asking process that another one answers at its node's URL, so that it must stop
+    (I9)."""
     pods: PodHints | Unset = UNSET
     """The ``Ping.pod`` of the peers that the answering node hears."""
     leaves_in_s: float | Unset = UNSET
-    """Answers ``Ping.leave``: how much longer load balancers may send clients to the answering node."""
+    """Answers ``Ping.leave``: how much longer load balancers may send clients to the answering
+    node."""
 
 
 class Enrol(Struct, frozen=True):
-    """Asks the receiver to store the sender's new incarnation (R4, step 1). Incarnation 0 only queries the stored value."""
+    """Asks the receiver to store the sender's new incarnation (R4, step 1).
+    Incarnation 0 only queries the stored value."""
 
     incarnation: int
     attempt: str = field(name="life")
-    """A random ID for this attempt, so that two processes with one node's identity cannot obtain the same incarnation."""
+    """A random ID for this attempt, so that two processes with one node's identity cannot obtain
+    the same incarnation."""
 
     def __post_init__(self) -> None:
         if self.incarnation < 0 or len(self.attempt) > 64:
-            raise ValueError("invalid enrolment: the incarnation is negative, or the attempt's ID is too long")
+            raise ValueError(
+                "invalid enrolment: the incarnation is negative, or the attempt's ID is too long"
+            )
 
 
 class Enrolment(Struct, frozen=True):
-    """The reply to ``Enrol``, persisted before it is sent. ``newest`` is the asking node's highest known incarnation."""
+    """The reply to ``Enrol``, persisted before it is sent.
+    ``newest`` is the asking node's highest known incarnation."""
 
     granted: bool
     newest: int
@@ -521,7 +591,8 @@ class Enrolment(Struct, frozen=True):
 
 
 class AcceptorRecords(Struct, frozen=True):
-    """Asks for the acceptor records of the repositories after ``after`` (R4, step 2). The incarnation must be enrolled."""
+    """Asks for the acceptor records of the repositories after ``after`` (R4, step 2).
+    The incarnation must be enrolled."""
 
     incarnation: int
     attempt: str = field(name="life")
@@ -532,7 +603,8 @@ class AcceptorRecords(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class HeldRecord:
-    """The answering node's acceptor record for one repository. At version 0, the record may contain nothing but a promise."""
+    """The answering node's acceptor record for one repository.
+    At version 0, the record may contain nothing but a promise."""
 
     repository: RepoId
     voters: VoterSet
@@ -540,11 +612,13 @@ class HeldRecord:
     accepted: Accepted | None
     committed: Position
     set_aside: bool = False
-    """If set, the replica does not serve its history, which may be damaged. Its promise and accepted value still count."""
+    """If set, the replica does not serve its history, which may be damaged.
+    Its promise and accepted value still count."""
 
 
 class AcceptorPage(Struct, frozen=True):
-    """The reply to ``AcceptorRecords``, sorted by repository. ``granted`` is false if the incarnation is not enrolled."""
+    """The reply to ``AcceptorRecords``, sorted by repository.
+    ``granted`` is false if the incarnation is not enrolled."""
 
     granted: bool
     records: tuple[HeldRecord, ...]
@@ -556,17 +630,20 @@ class AcceptorPage(Struct, frozen=True):
     epoch: JournalEpoch | None = field(name="life", default=None)
     """The answering node's journal epoch."""
     seen: Seen = ()
-    """The newest epoch of each other node, as known to the answering node. The asking node must remember these epochs, and
-    must not restore from a node that answers with an older epoch."""
+    """The newest epoch of each other node, as known to the answering node. The asking node must
+    remember these epochs, and must not restore from a node that answers with an older epoch."""
     unrestored: tuple[RepoId, ...] | Unset = UNSET
-    """Repositories that the answering node has not restored yet. The asking node must not restore them from this page (P6)."""
+    """Repositories that the answering node has not restored yet.
+    The asking node must not restore them from this page (P6)."""
     by_repository: bool | Unset = UNSET
-    """Whether the cluster keeps a list of its repositories, in which case they are restored one by one."""
+    """Whether the cluster keeps a list of its repositories, in which case they are restored one by
+    one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """Asks what the receiver has committed and accepted. It is sent only after the client's read has arrived (R5)."""
+    """Asks what the receiver has committed and accepted.
+    It is sent only after the client's read has arrived (R5)."""
 
     repository: RepoId
     committed: Position | Unset = UNSET
@@ -587,16 +664,21 @@ class Status:
     accepted_ballot: Ballot
     accepted_base: Position
     accepted_change: bool
-    """Whether a change was accepted. It is false if the voter accepted "no change", or has accepted nothing."""
+    """Whether a change was accepted.
+    It is false if the voter accepted "no change", or has accepted nothing."""
     applied: int
     set_aside: str = ""
-    """Why this replica neither votes nor serves reads. If set, the reply is for display only, and does not count (R3)."""
+    """Why this replica neither votes nor serves reads.
+    If set, the reply is for display only, and does not count (R3)."""
     in_force: VoterSet | Unset = UNSET
-    """The current voter set, so that a lagging node knows whom to query (P1). Sent only after a handover."""
+    """The current voter set, so that a lagging node knows whom to query (P1).
+    Sent only after a handover."""
     old_version: int | Unset = UNSET
-    """The version that the voter found on its rolled-back disk. It is unset once the repository is restored (P6)."""
+    """The version that the voter found on its rolled-back disk.
+    It is unset once the repository is restored (P6)."""
     working: Literal[True] | Unset = UNSET
-    """Set if the voter knows that a slow round is making progress, so that a read should keep waiting for it (C14)."""
+    """Set if the voter knows that a slow round is making progress, so that a read should keep
+    waiting for it (C14)."""
     code: str | Unset = UNSET
     """The code of ``set_aside``, if it has one. Older nodes drop it (U2)."""
 
@@ -615,12 +697,16 @@ class History:
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
         if not 0 < self.limit <= 256 or self.since < 0:
-            raise ValueError("invalid history request: limit must be 1 to 256 changes, and since must not be negative")
+            raise ValueError(
+                "invalid history request: limit must be 1 to 256 changes, "
+                "and since must not be negative"
+            )
 
 
 @dataclass(frozen=True, slots=True)
 class HistoryEntry:
-    """A committed change. The certificate is missing if this voter inferred the commit from a later request's base (V2)."""
+    """A committed change. The certificate is missing if this voter inferred the commit from a later
+    request's base (V2)."""
 
     change: Change
     certificate: Certificate | None
@@ -636,16 +722,20 @@ class HistoryPage:
     entries: tuple[HistoryEntry, ...]
     committed: Position
     deleted_at_version: int
-    """The version of the last deletion. The packs of all changes up to that version are gone, and are not needed."""
+    """The version of the last deletion.
+    The packs of all changes up to that version are gone, and are not needed."""
     packs: tuple[InlinePack, ...] = ()
-    """Tiny packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one by one."""
+    """Tiny packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one
+    by one."""
     snapshot_is_shorter: bool = False
-    """Whether a snapshot would be cheaper. If so, the page has only the first change, to prove that the histories match."""
+    """Whether a snapshot would be cheaper.
+    If so, the page has only the first change, to prove that the histories match."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotWanted:
-    """Asks for a snapshot newer than version ``since`` (K9). Requests for later pages also set the ``version`` field."""
+    """Asks for a snapshot newer than version ``since`` (K9).
+    Requests for later pages also set the ``version`` field."""
 
     repository: RepoId
     since: int
@@ -675,7 +765,8 @@ class Outline:
 
 
 class SnapshotPage(Struct, frozen=True):
-    """The reply to ``SnapshotWanted``. Version 0 means the snapshot is unavailable. Only the first page has the outline."""
+    """The reply to ``SnapshotWanted``. Version 0 means the snapshot is unavailable.
+    Only the first page has the outline."""
 
     version: int
     outline: Outline | None = None
@@ -721,7 +812,8 @@ class Transaction:
 
 @dataclass(frozen=True, slots=True)
 class TransactionReport:
-    """``record`` is a ``ports.TransactionRecord`` as JSON. It is empty if the answering node has no record."""
+    """``record`` is a ``ports.TransactionRecord`` as JSON. It is empty if the answering node has no
+    record."""
 
     txn: TxnId
     record: str = ""
@@ -729,7 +821,8 @@ class TransactionReport:
 
 @dataclass(frozen=True, slots=True)
 class PushQuery:
-    """Asks a voter about earlier copies of a push that may be a repeat (D3, D4). It is sent only from level 4."""
+    """Asks a voter about earlier copies of a push that may be a repeat (D3, D4).
+    It is sent only from level 4."""
 
     repository: RepoId
     key: str
@@ -746,16 +839,20 @@ class PushReport:
     """The reply to ``PushQuery``."""
 
     pending: bool
-    """Whether a push with that key is being checked, is queued or is in doubt on the answering node."""
+    """Whether a push with that key is being checked, is queued or is in doubt on the answering
+    node."""
     advertised: int
-    """The highest version that the node remembers having advertised to that client for a push, or 0."""
+    """The highest version that the node remembers having advertised to that client for a push, or
+    0."""
     forgotten_to: int
-    """The node may have forgotten advertisements up to this version. Only releases before 0.7.0 read it."""
+    """The node may have forgotten advertisements up to this version.
+    Only releases before 0.7.0 read it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Download:
-    """Asks for this pack, or its index, starting at ``offset`` (O1). The reply is a byte stream, not a message."""
+    """Asks for this pack, or its index, starting at ``offset`` (O1).
+    The reply is a byte stream, not a message."""
 
     repository: RepoId
     pack: PackRef
@@ -778,7 +875,8 @@ class Download:
 
 @dataclass(frozen=True, slots=True)
 class DownloadFile:
-    """Like ``Download``, for a large file. If ``upload`` is set, the bytes are streamed as that upload arrives."""
+    """Like ``Download``, for a large file.
+    If ``upload`` is set, the bytes are streamed as that upload arrives."""
 
     file: LargeFile
     offset: int = 0
@@ -799,7 +897,8 @@ class DownloadFile:
 
 @dataclass(frozen=True, slots=True)
 class Uploads:
-    """Asks which files in the bucket the receiver's journal refers to. ``prefix`` is the first two digits of their names."""
+    """Asks which files in the bucket the receiver's journal refers to.
+    ``prefix`` is the first two digits of their names."""
 
     prefix: str
 
@@ -811,13 +910,14 @@ class UploadPage:
     named: tuple[str, ...]
     nodes_version: int | Unset = UNSET
     generation: str | Unset = UNSET
-    """A value that changes whenever the node restarts or removes a file with this prefix from its journal."""
+    """A value that changes whenever the node restarts or removes a file with this prefix from its
+    journal."""
 
 
 @dataclass(frozen=True, slots=True)
 class HookCursors:
-    """Asks for webhook delivery cursors. Without ``hook_ids``, it asks for all that have changed since the last reply, from
-    which ``run`` and ``since`` are copied."""
+    """Asks for webhook delivery cursors. Without ``hook_ids``, it asks for all that have changed
+    since the last reply, from which ``run`` and ``since`` are copied."""
 
     run: str = ""
     since: int = 0
@@ -825,7 +925,8 @@ class HookCursors:
     hook_ids: tuple[str, ...] | Unset = UNSET
     """The only hooks that the reply describes. Requires ``Feature.OWNED_HOOKS``."""
     events: tuple[tuple[str, RepoId, int], ...] | Unset = UNSET
-    """The cursors to return, as (hook, repository, the version that the asking node is waiting for)."""
+    """The cursors to return, as (hook, repository, the version that the asking node is waiting
+    for)."""
 
     def __post_init__(self) -> None:
         for _, repository, _ in self.events or ():
@@ -839,7 +940,8 @@ class HookCursor:
     hook: str
     repository: RepoId
     taken: int
-    """The highest repository version successfully delivered to the webhook's receiver, or 0 if nothing was delivered."""
+    """The highest repository version successfully delivered to the webhook's receiver, or 0 if
+    nothing was delivered."""
     seen: int
     """No event remains to be delivered for this version or any earlier one."""
 
@@ -849,7 +951,8 @@ class HookCursor:
 
 @dataclass(frozen=True, slots=True)
 class HookPause:
-    """A pause requested by a webhook's receiver through ``Retry-After`` or status 410. A newer pause replaces an older one."""
+    """A pause requested by a webhook's receiver through ``Retry-After`` or status 410. A newer
+    pause replaces an older one."""
 
     hook: str
     at_ms: int = 0
@@ -859,7 +962,8 @@ class HookPause:
 
 
 class HookCursorPage(Struct, frozen=True):
-    """The reply to ``HookCursors``. ``run`` names the answering process, and ``reached`` is the next request's ``since``."""
+    """The reply to ``HookCursors``.
+    ``run`` names the answering process, and ``reached`` is the next request's ``since``."""
 
     run: str
     reached: int
@@ -871,7 +975,8 @@ class HookCursorPage(Struct, frozen=True):
     """Pairs of (hook, why its deliveries fail on the answering node), for display only."""
     pauses: tuple[HookPause, ...] = ()
     waiting: tuple[tuple[str, RepoId, float], ...] | Unset = UNSET
-    """The oldest events queued on the answering node, as (hook, repository, age in seconds). For display only."""
+    """The oldest events queued on the answering node, as (hook, repository, age in seconds).
+    For display only."""
 
 
 AnyDownload = Download | DownloadFile
@@ -928,6 +1033,9 @@ DirectReply = (
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 
 
-def refused(request: Claim | Prepare | Abort, reason: str, promised: Ballot | None = None) -> Refused:
-    """Return a refusal of ``request`` with ``reason``. It reports a higher promise only if ``promised`` is given."""
+def refused(
+    request: Claim | Prepare | Abort, reason: str, promised: Ballot | None = None
+) -> Refused:
+    """Return a refusal of ``request`` with ``reason``.
+    It reports a higher promise only if ``promised`` is given."""
     return Refused(request.repository, request.ballot, promised or request.ballot, reason)

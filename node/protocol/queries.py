@@ -1,7 +1,7 @@
 """Queries outside consensus, and their replies.
 
-Those about repositories that the sender might not store itself (N3) require cluster level 2. Those for the Git LFS locks of
-accounts, and for the last uses of tokens and keys, require level 4.
+Those about repositories that the sender might not store itself (N3) require cluster level 2. Those
+for the Git LFS locks of accounts, and for the last uses of tokens and keys, require level 4.
 """
 
 from dataclasses import dataclass
@@ -34,7 +34,8 @@ class Locate:
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """The newest voter set known to the answering node. The other fields are valid only if that node is in the set."""
+    """The newest voter set known to the answering node.
+    The other fields are valid only if that node is in the set."""
 
     repository: RepoId
     voters: VoterSet
@@ -56,7 +57,8 @@ class Locations:
 
 @dataclass(frozen=True, slots=True)
 class Latest:
-    """Asks for the most recently changed repositories. If ``before`` is set, their journal sequence numbers are below it."""
+    """Asks for the most recently changed repositories.
+    If ``before`` is set, their journal sequence numbers are below it."""
 
     before: int | None
     limit: int
@@ -71,12 +73,14 @@ class LatestPage:
     """The reply to ``Latest``, newest first."""
 
     rows: tuple[tuple[int, RepoId, str, int], ...]
-    """Each row has the sequence number, the ID, the name at creation, and the time of the last change in milliseconds."""
+    """Each row has the sequence number, the ID, the name at creation, and the time of the last
+    change in milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class LockQuery:
-    """Asks for the next ``LOCKS_PAGE_MAX`` locks whose repository ID and path sort after ``after``."""
+    """Asks for the next ``LOCKS_PAGE_MAX`` locks whose repository ID and path sort after
+    ``after``."""
 
     holders: tuple[str, ...]
     after: tuple[str, str] = ("", "")
@@ -88,7 +92,8 @@ class LockQuery:
 
 @dataclass(frozen=True, slots=True)
 class LockPage:
-    """The reply to ``LockQuery``, in order. It comes from the node's own copies, which may be behind."""
+    """The reply to ``LockQuery``, in order.
+    It comes from the node's own copies, which may be behind."""
 
     locks: tuple[tuple[RepoId, Lock], ...]
 
@@ -109,6 +114,8 @@ class UseReport:
     """The reply to ``UseQuery``. Days are counted from 1970, in UTC."""
 
     days: tuple[tuple[str, int], ...]
-    """The last day on which the node accepted each credential. Credentials without a recorded use are omitted."""
+    """The last day on which the node accepted each credential.
+    Credentials without a recorded use are omitted."""
     complete_after: int | None
-    """The node has recorded every use after this day. If ``None``, it cannot vouch for any period."""
+    """The node has recorded every use after this day.
+    If ``None``, it cannot vouch for any period."""

@@ -1,8 +1,10 @@
-"""Chooses the packs to repack into one (K1). Safety does not depend on the choice, because a quorum verifies the result (K2).
+"""Chooses the packs to repack into one (K1). Safety does not depend on the choice, because a quorum
+verifies the result (K2).
 
-A pack is chosen if it is tiny, or less than twice as large as all smaller packs together. Each byte is thus rewritten only a
-few times. Size alone would trigger a rewrite of the whole history too early, because pushed packs are ten times as large as
-repacked ones. A pack is therefore skipped if it has ``OBJECTS_FACTOR`` times as many objects as all smaller packs together.
+A pack is chosen if it is tiny, or less than twice as large as all smaller packs together. Each byte
+is thus rewritten only a few times. Size alone would trigger a rewrite of the whole history too
+early, because pushed packs are ten times as large as repacked ones. A pack is therefore skipped if
+it has ``OBJECTS_FACTOR`` times as many objects as all smaller packs together.
 """
 
 from collections.abc import Iterable
@@ -15,14 +17,16 @@ from node.protocol.model.object_format import ObjectFormat
 FACTOR = 2
 OBJECTS_FACTOR = 4
 CROWDED_PACKS = REPLACED_MAX // 2
-"""This many packs force a repack, whatever their sizes. Garbage collection, forks and snapshots allow only twice as many."""
+"""This many packs force a repack, whatever their sizes.
+Garbage collection, forks and snapshots allow only twice as many."""
 PIECE_BYTES = 512 * 1024**2
-"""A larger garbage collection or outpost backlog is split into pieces of about this size. An interruption loses at most one
-piece."""
+"""A larger garbage collection or outpost backlog is split into pieces of about this size. An
+interruption loses at most one piece."""
 
 _INDEX_HEAD_BYTES = 1032
 _ENTRY_BYTES = 8
-"""The size of an index entry's CRC and offset. An index also stores each object ID, and ends with two checksums."""
+"""The size of an index entry's CRC and offset.
+An index also stores each object ID, and ends with two checksums."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +41,8 @@ class Thresholds:
 
 
 def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> tuple[PackRef, ...]:
-    """Return the packs to repack, smallest first: at least two, or none. ``quiet`` means that the repository is idle."""
+    """Return the packs to repack, smallest first: at least two, or none.
+    ``quiet`` means that the repository is idle."""
     ordered = sorted(packs, key=lambda pack: (size_of(pack), pack.name))
     within = count = total = objects = small_bytes = 0
     for pack in ordered[:REPLACED_MAX]:
@@ -47,7 +52,9 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
         within += 1
         if size <= TINY_PACK_BYTES_MAX:
             small_bytes += size
-        if size <= TINY_PACK_BYTES_MAX or (size < FACTOR * total and _objects_in(pack) < OBJECTS_FACTOR * objects):
+        if size <= TINY_PACK_BYTES_MAX or (
+            size < FACTOR * total and _objects_in(pack) < OBJECTS_FACTOR * objects
+        ):
             count = within
         total += size
         objects += _objects_in(pack)
@@ -59,7 +66,8 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
 
 
 def in_groups(packs: Iterable[PackRef]) -> list[list[PackRef]]:
-    """Splits the packs, in their order, into groups of at most ``PIECE_BYTES``. A larger pack is a group of its own."""
+    """Splits the packs, in their order, into groups of at most ``PIECE_BYTES``.
+    A larger pack is a group of its own."""
     groups = list[list[PackRef]]()
     total = 0
     for pack in packs:
@@ -72,13 +80,18 @@ def in_groups(packs: Iterable[PackRef]) -> list[list[PackRef]]:
 
 
 def is_empty(pack: PackRef) -> bool:
-    """Whether the pack has no objects, only the 12-byte header and the checksum. The checksum is also in the pack's name."""
+    """Whether the pack has no objects, only the 12-byte header and the checksum.
+    The checksum is also in the pack's name."""
     return pack.size_bytes == 12 + len(pack.name.removeprefix("pack-")) // 2
 
 
 def _objects_in(pack: PackRef) -> int:
     oid_bytes = pack.object_format.oid_bytes
-    return max((pack.index_size_bytes - _INDEX_HEAD_BYTES - 2 * oid_bytes) // index_entry_bytes(pack.object_format), 1)
+    return max(
+        (pack.index_size_bytes - _INDEX_HEAD_BYTES - 2 * oid_bytes)
+        // index_entry_bytes(pack.object_format),
+        1,
+    )
 
 
 def index_entry_bytes(object_format: ObjectFormat) -> int:

@@ -1,14 +1,17 @@
-"""One repository on one node, as a single state machine: its voter, its coordinator, and the committed value that they share.
+"""One repository on one node, as a single state machine: its voter, its coordinator, and the
+committed value that they share.
 
-The voter and the coordinator are the machine's two *halves*. Each event goes to the half that it is meant for, or to both, the
-voter first. Five rules hold both in real nodes and in simulations:
+The voter and the coordinator are the machine's two *halves*. Each event goes to the half that it is
+meant for, or to both, the voter first. Five rules hold both in real nodes and in simulations:
 
-- A decided change that this node has accepted takes effect at once (J1). History from peers takes effect when it is written.
+- A decided change that this node has accepted takes effect at once (J1). History from peers takes
+  effect when it is written.
 - The halves receive new history (``Committed``) before they receive the result of the write.
 - A keepalive that one half sends also reaches the other half (C14).
-- If either half raises an alarm, the voter and the coordinator are both set aside before they do anything else.
-- If a half raises an exception, its effects are lost and its state cannot be trusted. The replica is set aside. If that half
-  raises a second exception, it receives no more events.
+- If either half raises an alarm, the voter and the coordinator are both set aside before they do
+  anything else.
+- If a half raises an exception, its effects are lost and its state cannot be trusted. The replica
+  is set aside. If that half raises a second exception, it receives no more events.
 
 Signatures, disk and network are outside the machine. The host performs the effects, in order.
 """
@@ -21,7 +24,17 @@ from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, SnapshotO
 from node.protocol.consensus.coordinator import Coordinator
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.consensus.voter import Voter
-from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, KeepAside, SendKeepalive, Wake, WriteLater
+from node.protocol.effects import (
+    Alarm,
+    Apply,
+    Broke,
+    CheckHistory,
+    Effect,
+    KeepAside,
+    SendKeepalive,
+    Wake,
+    WriteLater,
+)
 from node.protocol.events import (
     Announced,
     Committed,
@@ -57,7 +70,8 @@ class Machine(Protocol):
 
 
 class Replica:
-    """Routes events to a voter and a coordinator. ``register`` is the committed value. ``aside`` says why voting stopped."""
+    """Routes events to a voter and a coordinator. ``register`` is the committed value.
+    ``aside`` says why voting stopped."""
 
     def __init__(
         self,
@@ -74,20 +88,31 @@ class Replica:
         self._applied = applied
         self._out: list[Effect] = []
         self._decisions: list[Decided] = []
-        """The decisions that the voter has reported. They take effect once the coordinator has handled the current event."""
+        """The decisions that the voter has reported.
+        They take effect once the coordinator has handled the current event."""
         self._keepalives: list[tuple[_Half, Keepalive]] = []
         """The keepalives that one half has sent, each with the other half."""
         self._wakes_at = -math.inf
-        """The time of the last wake-up requested from the host. The host sends the first tick without being asked."""
+        """The time of the last wake-up requested from the host.
+        The host sends the first tick without being asked."""
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Handle one event and return its effects in order. At most one effect is a wake-up, which replaces the earlier one."""
+        """Handle one event and return its effects in order.
+        At most one effect is a wake-up, which replaces the earlier one."""
         self._out = []
         voter, coordinator = self._halves
         match event:
             case Requested():
                 self._deliver(voter, event, now)
-            case Submitted() | Announced() | Returned() | Received() | SettleNow() | EndRounds() | Ready():
+            case (
+                Submitted()
+                | Announced()
+                | Returned()
+                | Received()
+                | SettleNow()
+                | EndRounds()
+                | Ready()
+            ):
                 self._deliver(coordinator, event, now)
             case Withdrawn() | Delayed() | Resumed():
                 self._deliver(coordinator, event, now)
@@ -101,10 +126,14 @@ class Replica:
                 self._set_aside(event, now)
             case Decided():
                 self._decided(event, now)
-            case Written(CommitOp(change=change), WriteVerdict.DONE) if change.base == self.register.position:
+            case Written(CommitOp(change=change), WriteVerdict.DONE) if (
+                change.base == self.register.position
+            ):
                 self._commit(change, event.certificate, now)
                 self._deliver_to_both(event, now)
-            case Written(SnapshotOp() as op, WriteVerdict.DONE) if op.change.base.version >= self.register.position.version:
+            case Written(SnapshotOp() as op, WriteVerdict.DONE) if (
+                op.change.base.version >= self.register.position.version
+            ):
                 self._skip(op, event.certificate, now)
                 self._deliver_to_both(event, now)
             case _:
@@ -122,11 +151,13 @@ class Replica:
         return out
 
     def can_handle(self, event: Requested | Submitted) -> bool:
-        """Whether the event's recipient, the voter or the coordinator, is still able to handle events."""
+        """Whether the event's recipient, the voter or the coordinator, is still able to handle
+        events."""
         return not self._halves[isinstance(event, Submitted)].broken
 
     def _decided(self, decided: Decided, now: float) -> None:
-        """Commit a decided change. Its journal write is queued ahead of anything that depends on it (J1)."""
+        """Commit a decided change.
+        Its journal write is queued ahead of anything that depends on it (J1)."""
         change = decided.change
         certificate = decided.certificate
         if change.base == self.register.position:
@@ -137,8 +168,15 @@ class Replica:
 
     def _commit(self, change: Change, certificate: Certificate | None, now: float) -> None:
         self.register = self._applied(self.register, change)
-        if change.value and change.value != self.register.value and self.aside is None:  # a quorum computed another value (K6)
-            self._alarm(SetAside(Cause.INTERNAL_ERROR, f"its value is not that of version {change.position.version}"), now)
+        # A quorum computed another value (K6).
+        if change.value and change.value != self.register.value and self.aside is None:
+            self._alarm(
+                SetAside(
+                    Cause.INTERNAL_ERROR,
+                    f"its value is not that of version {change.position.version}",
+                ),
+                now,
+            )
         self._out.append(Apply(change, self.register, certificate))
         self._deliver_to_both(Committed(change, self.register, certificate), now)
 
@@ -194,7 +232,8 @@ class _Half:
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.wakes_at = -math.inf
-        """When this machine needs its next tick. The voter and the coordinator both receive a first tick at startup."""
+        """When this machine needs its next tick.
+        The voter and the coordinator both receive a first tick at startup."""
         self.broken = False
 
 
@@ -212,9 +251,20 @@ def machines(
     incarnations: Incarnations = (),
     departed: int = 0,
 ) -> tuple[Voter, Coordinator]:
-    """Build a replica's voter and coordinator from its journal state. ``spread`` is a number in [0, 1) that adds jitter to
-    their pauses. ``handover.abstention`` explains the ``departed`` argument."""
-    voter = Voter(me, incarnation, record, register, timing, now=now, spread=spread, aside=aside, departed=departed)
+    """Build a replica's voter and coordinator from its journal state. ``spread`` is a number in [0,
+    1) that adds jitter to their pauses. ``handover.abstention`` explains the ``departed``
+    argument."""
+    voter = Voter(
+        me,
+        incarnation,
+        record,
+        register,
+        timing,
+        now=now,
+        spread=spread,
+        aside=aside,
+        departed=departed,
+    )
     coordinator = Coordinator(
         me,
         record,

@@ -1,4 +1,5 @@
-"""What a node's heartbeats report about its background work: moving repositories, and reconciling outposts."""
+"""What a node's heartbeats report about its background work: moving repositories, and reconciling
+outposts."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -16,17 +17,22 @@ class Progress:
     """The result of one node's last pass over its journal."""
 
     version: int = 0
-    """The version of the node list that these counts are based on, or 0 if nothing has been counted yet."""
+    """The version of the node list that these counts are based on, or 0 if nothing has been counted
+    yet."""
     copies: int = 0
-    """How many copies on this node are still needed. Deleted repositories count too. At 0, the node may shut down (P8)."""
+    """How many copies on this node are still needed. Deleted repositories count too.
+    At 0, the node may shut down (P8)."""
     voting: int = 0
-    """The number of existing repositories that this node votes on, excluding ``gitquorum/access``."""
+    """The number of existing repositories that this node votes on, excluding
+    ``gitquorum/access``."""
     outgoing: int = 0
     """The number of copies that will move away from this node."""
     incoming: Mapping[NodeId, int] = field(default_factory=dict)
-    """How many copies each node will receive. Only a repository's first live voter counts a move, so reports can be added."""
+    """How many copies each node will receive.
+    Only a repository's first live voter counts a move, so reports can be added."""
     under_replicated: int = 0
-    """How many repositories await a restore here or have too few live voters. Only the first live voter counts the latter."""
+    """How many repositories await a restore here or have too few live voters.
+    Only the first live voter counts the latter."""
     without_quorum: int = 0
     """The number of repositories for which this node is a voter and cannot reach a quorum."""
     read_replicas: int = 0
@@ -48,9 +54,11 @@ class OutpostReport:
     problem: str = ""
     """Why the last attempt to reconcile failed."""
     failing_since_ms: int = 0
-    """When the consecutive failures began. Older nodes drop this field and the next, which are only informational (U2)."""
+    """When the consecutive failures began.
+    Older nodes drop this field and the next, which are only informational (U2)."""
     pack_bytes_needed: int = 0
-    """A suggested value for ``pack_bytes_max``. It is set if the new objects of one ref exceed the current limit."""
+    """A suggested value for ``pack_bytes_max``.
+    It is set if the new objects of one ref exceed the current limit."""
     code: str | Unset = UNSET
     """The code of ``problem``, or "" if it has none. Older nodes drop it, and send none."""
 

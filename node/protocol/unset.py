@@ -1,6 +1,8 @@
-"""Marks fields that do not exist at level 1. Unset fields are not encoded, so level 1 messages and rows stay identical (U2).
+"""Marks fields that do not exist at level 1. Unset fields are not encoded, so level 1 messages and
+rows stay identical (U2).
 
-``UNSET`` is falsy, like ``None``. The protocol imports only these declarations from msgspec, and encodes nothing itself.
+``UNSET`` is falsy, like ``None``. The protocol imports only these declarations from msgspec, and
+encodes nothing itself.
 """
 
 from msgspec import UNSET, Struct, field

@@ -1,17 +1,21 @@
 """Recovers a repository that has lost a majority of its voters, from this node's copy.
 
-No quorum could sign a handover, so the old ID is abandoned. Old voters that come back do not know the new ID.
-The repository's state determines which data is kept:
+No quorum could sign a handover, so the old ID is abandoned. Old voters that come back do not know
+the new ID. The repository's state determines which data is kept:
 
-    live, trash             The copy continues under a new ID (``successor.py``), with the same name, state and outposts.
-    outpost                 Its unsent pushes become conflict refs at home (``outposts/salvage.py``). If this node cannot
-                            write them there, the copy continues as a repository of its own.
+    live, trash             The copy continues under a new ID (``successor.py``), with the same
+                            name, state and outposts.
+    outpost                 Its unsent pushes become conflict refs at home
+                            (``outposts/salvage.py``). If this node cannot write them there, the
+                            copy continues as a repository of its own.
     any other, or no copy   Nothing is kept.
 
-The same procedure recovers a repository that still has a majority but has lost its history on all nodes.
+The same procedure recovers a repository that still has a majority but has lost its history on all
+nodes.
 
-The last step is a single write to the list of repositories. No label can be written (N5). The new ID is derived from the copy's
-position, so a repeated request resumes the work. The old copies stay on their disks.
+The last step is a single write to the list of repositories. No label can be written (N5). The new
+ID is derived from the copy's position, so a repeated request resumes the work. The old copies stay
+on their disks.
 """
 
 from collections.abc import Callable
@@ -104,8 +108,11 @@ class RecoveryService:
         self.stranded = self._survey.stranded
         self.stored = self._survey.stored
 
-    async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
-        """Runs the next recovery steps. Repeat the call until it reports "done". Without ``accept_loss``, it is a dry run.
+    async def recover(
+        self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False
+    ) -> RecoveryReport:
+        """Runs the next recovery steps. Repeat the call until it reports "done". Without
+        ``accept_loss``, it is a dry run.
 
         Raises:
             RecoveryRefused, RepositoryAbsent, ReadUnavailable.
@@ -118,24 +125,39 @@ class RecoveryService:
             if listing.state not in ("live", "trash") or repository not in self._transfers.unfilled:
                 answering = ", ".join(stored.answering)
                 hint = "" if by_id else self._namesakes(repository)
-                raise RecoveryRefused(f"the repository needs no recovery: a majority of its voters answers ({answering}){hint}")
+                raise RecoveryRefused(
+                    "the repository needs no recovery: "
+                    f"a majority of its voters answers ({answering}){hint}"
+                )
             stored = await self._frozen(actor, stored, listing, accept_loss)
         if accept_loss and (first := await self._survey.prerequisite(stored)):
-            raise RecoveryRefused(f"{first.reference} must be recovered first: {recover_command(first)}")
+            raise RecoveryRefused(
+                f"{first.reference} must be recovered first: {recover_command(first)}"
+            )
         if listing.state not in ("live", "trash", "outpost"):
             nothing = Register(repository, listing.voters)
-            return await self._give_up(_Job(actor, accept_loss, stored, listing, nothing, frozenset(), _empty_report(stored)))
+            return await self._give_up(
+                _Job(
+                    actor, accept_loss, stored, listing, nothing, frozenset(), _empty_report(stored)
+                )
+            )
         if stored.has_majority and stored.source is None:
-            raise RecoveryRefused("no reachable node has a usable copy of the repository; try again")
+            raise RecoveryRefused(
+                "no reachable node has a usable copy of the repository; try again"
+            )
         successor = None if stored.source else await self._survey.best_successor(repository)
         if stored.source is None and successor is None and (holder := stored.rolled_back):
-            raise RecoveryRefused(f"{holder} still has an old copy; to use it, run: {self._survey.rejoin_command(holder)}")
+            raise RecoveryRefused(
+                f"{holder} still has an old copy; to use it, run: "
+                f"{self._survey.rejoin_command(holder)}"
+            )
         job = await self._job(actor, accept_loss, stored, listing, successor)
         if successor and successor.has_majority:
             return await self._continue(job, successor.id)
         if listing.state == "outpost" and not successor and (report := await self._salvage(job)):
             return report
-        if not (job.source.exists or listing.outposts):  # outposts need a home repository, even if it is empty (H11)
+        # Outposts need a home repository, even if it is empty (H11).
+        if not (job.source.exists or listing.outposts):
             self._check_drained(stored)
             return await self._give_up(job)
         return await self._continue(job, None)
@@ -145,11 +167,16 @@ class RecoveryService:
     async def _find(self, name: RepositoryName, by_id: bool) -> tuple[RepoId, Listing]:
         catalog = self._catalog
         if not catalog.complete or name.key == ACCESS_REPOSITORY.key:
-            raise RecoveryRefused(f"every node stores {name}: start the lost nodes with empty disks, and use gitquorum rejoin")
+            raise RecoveryRefused(
+                f"every node stores {name}: start the lost nodes with empty disks, "
+                "and use gitquorum rejoin"
+            )
         try:
             await catalog.refresh()
         except ReadUnavailable as error:
-            raise ReadUnavailable(f"{ACCESS_REPOSITORY}: {error}; if its voters are permanently lost, use --all") from error
+            raise ReadUnavailable(
+                f"{ACCESS_REPOSITORY}: {error}; if its voters are permanently lost, use --all"
+            ) from error
         repository = name.key if by_id else catalog.id_of(name.key)
         listing = catalog.get(repository)
         if listing is None and by_id:
@@ -159,38 +186,68 @@ class RecoveryService:
         return repository, listing
 
     def _check_drained(self, stored: Stored) -> None:
-        """Refuses the recovery if an unresponsive voter is not drained. That voter may just be rebooting with the last copy."""
+        """Refuses the recovery if an unresponsive voter is not drained.
+        That voter may just be rebooting with the last copy."""
         silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
-        active = ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active"))
+        active = ", ".join(
+            sorted(node for node in silent if self._cluster.nodes.state(node) == "active")
+        )
         if active:
-            raise RecoveryRefused(f"no copy is reachable: start {active}, or first run 'gitquorum node drain' for each node")
+            raise RecoveryRefused(
+                f"no copy is reachable: start {active}, "
+                "or first run 'gitquorum node drain' for each node"
+            )
 
-    async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
-        """Requires a repository with a majority to be archived or trashed, and waits until this node has all its pushes.
+    async def _frozen(
+        self, actor: str, stored: Stored, listing: Listing, accept_loss: bool
+    ) -> Stored:
+        """Requires a repository with a majority to be archived or trashed, and waits until this
+        node has all its pushes.
 
-        This method writes a label. The label forces every node to load the archived flag before it checks another push (N5).
+        This method writes a label. The label forces every node to load the archived flag before it
+        checks another push (N5).
         """
         name = RepositoryName.parse(stored.id)
         if not self._is_frozen(self._access.state, listing):
-            way = f"move it to the trash first; see: gitquorum repo trash, and gitquorum repo delete {listing.name}"
+            way = (
+                "move it to the trash first; see: gitquorum repo trash, "
+                f"and gitquorum repo delete {listing.name}"
+            )
             if not self._access.open:
                 way = f"archive it first: gitquorum repo edit {listing.name} --archived"
-            raise RecoveryRefused(f"cannot recover the repository while it still accepts pushes; {way}")
+            raise RecoveryRefused(
+                f"cannot recover the repository while it still accepts pushes; {way}"
+            )
         if accept_loss and not self._survey.successors(stored.id):
-            label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this label
-            request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), label=label)
-            outcome = await self._writes.submit(WriteRequest(ChangeKind.LABEL, name, request, always))
+            # Webhooks ignore this label.
+            label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)
+            request = Request(
+                self._env.entropy.txn_id(),
+                actor,
+                self._env.config.me,
+                self._env.clock.wall_ms(),
+                label=label,
+            )
+            outcome = await self._writes.submit(
+                WriteRequest(ChangeKind.LABEL, name, request, always)
+            )
             if outcome.kind is not OutcomeKind.COMMITTED:
-                raise ReadUnavailable(f"pushes to the repository could not be stopped: {outcome.reason}; try again")
+                raise ReadUnavailable(
+                    f"pushes to the repository could not be stopped: {outcome.reason}; try again"
+                )
         await self._reads.read(name, Consistency.LINEARIZABLE)
         return await self._survey.examine(stored.id)
 
     def _is_frozen(self, access: AccessState, listing: Listing) -> bool:
-        """Whether the repository refuses all pushes. A cluster with open access ignores the archived flag."""
-        return listing.state == "trash" or (not self._access.open and access.named(listing.key).archived)
+        """Whether the repository refuses all pushes.
+        A cluster with open access ignores the archived flag."""
+        return listing.state == "trash" or (
+            not self._access.open and access.named(listing.key).archived
+        )
 
     def _namesakes(self, repository: RepoId) -> str:
-        """Lists the earlier repositories with this name, because the operator may have meant one of them."""
+        """Lists the earlier repositories with this name, because the operator may have meant one of
+        them."""
         lists = self._catalog.lists
         found = []
         listing = lists.get(repository)
@@ -201,41 +258,78 @@ class RecoveryService:
                 found.append(reference_in(lists, earlier))
         return f"; its name was used before by {', '.join(found)}" if found else ""
 
-    async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
-        """Builds the job. Refuses unless this node has the best copy of ``successor`` (if given) or of ``stored``."""
+    async def _job(
+        self,
+        actor: str,
+        accept_loss: bool,
+        stored: Stored,
+        listing: Listing,
+        successor: Stored | None,
+    ) -> _Job:
+        """Builds the job.
+        Refuses unless this node has the best copy of ``successor`` (if given) or of ``stored``."""
         holder = successor or stored
         report = _empty_report(stored)
         if holder.source is None or (successor and successor.has_majority):
-            return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
+            return _Job(
+                actor,
+                accept_loss,
+                stored,
+                listing,
+                Register(stored.id, VoterSet(stored.voters)),
+                frozenset(),
+                report,
+            )
         own = next((each for each in holder.copies if each.node == self._env.config.me), None)
         if own and own.set_aside:
-            raise RecoveryRefused(f"the copy on {own.node} is set aside: {own.set_aside}; use --from {holder.source}")
+            raise RecoveryRefused(
+                f"the copy on {own.node} is set aside: {own.set_aside}; use --from {holder.source}"
+            )
         if own is None or own.version < holder.version:
-            raise RecoveryRefused(f"{holder.source} has a newer copy, at version {holder.version}: use --from {holder.source}")
+            raise RecoveryRefused(
+                f"{holder.source} has a newer copy, at version {holder.version}: "
+                f"use --from {holder.source}"
+            )
         replica = await self._replicas.get(holder.id)
         source = replica.register
         doubt = replica.voter.record.in_doubt
-        missing = await self._store.files.lacking([each.file for each in source.files.values() if not each.file.upload])
-        in_doubt = tuple(update.ref for request in (doubt.requests if doubt else ()) for update in request.updates)
+        missing = await self._store.files.lacking(
+            [each.file for each in source.files.values() if not each.file.upload]
+        )
+        in_doubt = tuple(
+            update.ref
+            for request in (doubt.requests if doubt else ())
+            for update in request.updates
+        )
         report = replace(report, refs_in_doubt=in_doubt[:REFS_SHOWN], missing_files=len(missing))
         return _Job(actor, accept_loss, stored, listing, source, frozenset(missing), report)
 
     # ------------------------------------------------------------ the three outcomes
 
     async def _give_up(self, job: _Job) -> RecoveryReport:
-        return await self._finish(job, job.report, lambda lists: edits.abandoned(lists, [job.stored.id]))
+        return await self._finish(
+            job, job.report, lambda lists: edits.abandoned(lists, [job.stored.id])
+        )
 
     async def _continue(self, job: _Job, made: RepoId | None) -> RecoveryReport:
-        """Moves the repository to a new ID. ``made`` is the ID of a copy that an earlier recovery attempt created, if any."""
+        """Moves the repository to a new ID. ``made`` is the ID of a copy that an earlier recovery
+        attempt created, if any."""
         stored = job.stored
         old_id = job.stored.id
         dead = self._survey.undrained(stored)
         if dead:
             raise RecoveryRefused(
-                f"cannot place copies on lost nodes ({', '.join(dead)}): run 'gitquorum node drain' for each node first"
+                f"cannot place copies on lost nodes ({', '.join(dead)}): "
+                "run 'gitquorum node drain' for each node first"
             )
-        new_id = made or edits.successor_id(old_id, f"{self._env.config.me} {job.source.position.digest}")
-        name = f"{stored.name.partition('/')[0]}/{new_id.partition('/')[2]}" if stored.home_id else stored.name
+        new_id = made or edits.successor_id(
+            old_id, f"{self._env.config.me} {job.source.position.digest}"
+        )
+        name = (
+            f"{stored.name.partition('/')[0]}/{new_id.partition('/')[2]}"
+            if stored.home_id
+            else stored.name
+        )
         refs = len(await offloaded(job.source.refs, lambda: visible(job.source.refs)))
         report = replace(job.report, new_id=new_id, refs=refs, kept_in=name)
         if job.accept_loss:
@@ -249,13 +343,16 @@ class RecoveryService:
             if not stored.home_id:
                 return edits.succeeded(lists, old_id, new_id, names)
             if lists.holder(name):
-                raise RecoveryRefused(f"the name {name} is in use by another repository: rename that repository")
+                raise RecoveryRefused(
+                    f"the name {name} is in use by another repository: rename that repository"
+                )
             return edits.detached(lists, old_id, new_id, name)
 
         return await self._finish(job, report, edit)
 
     async def _salvage(self, job: _Job) -> RecoveryReport | None:
-        """Saves an outpost's refs in its home repository. Returns ``None`` if they need a repository of their own instead."""
+        """Saves an outpost's refs in its home repository.
+        Returns ``None`` if they need a repository of their own instead."""
         stored = job.stored
         outpost = job.source
         assert stored.home_id is not None, "every outpost has a home"
@@ -266,22 +363,33 @@ class RecoveryService:
         if unsent and self._survey.successors(stored.id):
             return None
         replica = await self._replicas.get(stored.home_id)
-        if not (replica.has_copy or replica.votes or self._catalog.keeps_read_replica(stored.home_id)):
+        if not (
+            replica.has_copy or replica.votes or self._catalog.keeps_read_replica(stored.home_id)
+        ):
             return None if unsent else await self._give_up(job)
         if not job.accept_loss:
             return report
         if not replica.has_copy:
             return replace(report, state="copying")
-        home = await self._reads.read(RepositoryName.parse(stored.home_id), Consistency.LINEARIZABLE)
-        outpost = replace(outpost, files=outpost.files.changed({file.sha256: None for file in job.missing}))
+        home = await self._reads.read(
+            RepositoryName.parse(stored.home_id), Consistency.LINEARIZABLE
+        )
+        outpost = replace(
+            outpost, files=outpost.files.changed({file.sha256: None for file in job.missing})
+        )
         salvage = Salvage(self._store, self._carrier, stored.region, outpost, home)
         with suppress(PackRefused):
             kept = await salvage.keep_unsent() + await salvage.keep_forgotten()
-            return await self._give_up(replace(job, report=replace(report, refs=kept, kept_in=stored.name if kept else "")))
+            return await self._give_up(
+                replace(job, report=replace(report, refs=kept, kept_in=stored.name if kept else ""))
+            )
         return None
 
-    async def _finish(self, job: _Job, report: RecoveryReport, edit: Callable[[Lists], Tags]) -> RecoveryReport:
-        """Updates the repository list if the operator has accepted the loss. Abandons copies from other recovery attempts."""
+    async def _finish(
+        self, job: _Job, report: RecoveryReport, edit: Callable[[Lists], Tags]
+    ) -> RecoveryReport:
+        """Updates the repository list if the operator has accepted the loss.
+        Abandons copies from other recovery attempts."""
         if not job.accept_loss:
             return report
         old_id = job.stored.id
@@ -291,16 +399,23 @@ class RecoveryService:
                 raise RecoveryRefused("the repository was renamed, deleted or recovered meanwhile")
             if job.stored.has_majority and not self._is_frozen(access, job.listing):
                 raise RecoveryRefused("the repository is no longer archived")
-            tags = edits.abandoned(access.lists, (each for each in self._survey.successors(old_id) if each != report.new_id))
+            tags = edits.abandoned(
+                access.lists,
+                (each for each in self._survey.successors(old_id) if each != report.new_id),
+            )
             return tags | edit(access.lists.updated(tags))
 
         await self._writer.change(job.actor, change)
-        log.warning("repository recovered", repository=old_id, version=report.version, kept=report.new_id)
+        log.warning(
+            "repository recovered", repository=old_id, version=report.version, kept=report.new_id
+        )
         return replace(report, state="done")
 
 
 def _empty_report(stored: Stored) -> RecoveryReport:
-    newer = [each.node for each in stored.copies if each.set_aside and each.version > stored.version]
+    newer = [
+        each.node for each in stored.copies if each.set_aside and each.version > stored.version
+    ]
     if stored.source and stored.rolled_back:
         newer.append(stored.rolled_back)
     return RecoveryReport(

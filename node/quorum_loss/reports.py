@@ -1,4 +1,5 @@
-"""What a node reports about repositories that have lost a majority of their voters, and about their recovery."""
+"""What a node reports about repositories that have lost a majority of their voters, and about their
+recovery."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -26,7 +27,8 @@ class StoredCopy:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A repository's voters and copies, as reported by the nodes that answered. The repository may be in any state."""
+    """A repository's voters and copies, as reported by the nodes that answered.
+    The repository may be in any state."""
 
     id: RepoId
     name: str
@@ -38,10 +40,12 @@ class Stored:
     answering: tuple[NodeId, ...]
     """The voters that count towards the repository's majority."""
     unrestored: tuple[NodeId, ...]
-    """The voters that are running, but have lost their data and have not yet restored this repository (P6)."""
+    """The voters that are running, but have lost their data and have not yet restored this
+    repository (P6)."""
     has_majority: bool
     copies: tuple[StoredCopy, ...]
-    """The repository's copies, newest first, including the copies on read replicas and on replaced voters."""
+    """The repository's copies, newest first, including the copies on read replicas and on replaced
+    voters."""
     source: NodeId | None
     """The node that should run the recovery, or ``None`` if any node can."""
     version: int
@@ -50,9 +54,11 @@ class Stored:
     """The ID of the home repository. Like ``region``, it is set only for an outpost."""
     region: str = ""
     rolled_back: NodeId | None = None
-    """A rolled-back voter that has the newest copy, if no usable copy is as new. This voter should rejoin first."""
+    """A rolled-back voter that has the newest copy, if no usable copy is as new.
+    This voter should rejoin first."""
     commands: tuple[str, ...] = ()
-    """The recovery commands to run, in order, if there is no majority. Data stored only on unreachable nodes is discarded."""
+    """The recovery commands to run, in order, if there is no majority.
+    Data stored only on unreachable nodes is discarded."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,8 @@
 """Finds the repositories that have lost their majority, and their remaining copies.
 
-The survey uses this node's list of repositories and the other nodes' answers, so it needs no majority itself. Each page is
-screened with a few batched queries. Only the repositories that fail this screening are then looked up on every node.
+The survey uses this node's list of repositories and the other nodes' answers, so it needs no
+majority itself. Each page is screened with a few batched queries. Only the repositories that fail
+this screening are then looked up on every node.
 """
 
 import asyncio
@@ -36,7 +37,9 @@ EXAMINED_MAX = 512
 class Survey:
     """Finds the repositories that have lost their majority, and locates the copies that remain."""
 
-    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, replicas: Replicas) -> None:
+    def __init__(
+        self, config: Config, storage: Storage, cluster: ClusterView, replicas: Replicas
+    ) -> None:
         self._config = config
         self._storage = storage
         self._cluster = cluster
@@ -44,15 +47,17 @@ class Survey:
         self._replicas = replicas
 
     async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
-        """Returns the repositories that have no majority or that have ``voter`` as a voter, starting after the ID ``after``.
-        This call is read-only, and works without a majority."""
+        """Returns the repositories that have no majority or that have ``voter`` as a voter,
+        starting after the ID ``after``. This call is read-only, and works without a majority."""
         catalog = self._catalog
         await self._load(refresh=not after)
         if not catalog.complete:
             return StoredPage((), None)
         own = [ACCESS_REPOSITORY.key] if after < ACCESS_REPOSITORY.key else []
         ids = sorted(catalog.ids(after, EXAMINED_MAX) + own)[:EXAMINED_MAX]
-        suspects = await self._screen([each for each in ids if not catalog.is_abandoned(each)], voter)
+        suspects = await self._screen(
+            [each for each in ids if not catalog.is_abandoned(each)], voter
+        )
         found: list[Stored] = []
         for first in range(0, len(suspects), AT_ONCE):
             found += await asyncio.gather(*map(self._advised, suspects[first : first + AT_ONCE]))
@@ -62,12 +67,17 @@ class Survey:
     async def stored(self, repository: RepoId) -> Stored:
         """Returns one repository, whether or not it has a majority. Raises ``RepositoryAbsent``."""
         await self._load(refresh=True)
-        if self._catalog.complete and repository != ACCESS_REPOSITORY.key and self._catalog.get(repository) is None:
+        if (
+            self._catalog.complete
+            and repository != ACCESS_REPOSITORY.key
+            and self._catalog.get(repository) is None
+        ):
             raise RepositoryAbsent(f"no repository has the ID {repository}")
         return await self._advised(repository)
 
     async def _load(self, *, refresh: bool) -> None:
-        """Loads the newest list if a majority answers quickly. Otherwise loads this node's own copy of the list."""
+        """Loads the newest list if a majority answers quickly.
+        Otherwise loads this node's own copy of the list."""
         self._replicas.check()
         await self._catalog.source.load()
         if refresh and self._catalog.enabled:
@@ -78,14 +88,17 @@ class Survey:
     # ------------------------------------------------------------ screening
 
     async def _screen(self, repositories: Sequence[RepoId], voter: NodeId | None) -> list[RepoId]:
-        """Selects the repositories to examine. These have no confirmed majority, or list ``voter`` among their voters."""
+        """Selects the repositories to examine.
+        These have no confirmed majority, or list ``voter`` among their voters."""
         found = await self._cluster.locator.find_all(repositories)
         asked = defaultdict[NodeId, list[RepoId]](list)
         for repository, location in found.items():
             for node in location.voters.nodes:
                 asked[node].append(repository)
         answers = await asyncio.gather(*(self._locate(node, ids) for node, ids in asked.items()))
-        agreeing = Counter((each.repository, each.voters) for answer in answers for each in answer.found)
+        agreeing = Counter(
+            (each.repository, each.voters) for answer in answers for each in answer.found
+        )
 
         def passes(repository: RepoId) -> bool:
             voters = found[repository].voters
@@ -106,18 +119,31 @@ class Survey:
     # ------------------------------------------------------------ one repository
 
     async def examine(self, repository: RepoId, *, silent_too: bool = False) -> Stored:
-        """Asks the responsive nodes about a repository (all nodes with ``silent_too``). The result has no ``commands``."""
+        """Asks the responsive nodes about a repository (all nodes with ``silent_too``).
+        The result has no ``commands``."""
         lists = self._catalog.lists
         statuses = await self._statuses(repository, silent_too)
         listing = lists.get(repository)
-        known = [status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)]
+        known = [
+            status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)
+        ]
         known += filter(None, [self._cluster.locator.known.get(repository)])
-        voters = max(known, key=lambda each: each.number, default=listing.voters if listing else self._catalog.founders)
+        voters = max(
+            known,
+            key=lambda each: each.number,
+            default=listing.voters if listing else self._catalog.founders,
+        )
         answers = {node: statuses[node] for node in voters.nodes if node in statuses}
-        answering = tuple(node for node, status in answers.items() if status.committed.version or not status.set_aside)
+        answering = tuple(
+            node
+            for node, status in answers.items()
+            if status.committed.version or not status.set_aside
+        )
         copies = _copies(statuses)
         best = next((each for each in copies if not each.set_aside), None)
-        old_version, old_holder = max(((each.old_version or 0, node) for node, each in answers.items()), default=(0, None))
+        old_version, old_holder = max(
+            ((each.old_version or 0, node) for node, each in answers.items()), default=(0, None)
+        )
         is_outpost = listing is not None and bool(listing.outpost_of)
         return Stored(
             id=repository,
@@ -127,7 +153,9 @@ class Survey:
             voters=voters.nodes,
             answering=answering,
             unrestored=tuple(
-                node for node, status in answers.items() if received(status.code, status.set_aside) is Reason.UNRESTORED
+                node
+                for node, status in answers.items()
+                if received(status.code, status.set_aside) is Reason.UNRESTORED
             ),
             has_majority=len(answering) >= voters.majority,
             copies=copies,
@@ -144,29 +172,52 @@ class Survey:
         async def query(node: NodeId) -> None:
             with suppress(NodeError):
                 if node != self._config.me:
-                    statuses[node] = await self._cluster.peers.request(node, Query(repository), timeout_s=ANSWER_S)
+                    statuses[node] = await self._cluster.peers.request(
+                        node, Query(repository), timeout_s=ANSWER_S
+                    )
                 elif self._storage.fence.unrestored(repository):
-                    statuses[node] = await RejoinSource(self._storage, self._cluster, self._replicas).abstain(repository)
+                    statuses[node] = await RejoinSource(
+                        self._storage, self._cluster, self._replicas
+                    ).abstain(repository)
                 else:
                     statuses[node] = (await self._replicas.get(repository)).status()
 
         skipped = frozenset() if silent_too else self._cluster.peers.heartbeats.unanswering
-        await asyncio.gather(*(query(node) for node in (self._config.me, *self._cluster.nodes.others) if node not in skipped))
+        await asyncio.gather(
+            *(
+                query(node)
+                for node in (self._config.me, *self._cluster.nodes.others)
+                if node not in skipped
+            )
+        )
         return statuses
 
     def successors(self, repository: RepoId) -> list[RepoId]:
         """The complete copies of this repository created by unfinished recoveries."""
         catalog = self._catalog
-        listings = ((each, catalog.get(each)) for each in catalog.ids(successor_prefix(repository), EXAMINED_MAX))
-        return [key for key, each in listings if each and (each.state, each.follows) == ("recovering", repository)]
+        listings = (
+            (each, catalog.get(each))
+            for each in catalog.ids(successor_prefix(repository), EXAMINED_MAX)
+        )
+        return [
+            key
+            for key, each in listings
+            if each and (each.state, each.follows) == ("recovering", repository)
+        ]
 
     async def best_successor(self, repository: RepoId) -> Stored | None:
-        """Returns the best copy made by an unfinished recovery. The copy must be usable, and preferably has a majority."""
+        """Returns the best copy made by an unfinished recovery.
+        The copy must be usable, and preferably has a majority."""
         found = [await self.examine(each) for each in self.successors(repository)]
-        return max((each for each in found if each.source), key=lambda each: each.has_majority, default=None)
+        return max(
+            (each for each in found if each.source),
+            key=lambda each: each.has_majority,
+            default=None,
+        )
 
     async def prerequisite(self, stored: Stored) -> Stored | None:
-        """The repository that must be recovered first: an outpost's home, or the original of an unfinished recovery."""
+        """The repository that must be recovered first: an outpost's home, or the original of an
+        unfinished recovery."""
         listing = self._catalog.get(stored.id)
         if listing is None or stored.state not in ("outpost", "recovering"):
             return None
@@ -185,8 +236,13 @@ class Survey:
 
     def rejoin_command(self, node: NodeId) -> str:
         """Returns the command that makes a rolled-back voter rejoin with its old copies."""
-        others = {*self._cluster.nodes.members} - self._cluster.peers.heartbeats.unanswering - {node}
-        return f"gitquorum rejoin --node {node} --from {','.join(sorted(others)) or 'none'} --accept-loss --yes"
+        others = (
+            {*self._cluster.nodes.members} - self._cluster.peers.heartbeats.unanswering - {node}
+        )
+        return (
+            f"gitquorum rejoin --node {node} --from {','.join(sorted(others)) or 'none'} "
+            "--accept-loss --yes"
+        )
 
     async def _advised(self, repository: RepoId) -> Stored:
         return await self._with_commands(await self.examine(repository))
@@ -211,9 +267,12 @@ def recover_command(stored: Stored) -> str:
 
 
 def _copies(statuses: Mapping[NodeId, Status]) -> tuple[StoredCopy, ...]:
-    """Lists the copies, newest first. A node that deleted its copy (P7) reports no applied version, and is skipped."""
+    """Lists the copies, newest first.
+    A node that deleted its copy (P7) reports no applied version, and is skipped."""
     found = (
-        StoredCopy(node, each.committed.version, each.committed.digest, each.applied, each.set_aside)
+        StoredCopy(
+            node, each.committed.version, each.committed.digest, each.applied, each.set_aside
+        )
         for node, each in statuses.items()
         if each.applied
     )

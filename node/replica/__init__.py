@@ -1,1 +1,2 @@
-"""One repository on this node: runs the protocol, performs its effects, and keeps the disk consistent with the journal."""
+"""One repository on this node: runs the protocol, performs its effects, and keeps the disk
+consistent with the journal."""

@@ -1,6 +1,8 @@
-"""Remembers which versions of one repository this node has advertised to clients that were about to push (D3, D5).
+"""Remembers which versions of one repository this node has advertised to clients that were about to
+push (D3, D5).
 
-The memory lasts as long as the replica stays loaded. A forgotten advertisement can make an outcome unknown, but never wrong.
+The memory lasts as long as the replica stays loaded. A forgotten advertisement can make an outcome
+unknown, but never wrong.
 """
 
 from collections import OrderedDict
@@ -8,7 +10,8 @@ from collections import OrderedDict
 CLIENTS_MAX = 256
 
 EVERY_VERSION = 2**62
-"""The value of ``PushReport.forgotten_to``. With less, a node before 0.7.0 could infer a success from the report."""
+"""The value of ``PushReport.forgotten_to``.
+With less, a node before 0.7.0 could infer a success from the report."""
 
 
 class Advertisements:

@@ -32,7 +32,8 @@ class Alarms:
         return [(repository, str(reason)) for repository, reason in reversed(self._reasons.items())]
 
     async def leave(self, reason: str) -> None:
-        """Clears all alarms, since rejoining restores every replica (R4). A problem that persists raises a new alarm."""
+        """Clears all alarms, since rejoining restores every replica (R4).
+        A problem that persists raises a new alarm."""
         self._reasons.clear()
 
     def enter(self) -> None:

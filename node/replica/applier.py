@@ -1,18 +1,23 @@
-"""Writes committed changes to the repository on disk, in order. A change is *applied*, *written out*, then *synced* (V6).
+"""Writes committed changes to the repository on disk, in order. A change is *applied*, *written
+out*, then *synced* (V6).
 
     applied      Reads see the change's refs, which are served from memory. This happens at once.
-    written out  The change's files exist. Writes are batched for a second or more, unless git needs the files (F2).
-    synced       The change's files are durable. Until then, the journal keeps its small packs (F3). The syncs of small pushes
-                 are deferred, so that many pushes share those of the folders and refs.
+    written out  The change's files exist. Writes are batched for a second or more, unless git needs
+                 the files (F2).
+    synced       The change's files are durable. Until then, the journal keeps its small packs (F3).
+                 The syncs of small pushes are deferred, so that many pushes share those of the
+                 folders and refs.
 
 This module applies changes and writes them out. ``syncer.py`` syncs them.
 
-The journal is authoritative, and the repository on disk follows it. Only objects may be written before their commit is in the
-journal (F1). As long as a change cannot be written, reads see the value on disk, which git can serve.
+The journal is authoritative, and the repository on disk follows it. Only objects may be written
+before their commit is in the journal (F1). As long as a change cannot be written, reads see the
+value on disk, which git can serve.
 
-A *gap* is history that was committed before this object was created, but may not be on stable storage. A gap opens if objects
-were missing during replay, the replica was reloaded mid-write, the last sync failed, or a snapshot arrives (K9). The gap is
-closed first, by writing new files and downloading packs if necessary. Until it is closed, no later change counts as applied.
+A *gap* is history that was committed before this object was created, but may not be on stable
+storage. A gap opens if objects were missing during replay, the replica was reloaded mid-write, the
+last sync failed, or a snapshot arrives (K9). The gap is closed first, by writing new files and
+downloading packs if necessary. Until it is closed, no later change counts as applied.
 """
 
 import asyncio
@@ -50,12 +55,14 @@ RUN_MAX = 128
 
 APPLY_TRIES = 5
 APPLY_RETRY = Backoff(0.2, 5.0)
-"""The pause before a failed write is retried. It doubles each time. After ``APPLY_TRIES`` disk errors, the replica is set
-aside. Retries are unlimited if the disk is full, or if a lost pack is unavailable from every reachable node."""
+"""The pause before a failed write is retried. It doubles each time. After ``APPLY_TRIES`` disk
+errors, the replica is set aside. Retries are unlimited if the disk is full, or if a lost pack is
+unavailable from every reachable node."""
 
 
 class NotReady(NodeError):
-    """A committed change cannot be written out yet: no reachable node has its objects, or the journal is busy."""
+    """A committed change cannot be written out yet: no reachable node has its objects, or the
+    journal is busy."""
 
 
 class Owner(Protocol):
@@ -67,17 +74,30 @@ class Owner(Protocol):
 
 
 class Applier:
-    """Writes one repository's committed changes to disk. It sets the replica aside if a change keeps failing."""
+    """Writes one repository's committed changes to disk.
+    It sets the replica aside if a change keeps failing."""
 
-    def __init__(self, storage: Storage, alarms: Alarms, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
+    def __init__(
+        self,
+        storage: Storage,
+        alarms: Alarms,
+        replica: Owner,
+        loaded: Loaded,
+        packs: Packs,
+        tasks: Tasks,
+    ) -> None:
         self.register = self.disk_register = loaded.register
-        """``register`` is the value that reads see. ``disk_register`` is the value that is written to disk."""
+        """``register`` is the value that reads see.
+        ``disk_register`` is the value that is written to disk."""
         self.applied = self.disk_version = loaded.synced
-        """The versions of ``register`` and ``disk_register``. While there is a gap, they are lower than the registers' own."""
+        """The versions of ``register`` and ``disk_register``.
+        While there is a gap, they are lower than the registers' own."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
-        """Whether part of the loaded value may not be durable. This is false for a set-aside replica, which needs a repair."""
+        """Whether part of the loaded value may not be durable.
+        This is false for a set-aside replica, which needs a repair."""
         self.deleted_at_version = 0
-        """The version of the last known deletion. The packs of all changes up to it are gone everywhere, and are not needed."""
+        """The version of the last known deletion.
+        The packs of all changes up to it are gone everywhere, and are not needed."""
         self._storage = storage
         self._repository = replica.repository
         self._packs = packs
@@ -87,7 +107,8 @@ class Applier:
         self._waiting: deque[tuple[Change, Register]] = deque()
         """Changes that are not written out yet, each paired with its resulting register value."""
         self._skipped: list[Change] = []
-        """The changes that were waiting when a gap opened. Their packs stay staged until the gap is closed."""
+        """The changes that were waiting when a gap opened.
+        Their packs stay staged until the gap is closed."""
         self._wanted = 0
         """The version up to which changes must be written out without further delay."""
         self._objects = 0
@@ -114,21 +135,26 @@ class Applier:
         return self._syncer.synced
 
     def packs_needed(self) -> set[str] | None:
-        """Return the packs needed by the on-disk value and the waiting changes, or ``None`` while there is a gap (K4)."""
+        """Return the packs needed by the on-disk value and the waiting changes, or ``None`` while
+        there is a gap (K4)."""
         waiting = (pack.name for change, _ in self._waiting for pack in change.packs)
         return None if self._gap else {*self.disk_register.packs, *waiting}
 
     def unwritten(self, version: int, commit: Writing) -> None:
-        """Record that a commit is still being written to the journal. Call this before calling ``add`` for the same change."""
+        """Record that a commit is still being written to the journal.
+        Call this before calling ``add`` for the same change."""
         self._pending_commits.add(version, commit)
 
     def add(self, change: Change, after: Register) -> None:
-        """Queue a committed change and the value that it produces. Call this in version order. Most writes are delayed for
-        batching. Deletions, history from other nodes, and changes with a large pack or many refs are written at once."""
+        """Queue a committed change and the value that it produces. Call this in version order. Most
+        writes are delayed for batching. Deletions, history from other nodes, and changes with a
+        large pack or many refs are written at once."""
         self._waiting.append((change, after))
         version = after.position.version
         accepted_here = self._pending_commits.ends_with(version)
-        small = change.kind is not ChangeKind.DELETE and len(self._storage.store.inline(change.packs)) == len(change.packs)
+        small = change.kind is not ChangeKind.DELETE and len(
+            self._storage.store.inline(change.packs)
+        ) == len(change.packs)
         room = len(self._waiting) < RUN_MAX and change.update_count <= SMALL_MAX
         if not (accepted_here and small and room) or self._gap or self._refusals:
             self.want(version)
@@ -138,7 +164,8 @@ class Applier:
         self._syncer.schedule()
 
     def skip_to(self, after: Register) -> None:
-        """Skip to ``after``, which is already in the journal. This opens a gap, because the skipped packs may be gone."""
+        """Skip to ``after``, which is already in the journal.
+        This opens a gap, because the skipped packs may be gone."""
         self._gap = True
         self._loaded = after
         self._show()
@@ -146,7 +173,8 @@ class Applier:
 
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[Register | None]:
-        """Pause writing within the context, and yield the value on disk, or ``None`` while there is a gap."""
+        """Pause writing within the context, and yield the value on disk, or ``None`` while there is
+        a gap."""
         async with self._disk:
             self._paused = True
             try:
@@ -165,7 +193,8 @@ class Applier:
         self.set_aside()
 
     async def wait(self, version: int, timeout_s: float) -> bool:
-        """Whether ``version`` is applied within ``timeout_s``. Returns at once if the replica is set aside."""
+        """Whether ``version`` is applied within ``timeout_s``.
+        Returns at once if the replica is set aside."""
         if self.applied < version:
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
@@ -173,14 +202,21 @@ class Applier:
         return self.applied >= version
 
     async def write_out(self, version: int, timeout_s: float, *, patient: bool = False) -> bool:
-        """Write out the changes up to ``version`` now, for git (F2). Return whether that was done within ``timeout_s``, which
-        is extended while the disk is working on it. Only a ``patient`` caller keeps waiting after a write has failed."""
+        """Write out the changes up to ``version`` now, for git (F2). Return whether that was done
+        within ``timeout_s``, which is extended while the disk is working on it. Only a ``patient``
+        caller keeps waiting after a write has failed."""
         if self.disk_version < version:
             self.want(version)
             with suppress(TimeoutError):
-                async with timeout_without_progress(timeout_s, Timing().limit_s, lambda: self._writing and not self.stuck):
+                async with timeout_without_progress(
+                    timeout_s, Timing().limit_s, lambda: self._writing and not self.stuck
+                ):
                     await self._waiters.until(
-                        lambda: self.disk_version >= version or not self.busy or (self._refusals > 0 and not patient)
+                        lambda: (
+                            self.disk_version >= version
+                            or not self.busy
+                            or (self._refusals > 0 and not patient)
+                        )
                     )
         return self.disk_version >= version
 
@@ -188,39 +224,57 @@ class Applier:
         await self._syncer.sync_now(timeout_s)
 
     def write_out_soon(self) -> None:
-        """Start writing out the waiting changes, because a git process will probably need them (F2)."""
+        """Start writing out the waiting changes, because a git process will probably need them
+        (F2)."""
         self.want(self.applied)
 
     def write_out_objects_soon(self, timeout_s: float) -> None:
-        """Start ``write_out_objects`` in the background, unless it has nothing to do or the disk is in use."""
-        if self._waiting and self._objects < self._waiting[-1][1].position.version and not self._disk.locked():
+        """Start ``write_out_objects`` in the background, unless it has nothing to do or the disk is
+        in use."""
+        if (
+            self._waiting
+            and self._objects < self._waiting[-1][1].position.version
+            and not self._disk.locked()
+        ):
             self._tasks.spawn(self.write_out_objects(timeout_s))
 
     async def write_out_objects(self, timeout_s: float) -> int:
-        """Write the objects of all waiting changes to disk, so that git can read them (F2). This need not wait for the journal,
-        because the changes are already decided (F1). Return the last version whose objects are on disk."""
+        """Write the objects of all waiting changes to disk, so that git can read them (F2). This
+        need not wait for the journal, because the changes are already decided (F1). Return the last
+        version whose objects are on disk."""
         if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
             with suppress(TimeoutError):
-                async with timeout_without_progress(timeout_s, Timing().limit_s, lambda: not self.stuck):
+                async with timeout_without_progress(
+                    timeout_s, Timing().limit_s, lambda: not self.stuck
+                ):
                     done = not (self._gap or self._refusals) and await self._write_small_packs()
                 if not done:
                     await self.write_out(version, timeout_s)
         return max(self._objects, self.disk_version)
 
     async def _write_small_packs(self) -> bool:
-        """Write the small packs of waiting changes to disk. Return False if that fails, or if the changes need a full write."""
+        """Write the small packs of waiting changes to disk.
+        Return False if that fails, or if the changes need a full write."""
         store = self._storage.store
         async with self._disk:
-            changes = [change for change, after in self._waiting if after.position.version > self._objects]
+            changes = [
+                change for change, after in self._waiting if after.position.version > self._objects
+            ]
             packs = [pack for change in changes for pack in change.packs]
             inline = store.inline(packs)
-            if len(inline) < len(packs) or {change.kind for change in changes} - {ChangeKind.UPDATE}:
+            if len(inline) < len(packs) or {change.kind for change in changes} - {
+                ChangeKind.UPDATE
+            }:
                 return False
             if any(pack.object_format is not self.disk_register.object_format for pack in packs):
-                return False  # the first push has chosen the object format, so the configuration must be written first
+                # The first push has chosen the object format, so the configuration must be written
+                # first.
+                return False
             try:
                 if packs:
-                    await store.write_small_packs(self.disk_register.name, list(zip(packs, inline, strict=True)))
+                    await store.write_small_packs(
+                        self.disk_register.name, list(zip(packs, inline, strict=True))
+                    )
             except NodeError as error:
                 log.info("objects not placed", repository=self._repository, error=str(error))
                 return False
@@ -253,11 +307,14 @@ class Applier:
     @property
     def due(self) -> bool:
         """Whether anything must be written out without further delay."""
-        return self._gap or (bool(self._waiting) and self._waiting[0][1].position.version <= self._wanted)
+        return self._gap or (
+            bool(self._waiting) and self._waiting[0][1].position.version <= self._wanted
+        )
 
     async def _write_due(self) -> None:
-        """Write the due changes in order (V6). After a failure, retry them one at a time. Repeated failures set the replica
-        aside. The journal is still intact, so the replay at the next start can restore the replica."""
+        """Write the due changes in order (V6). After a failure, retry them one at a time. Repeated
+        failures set the replica aside. The journal is still intact, so the replay at the next start
+        can restore the replica."""
         try:
             while self.due:
                 try:
@@ -268,7 +325,9 @@ class Applier:
                         if self._refusals:
                             await self._stage_again()
                     async with self._disk:
-                        await (self._close_gap() if self._gap else self._write_run(self._next_run()))
+                        await (
+                            self._close_gap() if self._gap else self._write_run(self._next_run())
+                        )
                     self._refusals = 0
                     self._show()
                     self._syncer.schedule()
@@ -283,7 +342,8 @@ class Applier:
             self._writing = False
 
     async def _wait_for_journal(self) -> None:
-        """Wait until the journal has the next change's commit (F1). If possible, also wait for the commits of all due changes.
+        """Wait until the journal has the next change's commit (F1). If possible, also wait for the
+        commits of all due changes.
 
         Raises:
             NotReady: the commit is not in the journal yet.
@@ -293,33 +353,49 @@ class Applier:
         if unfinished is not None and unfinished <= self._wanted:
             try:
                 await self._storage.journal.flush()
-            except StorageError as error:  # the journal keeps the commit queued, unless it has failed for good (J2)
+            except StorageError as error:
+                # The journal keeps the commit queued, unless it has failed for good (J2).
                 raise NotReady(f"the commit is not in the journal: {error}") from error
         self._pending_commits.drop_written()
         if not self._next_run():
-            raise StorageError(f"the commit is not in the journal: {self._pending_commits.first_error()}")
+            raise StorageError(
+                f"the commit is not in the journal: {self._pending_commits.first_error()}"
+            )
 
     def _next_run(self) -> list[tuple[Change, Register]]:
-        """The next changes that can be written out together. A batch never mixes a deletion with other changes."""
+        """The next changes that can be written out together.
+        A batch never mixes a deletion with other changes."""
         run: list[tuple[Change, Register]] = []
         for change, after in islice(self._waiting, 1 if self._refusals else RUN_MAX):
             if self._pending_commits.blocks(after.position.version):
                 break
-            if run and (ChangeKind.DELETE in (change.kind, run[-1][0].kind) or self._gone(after) != self._gone(run[-1][1])):
+            if run and (
+                ChangeKind.DELETE in (change.kind, run[-1][0].kind)
+                or self._gone(after) != self._gone(run[-1][1])
+            ):
                 break
             run.append((change, after))
         return run
 
     def _gone(self, after: Register) -> bool:
-        """Whether the repository was deleted at or after this version, so that the version's packs are gone."""
+        """Whether the repository was deleted at or after this version, so that the version's packs
+        are gone."""
         return after.position.version <= self.deleted_at_version
 
     async def _refused(self, error: Exception, tries: int) -> bool:
-        """Handle a failure to write out a change. Return True to give up. Otherwise pause, and return False to retry."""
+        """Handle a failure to write out a change. Return True to give up.
+        Otherwise pause, and return False to retry."""
         version = self.disk_version + 1
         ours = not isinstance(error, NodeError | OSError | ObjectsMissing)
         said = repr(error) if ours else str(error)
-        log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
+        log.error(
+            "change not applied",
+            repository=self._repository,
+            version=version,
+            tries=tries,
+            error=said,
+            exc_info=ours,
+        )
         if self._storage.journal.failed and self._pending_commits:
             return True  # the next start replays the journal
         if isinstance(error, DiskFull | OutOfResources | NotReady | ObjectsMissing):
@@ -327,16 +403,21 @@ class Applier:
         elif isinstance(error, PermissionDenied):
             self._syncer.report_denied(error)
         elif tries < APPLY_TRIES:
-            self._storage.damage_signs.add(self.disk_register, f"version {version} cannot be applied: {said}")
+            self._storage.damage_signs.add(
+                self.disk_register, f"version {version} cannot be applied: {said}"
+            )
         else:
             self._set_aside = True
-            self._replica.set_aside(SetAside(Cause.NOT_APPLIED, f"version {version} cannot be applied: {said}"))
+            self._replica.set_aside(
+                SetAside(Cause.NOT_APPLIED, f"version {version} cannot be applied: {said}")
+            )
             return True
         await asyncio.sleep(APPLY_RETRY.after_failures(tries))
         return False
 
     async def _stage_again(self) -> None:
-        """Stage the next change's packs again after a failure. If they are gone from the stage, download them from a peer.
+        """Stage the next change's packs again after a failure. If they are gone from the stage,
+        download them from a peer.
 
         Raises:
             NotReady: no reachable node has them; the caller tries again.
@@ -347,22 +428,31 @@ class Applier:
             raise NotReady(problem)
 
     def _deletion_pending(self) -> bool:
-        """Whether a deletion is waiting to be written out. It makes the objects of all earlier changes unnecessary."""
-        deletions = [after.position.version for change, after in self._waiting if change.kind is ChangeKind.DELETE]
+        """Whether a deletion is waiting to be written out.
+        It makes the objects of all earlier changes unnecessary."""
+        deletions = [
+            after.position.version
+            for change, after in self._waiting
+            if change.kind is ChangeKind.DELETE
+        ]
         self.deleted_at_version = max(self.deleted_at_version, *deletions[-1:], 0)
         return bool(deletions)
 
     def _skip_replaced(self) -> None:
-        """Skip to a queued repack or garbage collection after a failed write. The packs that it replaces may be gone from every
-        node."""
+        """Skip to a queued repack or garbage collection after a failed write. The packs that it
+        replaces may be gone from every node."""
         first_unwritten = self._pending_commits.first_unwritten()
         for change, after in self._waiting:
-            if change.kind in REPLACING and self._loaded.position.version < after.position.version < first_unwritten:
+            if (
+                change.kind in REPLACING
+                and self._loaded.position.version < after.position.version < first_unwritten
+            ):
                 self._gap = True
                 self._loaded = after
 
     async def _close_gap(self) -> None:
-        """Close the gap by writing the loaded value to disk, as at startup. Skip the write if the repository was deleted later.
+        """Close the gap by writing the loaded value to disk, as at startup. Skip the write if the
+        repository was deleted later.
 
         Raises:
             NotReady: no reachable node has the missing objects; the caller tries again.
@@ -372,12 +462,16 @@ class Applier:
             self._skipped.append(self._waiting.popleft()[0])
         if not (self._deletion_pending() or (loaded.exists and self._gone(loaded))):
             try:
-                await write_register(self._storage.journal, self._storage.store, loaded, self.disk_version)
+                await write_register(
+                    self._storage.journal, self._storage.store, loaded, self.disk_version
+                )
             except ObjectsMissing as error:
                 problem = await self._packs.stage(error.packs, ())
                 if problem:
                     raise NotReady(problem) from error
-                await write_register(self._storage.journal, self._storage.store, loaded, self.disk_version)
+                await write_register(
+                    self._storage.journal, self._storage.store, loaded, self.disk_version
+                )
             self.disk_register, self.disk_version = loaded, loaded.position.version
         self._syncer.forbid_deferral()
         self._gap = self._loaded is not loaded  # another snapshot may have arrived meanwhile
@@ -389,10 +483,13 @@ class Applier:
         after = run[-1][1]
         always = (ChangeKind.CREATE, ChangeKind.DELETE)
         wanted = [change for change in changes if change.kind in always or not self._gone(after)]
-        if not after.exists:  # the repository has no folder, and a handover or a label must not create one
+        # The repository has no folder, and a handover or a label must not create one.
+        if not after.exists:
             wanted = [change for change in wanted if change.kind not in ADMINISTRATIVE]
         if wanted:
-            packs = [pack for change in wanted for pack in (await self._packs.small(change)).values()]
+            packs = [
+                pack for change in wanted for pack in (await self._packs.small(change)).values()
+            ]
             await self._storage.store.apply(wanted, after, packs)
         for _ in changes:
             self._waiting.popleft()
@@ -414,21 +511,25 @@ class Applier:
         return self._refusals > 0
 
     async def rewrite(self) -> bool:
-        """Write all unsynced changes again, into new files. Return False if another write is in progress."""
+        """Write all unsynced changes again, into new files.
+        Return False if another write is in progress."""
         if self._writing:
             return False
         self._writing = True
         try:
             async with self._disk:
                 since = max(self._syncer.synced, self.disk_register.deleted_at_version)
-                await write_register(self._storage.journal, self._storage.store, self.disk_register, since)
+                await write_register(
+                    self._storage.journal, self._storage.store, self.disk_register, since
+                )
         finally:
             self._writing = False
             self.want(0)
         return True
 
     def reopen_gap(self) -> None:
-        """Reopen the gap, so that objects that have vanished from this disk are downloaded again."""
+        """Reopen the gap, so that objects that have vanished from this disk are downloaded
+        again."""
         self._loaded = self._loaded if self._gap else self.disk_register
         self._gap = True
         self.disk_version = self._syncer.synced

@@ -1,9 +1,11 @@
-"""Catch-up (R2): downloads missing history from peers page by page, fetching each change's objects before committing it.
+"""Catch-up (R2): downloads missing history from peers page by page, fetching each change's objects
+before committing it.
 
-Any peer may supply history, because the chain and the certificates prove it correct (``recovery/catch_up.py``). Small packs
-come with the page. Larger packs are downloaded a few at a time. Many changes are committed together and share the journal's
-fsyncs, so a node that was down catches up faster than new pushes arrive. A node downloads a snapshot instead (``snapshots.py``)
-if it is far behind, or if the missed history refers to packs that are gone.
+Any peer may supply history, because the chain and the certificates prove it correct
+(``recovery/catch_up.py``). Small packs come with the page. Larger packs are downloaded a few at a
+time. Many changes are committed together and share the journal's fsyncs, so a node that was down
+catches up faster than new pushes arrive. A node downloads a snapshot instead (``snapshots.py``) if
+it is far behind, or if the missed history refers to packs that are gone.
 """
 
 import asyncio
@@ -38,13 +40,16 @@ PAGE_TIMEOUT_S = 5.0
 """The timeout for one page from one holder. Suspected peers are asked last."""
 
 NEXT_HOLDER_S = 0.25
-"""How long to wait for one holder before also asking the next one. A page normally takes milliseconds."""
+"""How long to wait for one holder before also asking the next one.
+A page normally takes milliseconds."""
 
 LEARN_BYTES_MAX = 64 * 1024**2
-"""The maximum total size of the packs that are staged before their changes are committed. Larger pages are split."""
+"""The maximum total size of the packs that are staged before their changes are committed.
+Larger pages are split."""
 
 APPLY_BEHIND_MAX = 256
-"""How many committed changes may wait to be written out. Each stays in memory, together with its resulting value."""
+"""How many committed changes may wait to be written out.
+Each stays in memory, together with its resulting value."""
 
 APPLY_WAIT_S = 60.0
 DIGEST_TIMEOUT_S = 5.0
@@ -56,13 +61,15 @@ COMMIT_GRACE_S = 0.05
 """How long to wait for a commit that is probably on its way, before downloading history."""
 
 CATCH_UP_PAUSE_S_MAX = 5.0
-"""The longest pause between retries while no peer can supply the missing changes. A lagging replica never gives up."""
+"""The longest pause between retries while no peer can supply the missing changes.
+A lagging replica never gives up."""
 
 FAILURES_TOLERATED = 3
 """Reads stop waiting for a catch-up once this many attempts in a row have failed."""
 
 BUDGET_PAUSE_S = 1.0
-"""The pause while the retry budget is exhausted. It is long because thousands of repositories may be catching up at once."""
+"""The pause while the retry budget is exhausted.
+It is long because thousands of repositories may be catching up at once."""
 
 KNOWN_COMMITTED_MAX = 256
 """How many committed positions reported by peers are remembered during a catch-up."""
@@ -78,11 +85,13 @@ class SnapshotNeeded(CatchUpFailed):
 
 @dataclass(frozen=True, slots=True)
 class Learned:
-    """Verified changes whose objects are staged, in order. The caller commits them before requesting more."""
+    """Verified changes whose objects are staged, in order.
+    The caller commits them before requesting more."""
 
     steps: Sequence[Step]
     deleted_at_version: int
-    """The version of the last deletion in the holder's history. The objects of all changes up to that version are gone."""
+    """The version of the last deletion in the holder's history.
+    The objects of all changes up to that version are gone."""
 
 
 class Learner(Protocol):
@@ -101,7 +110,8 @@ class Learner(Protocol):
 
 
 class CatchingUp:
-    """Runs one repository's catch-up. At most one is in progress, and further calls are merged into it."""
+    """Runs one repository's catch-up.
+    At most one is in progress, and further calls are merged into it."""
 
     def __init__(
         self,
@@ -129,8 +139,11 @@ class CatchingUp:
         self._failures = 0
         self._began_at = 0.0
 
-    def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
-        """Catch up to ``version`` in the background. Pass ``known_committed`` only if it comes from a verified message."""
+    def to(
+        self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None
+    ) -> None:
+        """Catch up to ``version`` in the background.
+        Pass ``known_committed`` only if it comes from a verified message."""
         if version <= self._here:
             return
         if known_committed is not None and len(self._known_committed) < KNOWN_COMMITTED_MAX:
@@ -159,13 +172,16 @@ class CatchingUp:
         return self._replica.register.position.version
 
     async def _run(self) -> None:
-        """Downloads changes and their objects from any peer, and commits them until the target is reached (R2)."""
+        """Downloads changes and their objects from any peer, and commits them until the target is
+        reached (R2)."""
         try:
             await asyncio.sleep(COMMIT_GRACE_S if self._target == self._here + 1 else 0)
             while self._here < self._target and self._replica.aside is None:
                 here = self._here
                 await self._once(anywhere=self._failures > 1 and self._cluster.nodes.from_list)
-                await self._applier.write_out(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
+                await self._applier.write_out(
+                    self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True
+                )
                 self._failures = 0 if self._here > here else self._failures + 1
                 if self._failures:
                     await asyncio.sleep(min(0.2 * self._failures, CATCH_UP_PAUSE_S_MAX))
@@ -178,48 +194,87 @@ class CatchingUp:
             self._known_committed.clear()
 
     async def _once(self, *, anywhere: bool) -> None:
-        """Tries to catch up once. ``anywhere`` queries all members, in case the known holders have deleted their copies."""
+        """Tries to catch up once.
+        ``anywhere`` queries all members, in case the known holders have deleted their copies."""
         replica = self._replica
         suspected = self._cluster.peers.suspected
         members = self._cluster.peers.others
         peers = (*replica.peers, *(sorted(members) if anywhere else ()))
         known = dict.fromkeys((*self._holders, *(peer for peer in peers if peer not in suspected)))
-        holders = tuple(sorted((peer for peer in known if peer in members), key=lambda peer: peer in suspected))
+        holders = tuple(
+            sorted((peer for peer in known if peer in members), key=lambda peer: peer in suspected)
+        )
         try:
             try:
                 await self._learn(holders)
             except SnapshotNeeded as why:
-                log.info("history is not the way", repository=replica.register.repository, reason=str(why))
+                log.info(
+                    "history is not the way",
+                    repository=replica.register.repository,
+                    reason=str(why),
+                )
                 here = replica.register
                 await self._writer.skip_to(
                     await staged_snapshot(
-                        self._env.signer, self._storage, self._cluster.peers, self._packs, here, holders, self._known_committed
+                        self._env.signer,
+                        self._storage,
+                        self._cluster.peers,
+                        self._packs,
+                        here,
+                        holders,
+                        self._known_committed,
                     )
                 )
         except HistoryRefused as error:
-            outvoted = error.divergent and self._cluster.nodes.from_list and await self._majority_agrees()
+            outvoted = (
+                error.divergent and self._cluster.nodes.from_list and await self._majority_agrees()
+            )
             if outvoted:
                 self._target = self._here
             replica.alarm(str(error), set_aside=error.divergent and not outvoted)
-        except (CatchUpFailed, NoSnapshot, TransportError, StorageError, PackRefused, Busy) as error:
-            log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
+        except (
+            CatchUpFailed,
+            NoSnapshot,
+            TransportError,
+            StorageError,
+            PackRefused,
+            Busy,
+        ) as error:
+            log.info(
+                "catch-up moves to another peer",
+                repository=replica.register.repository,
+                error=str(error),
+            )
 
     async def _majority_agrees(self) -> bool:
-        """Whether a majority has the same history as this node. If so, a single diverging peer is no reason to set this replica
-        aside. A peer can diverge if its old disk reappears after an operator accepted the loss of that disk."""
+        """Whether a majority has the same history as this node. If so, a single diverging peer is
+        no reason to set this replica aside. A peer can diverge if its old disk reappears after an
+        operator accepted the loss of that disk."""
         here = self._replica.register
         peers = self._cluster.peers
         asked = peers.others.intersection(here.voters.nodes)
-        digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
-        return digests.count(here.position.digest) + (self._env.config.me in here.voters.nodes) >= here.voters.majority
+        digests = await asyncio.gather(
+            *(digest_at(peers, node, here.repository, here.position.version) for node in asked)
+        )
+        return (
+            digests.count(here.position.digest) + (self._env.config.me in here.voters.nodes)
+            >= here.voters.majority
+        )
 
     async def _learn(self, holders: tuple[NodeId, ...]) -> None:
         history = staged_history(
-            self._env.signer, self._cluster.peers, self._packs, self._replica.register, holders, self._known_committed
+            self._env.signer,
+            self._cluster.peers,
+            self._packs,
+            self._replica.register,
+            holders,
+            self._known_committed,
         )
         async with aclosing(history) as parts:
             async for part in parts:
-                self._applier.deleted_at_version = max(self._applier.deleted_at_version, part.deleted_at_version)
+                self._applier.deleted_at_version = max(
+                    self._applier.deleted_at_version, part.deleted_at_version
+                )
                 await self._writer.learn(part.steps)
 
 
@@ -230,7 +285,9 @@ async def digest_at(peers: Peers, node: NodeId, repository: RepoId, version: int
         if not status.set_aside:
             if status.committed.version == version:
                 return status.committed.digest
-            page = await peers.request(node, History(repository, version - 1, 1), timeout_s=DIGEST_TIMEOUT_S)
+            page = await peers.request(
+                node, History(repository, version - 1, 1), timeout_s=DIGEST_TIMEOUT_S
+            )
             if page.entries:
                 return page.entries[0].change.position.digest
     return ""
@@ -246,12 +303,14 @@ async def staged_history(
     *,
     lossy: bool = False,
 ) -> AsyncGenerator[Learned, None]:
-    """Yields the next page of history from the first holder that has one. Stops at the first unavailable pack.
+    """Yields the next page of history from the first holder that has one. Stops at the first
+    unavailable pack.
 
     ``lossy`` means that an operator has accepted the loss of objects that no node has.
 
     Raises:
-        CatchUpFailed: no holder can supply more history. If a holder has a newer version, the error is ``SnapshotNeeded``.
+        CatchUpFailed: no holder can supply more history. If a holder has a newer version, the error
+            is ``SnapshotNeeded``.
         HistoryRefused: a holder's history does not continue this node's history.
     """
     failures: list[str] = []
@@ -263,18 +322,24 @@ async def staged_history(
             failed = SnapshotNeeded
             try:
                 if page.snapshot_is_shorter:
-                    steps(here.position, page, lambda *_: None)  # this call only checks that the two histories match
-                    failures.append(f"{holder} is {page.committed.version - question.since} versions ahead")
+                    # This call only checks that the two histories match.
+                    steps(here.position, page, lambda *_: None)
+                    failures.append(
+                        f"{holder} is {page.committed.version - question.since} versions ahead"
+                    )
                     break
                 proved = _proved(signer, here, page, known_committed)
                 await packs.hold((step.change for step in proved if step.needs_objects), page.packs)
-                async with aclosing(_staged(packs, proved, page.deleted_at_version, (holder, *holders), lossy)) as parts:
+                async with aclosing(
+                    _staged(packs, proved, page.deleted_at_version, (holder, *holders), lossy)
+                ) as parts:
                     async for part in parts:
                         yield part
             except HistoryRefused as error:
                 if error.divergent:
                     raise
-                refused = HistoryRefused(f"{holder}: {error}")  # another holder may have valid history
+                # Another holder may have valid history.
+                refused = HistoryRefused(f"{holder}: {error}")
             except (CatchUpFailed, PackRefused) as error:
                 failures.append(f"{holder}: {error}")
             else:
@@ -287,16 +352,21 @@ async def staged_history(
 async def _pages(
     peers: Peers, question: History, holders: Sequence[NodeId], failures: list[str]
 ) -> AsyncGenerator[tuple[NodeId, HistoryPage], None]:
-    """Yields the holders' pages as they arrive. If a holder has no history or is slow, the next holder is queried too. A slow
-    holder may have frozen, and must not delay this node's vote on another node's prepare."""
+    """Yields the holders' pages as they arrive. If a holder has no history or is slow, the next
+    holder is queried too. A slow holder may have frozen, and must not delay this node's vote on
+    another node's prepare."""
     left = list(holders)
     asked: dict[asyncio.Task[HistoryPage], NodeId] = {}
     try:
         while left or asked:
             if left:
                 holder = left.pop(0)
-                asked[asyncio.create_task(peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))] = holder
-            done, _ = await asyncio.wait(asked, timeout=NEXT_HOLDER_S if left else None, return_when=asyncio.FIRST_COMPLETED)
+                asked[
+                    asyncio.create_task(peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))
+                ] = holder
+            done, _ = await asyncio.wait(
+                asked, timeout=NEXT_HOLDER_S if left else None, return_when=asyncio.FIRST_COMPLETED
+            )
             for task in done:
                 holder = asked.pop(task)
                 try:
@@ -312,20 +382,32 @@ async def _pages(
         await cancel_all(asked)
 
 
-def _proved(signer: Signer, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
+def _proved(
+    signer: Signer, here: Register, page: HistoryPage, known_committed: Collection[Position]
+) -> list[Step]:
     voters = deciders(here, page.entries)
     verify = signer.verify_history
-    proved = steps(here.position, page, lambda change, proof: proof.flaw(voters[change.base], verify), known_committed)
+    proved = steps(
+        here.position,
+        page,
+        lambda change, proof: proof.flaw(voters[change.base], verify),
+        known_committed,
+    )
     if not proved:
         raise CatchUpFailed("the history page contains no certified change")
     return proved
 
 
 async def _staged(
-    packs: Packs, proved: Sequence[Step], deleted_at_version: int, holders: tuple[NodeId, ...], lossy: bool
+    packs: Packs,
+    proved: Sequence[Step],
+    deleted_at_version: int,
+    holders: tuple[NodeId, ...],
+    lossy: bool,
 ) -> AsyncGenerator[Learned, None]:
-    """Stages the packs of the changes, and yields the changes that are ready. Stops at the first change whose packs are
-    unavailable. If that is the very first change, raises ``CatchUpFailed``."""
+    """Stages the packs of the changes, and yields the changes that are ready. Stops at the first
+    change whose packs are unavailable. If that is the very first change, raises
+    ``CatchUpFailed``."""
     found = False
     for some in _batches(proved):
         problems = await _stage_all(packs, some, deleted_at_version, holders, lossy)
@@ -340,9 +422,14 @@ async def _staged(
 
 
 async def _stage_all(
-    packs: Packs, some: Sequence[Step], deleted_at_version: int, holders: tuple[NodeId, ...], lossy: bool
+    packs: Packs,
+    some: Sequence[Step],
+    deleted_at_version: int,
+    holders: tuple[NodeId, ...],
+    lossy: bool,
 ) -> list[str]:
-    """Stages the objects of all steps. Returns an error message for each step, which is empty on success."""
+    """Stages the objects of all steps.
+    Returns an error message for each step, which is empty on success."""
     turns = asyncio.Semaphore(DOWNLOADS_AT_ONCE)
 
     async def one(change: Change) -> str:
@@ -351,10 +438,16 @@ async def _stage_all(
         async with turns:
             try:
                 problem = await packs.stage_change(change, holders)
-            except StorageError as error:  # the task group would wrap it in an ExceptionGroup, which callers do not catch
+            except StorageError as error:
+                # The task group would wrap it in an ExceptionGroup, which callers do not catch.
                 return str(error)
         if problem and lossy:
-            log.error("rejoined without objects", repository=change.repository, version=change.position.version, error=problem)
+            log.error(
+                "rejoined without objects",
+                repository=change.repository,
+                version=change.position.version,
+                error=problem,
+            )
         return "" if lossy else problem
 
     async with asyncio.TaskGroup() as group:
@@ -363,7 +456,8 @@ async def _stage_all(
 
 
 def _batches(proved: Sequence[Step]) -> Iterator[Sequence[Step]]:
-    """Splits the steps into consecutive groups, each with at most about ``LEARN_BYTES_MAX`` of packs."""
+    """Splits the steps into consecutive groups, each with at most about ``LEARN_BYTES_MAX`` of
+    packs."""
     some: list[Step] = []
     size = 0
     for step in proved:

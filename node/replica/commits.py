@@ -1,4 +1,5 @@
-"""Passes a committed change on to the rest of the node, and compares repeated commits with history."""
+"""Passes a committed change on to the rest of the node, and compares repeated commits with
+history."""
 
 from contextlib import suppress
 from typing import Protocol
@@ -52,7 +53,8 @@ class Commits:
         self._answers = answers
         self._tasks = tasks
         self.certified: Position | None = None
-        """The position of the last certified commit, cached to check duplicate commits without reading history."""
+        """The position of the last certified commit, cached to check duplicate commits without
+        reading history."""
 
     def apply(self, effect: Apply) -> None:
         me = self._env.config.me
@@ -62,20 +64,30 @@ class Commits:
         if change.kind in REPLACING and not effect.snapshot:
             self._activity.report.replaced(change, self._applier.register)
         mine = certificate is not None and certificate.ballot.node == me
-        self._storage.dirty.changed(effect.register, None if effect.snapshot else change.kind, mine=mine)
+        self._storage.dirty.changed(
+            effect.register, None if effect.snapshot else change.kind, mine=mine
+        )
         if certificate is not None:
             self.certified = certificate.position
             if certificate.ballot.node == me:
                 self._env.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
                 if change.repository == ACCESS_REPOSITORY.key:
-                    self._send_to_followers(self._cluster.peers.others, certificate, effect.register.voters)
+                    self._send_to_followers(
+                        self._cluster.peers.others, certificate, effect.register.voters
+                    )
                 elif read_replicas := self._read_replicas(change.repository):
                     self._send_to_followers(
-                        self._cluster.peers.others.intersection(read_replicas), certificate, effect.register.voters
+                        self._cluster.peers.others.intersection(read_replicas),
+                        certificate,
+                        effect.register.voters,
                     )
         if effect.snapshot or change.kind is not ChangeKind.UPDATE:
             self._update_large_files(effect)
-            if effect.snapshot or change.kind in (ChangeKind.CREATE, ChangeKind.DELETE, ChangeKind.HANDOVER):
+            if effect.snapshot or change.kind in (
+                ChangeKind.CREATE,
+                ChangeKind.DELETE,
+                ChangeKind.HANDOVER,
+            ):
                 self._activity.transfers.changed.set()
             if change.kind is ChangeKind.HANDOVER:
                 self._activity.transfers.touch(change.repository)
@@ -90,7 +102,8 @@ class Commits:
                 break
 
     async def check_history(self, certificate: Certificate) -> None:
-        """Compare an old commit with this node's history. Raise an alarm if they differ (V3). Store a missing certificate."""
+        """Compare an old commit with this node's history. Raise an alarm if they differ (V3).
+        Store a missing certificate."""
         version = certificate.position.version
         try:
             entries = await self._storage.journal.history(self._host.repository, version - 1, 1)
@@ -100,15 +113,20 @@ class Commits:
             return
         if entries[0].change.position != certificate.position:
             self._host.alarm(
-                f"version {version} is {entries[0].change.position} here and {certificate.position} elsewhere", set_aside=True
+                f"version {version} is {entries[0].change.position} here and "
+                f"{certificate.position} elsewhere",
+                set_aside=True,
             )
         elif entries[0].certificate is None:
             await self._storage.journal.add_certificate(certificate)
 
     async def check_handover(self, certificate: Certificate) -> None:
-        """Store a handover's missing certificate. It is missing if a new voter's claim told this node of the handover (P12)."""
+        """Store a handover's missing certificate.
+        It is missing if a new voter's claim told this node of the handover (P12)."""
         with suppress(NodeError):
-            for entry in await self._storage.journal.history(self._host.repository, certificate.position.version - 1, 1):
+            for entry in await self._storage.journal.history(
+                self._host.repository, certificate.position.version - 1, 1
+            ):
                 handover = entry.change.handover if entry.certificate is None else None
                 if handover and not certificate.flaw(handover.old, self._env.signer.verify_history):
                     await self.check_history(certificate)
@@ -119,11 +137,19 @@ class Commits:
         except ListUnreadable:
             return ()  # this must not block the commit; a heartbeat will inform the read replicas
 
-    def _send_to_followers(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
-        """Send the commit to non-voters, so they need not wait for a heartbeat. All nodes follow ``gitquorum/access``."""
+    def _send_to_followers(
+        self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet
+    ) -> None:
+        """Send the commit to non-voters, so they need not wait for a heartbeat.
+        All nodes follow ``gitquorum/access``."""
         peers = self._cluster.peers
         for node in sorted(followers.difference(voters.nodes, peers.silent)):
-            peers.outbox.send_commit(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))
+            peers.outbox.send_commit(
+                node,
+                Commit(
+                    self._host.repository, certificate.voters, certificate.position, certificate
+                ),
+            )
 
     def _update_large_files(self, effect: Apply) -> None:
         before = self._applier.register.files
@@ -134,12 +160,17 @@ class Commits:
             self._tasks.spawn(self._wake_reconciler())
 
     async def _wake_reconciler(self) -> None:
-        """Wake the large file reconciler. Flush the journal first, because the reconciler must see the queued commit (J1)."""
+        """Wake the large file reconciler.
+        Flush the journal first, because the reconciler must see the queued commit (J1)."""
         with suppress(NodeError):
             await self._storage.journal.flush()
         self._activity.files.activity.set()
 
     async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
         entry = HistoryEntry(change, certificate, self._env.clock.wall_ms())
-        by = f"decided by {certificate.ballot.node} at ballot {certificate.ballot}" if certificate else "found in history"
+        by = (
+            f"decided by {certificate.ballot.node} at ballot {certificate.ballot}"
+            if certificate
+            else "found in history"
+        )
         await self._activity.transactions.settle(change, OutcomeKind.COMMITTED, by, entry)

@@ -1,5 +1,5 @@
-"""A queue of damage reports. A component adds a report when it cannot read or write a repository on disk.
-``maintenance/repair/read_repair.py`` consumes the queue."""
+"""A queue of damage reports. A component adds a report when it cannot read or write a repository on
+disk. ``maintenance/repair/read_repair.py`` consumes the queue."""
 
 import asyncio
 
@@ -8,7 +8,8 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 SIGNS_MAX = 1024
-"""The limit on queued damage reports. A full queue drops the oldest report. A later access or scrub finds that damage again."""
+"""The limit on queued damage reports. A full queue drops the oldest report.
+A later access or scrub finds that damage again."""
 
 
 class DamageSigns:

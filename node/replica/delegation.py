@@ -1,10 +1,13 @@
-"""Passes a validated request to another node, which coordinates it. ``service/cluster/delegated.py`` is the receiving side.
+"""Passes a validated request to another node, which coordinates it.
+``service/cluster/delegated.py`` is the receiving side.
 
-A node calls ``delegate_to_voter`` if it does not vote on the repository (P15). This lets a push succeed even if a handover
-replaces the node that received it. It also lets every node write to ``gitquorum/access``. A request that may have reached one
-voter is never sent to another. If that voter does not answer, the outcome is unknown.
+A node calls ``delegate_to_voter`` if it does not vote on the repository (P15). This lets a push
+succeed even if a handover replaces the node that received it. It also lets every node write to
+``gitquorum/access``. A request that may have reached one voter is never sent to another. If that
+voter does not answer, the outcome is unknown.
 
-A voter calls ``delegate_to_owner`` if the repository is busy (C9). It recalls the request if the owner does not answer.
+A voter calls ``delegate_to_owner`` if the repository is busy (C9). It recalls the request if the
+owner does not answer.
 """
 
 from dataclasses import replace
@@ -32,16 +35,20 @@ from node.replica.parts import ClusterView, Storage
 
 PROBE_S = 1.0
 STAGE_S = 60.0
-"""How long the voter may take to fetch the objects. Large packs have already been copied to a quorum."""
+"""How long the voter may take to fetch the objects.
+Large packs have already been copied to a quorum."""
 DELEGATION_UPDATES_MAX = 100
 
 
 def may_delegate(storage: Storage, repository: RepoId, submitted: Submitted) -> bool:
-    """Whether the request is a push that may go to the owner of the round. Below level 5, it must fit into one message together
-    with its packs. From then on, the owner downloads large packs, which are already on a quorum (O3)."""
+    """Whether the request is a push that may go to the owner of the round. Below level 5, it must
+    fit into one message together with its packs. From then on, the owner downloads large packs,
+    which are already on a quorum (O3)."""
     request = submitted.request
     levels = storage.journal.levels.current
-    small = request.update_count <= DELEGATION_UPDATES_MAX and len(storage.store.inline(request.packs)) == len(request.packs)
+    small = request.update_count <= DELEGATION_UPDATES_MAX and len(
+        storage.store.inline(request.packs)
+    ) == len(request.packs)
     return (
         submitted.kind is ChangeKind.UPDATE
         and repository != ACCESS_REPOSITORY.key
@@ -65,11 +72,19 @@ async def delegate_to_owner(
 
 
 async def delegate_to_voter(
-    config: Config, store: ObjectStore, cluster: ClusterView, register: Register, submitted: Submitted, refusal: Outcome
+    config: Config,
+    store: ObjectStore,
+    cluster: ClusterView,
+    register: Register,
+    submitted: Submitted,
+    refusal: Outcome,
 ) -> Outcome:
-    """Pass the request to a voter. The local coordinator answered with ``refusal``, and never proposed that transaction ID."""
+    """Pass the request to a voter.
+    The local coordinator answered with ``refusal``, and never proposed that transaction ID."""
     repository = register.repository
-    message = _message(store, register, replace(submitted, tries=int(refusal.txn.partition(".")[2] or 1)))
+    message = _message(
+        store, register, replace(submitted, tries=int(refusal.txn.partition(".")[2] or 1))
+    )
     voters = register.voters
     problems = dict[NodeId, str]()
     while peer := _next(cluster, register, voters, problems):
@@ -86,12 +101,17 @@ async def delegate_to_voter(
         try:
             reply = await _send(config, cluster.peers, peer, message)
         except TransportError as error:
-            return replace(refusal.with_reason(f"it was passed to {peer}: {error}", OutcomeKind.UNKNOWN), sent=True)
+            return replace(
+                refusal.with_reason(f"it was passed to {peer}: {error}", OutcomeKind.UNKNOWN),
+                sent=True,
+            )
         if reply.outcome is not None:
             return reply.outcome.as_received()
         problems[peer] = reply.refusal
     said = ", ".join(f"{node} {problems.get(node, 'unreachable')}" for node in voters.nodes)
-    return refusal.with_reason(Reason.NO_QUORUM.worded(f"no voter took the request ({said}); nothing was voted on"))
+    return refusal.with_reason(
+        Reason.NO_QUORUM.worded(f"no voter took the request ({said}); nothing was voted on")
+    )
 
 
 def _message(store: ObjectStore, register: Register, submitted: Submitted) -> Delegate:
@@ -101,7 +121,9 @@ def _message(store: ObjectStore, register: Register, submitted: Submitted) -> De
         register.position,
         submitted.kind,
         request,
-        store.inline(request.packs) if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX else (),
+        store.inline(request.packs)
+        if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX
+        else (),
         submitted.tries,
         submitted.atomic,
         submitted.name,
@@ -112,7 +134,8 @@ def _message(store: ObjectStore, register: Register, submitted: Submitted) -> De
 
 
 async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -> Delegated:
-    """Send the request. After the normal timeout for a push, keep waiting only while the voter answers heartbeats."""
+    """Send the request.
+    After the normal timeout for a push, keep waiting only while the voter answers heartbeats."""
     timing = config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
     limit_s = STAGE_S + timing.limit_s + usual_s
@@ -120,8 +143,11 @@ async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -
         return await peers.request(peer, message, timeout_s=limit_s)
 
 
-def _next(cluster: ClusterView, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:
-    """Choose the next node to try. Prefer a known voter, but fall back to any node, since all voters may have been removed."""
+def _next(
+    cluster: ClusterView, register: Register, voters: VoterSet, tried: dict[NodeId, str]
+) -> NodeId | None:
+    """Choose the next node to try.
+    Prefer a known voter, but fall back to any node, since all voters may have been removed."""
     live = cluster.peers.others - cluster.peers.silent - tried.keys()
     ranked = cluster.locator.ranked(register.repository, live.intersection(voters.nodes) or live)
     return ranked[0] if ranked else None

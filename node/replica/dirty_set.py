@@ -1,4 +1,5 @@
-"""Tracks the repositories that were changed or checked since pack maintenance last ran, so that maintenance need not poll."""
+"""Tracks the repositories that were changed or checked since pack maintenance last ran, so that
+maintenance need not poll."""
 
 import asyncio
 from dataclasses import dataclass
@@ -8,7 +9,8 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 MOVES_MAX = 4096
-"""The queue limit. Each entry stays for a second. If the queue is full, a repository waits until its next change or scrub."""
+"""The queue limit. Each entry stays for a second.
+If the queue is full, a repository waits until its next change or scrub."""
 
 
 @dataclass(slots=True)
@@ -21,7 +23,8 @@ class DirtyEntry:
     walked: bool = False
     """Whether git has verified, during a scrub, that every object is present."""
     marked: bool | None = None
-    """Whether this node coordinated the start of a garbage collection. The value is ``None`` if none has started."""
+    """Whether this node coordinated the start of a garbage collection.
+    The value is ``None`` if none has started."""
     collected: bool = False
     """A garbage collection may have ended."""
     replaced: bool = False
@@ -29,7 +32,8 @@ class DirtyEntry:
     mine: bool = False
     """Whether this node coordinated the last change, and therefore owns the current round."""
     filled: bool | None = None
-    """Whether this node coordinated the change that raised the pack count to ``packs_full``. It is ``None`` until then."""
+    """Whether this node coordinated the change that raised the pack count to ``packs_full``.
+    It is ``None`` until then."""
 
 
 class DirtySet:
@@ -42,8 +46,13 @@ class DirtySet:
         self._came = asyncio.Event()
 
     def changed(self, register: Register, kind: ChangeKind | None, *, mine: bool) -> None:
-        """Record a committed change. ``kind`` is ``None`` for a snapshot, which may have skipped changes of any kind."""
-        move = self._moves[register.repository] if register.repository in self._moves else self._new(register)
+        """Record a committed change.
+        ``kind`` is ``None`` for a snapshot, which may have skipped changes of any kind."""
+        move = (
+            self._moves[register.repository]
+            if register.repository in self._moves
+            else self._new(register)
+        )
         move.register = register
         move.changed = True
         move.mine = mine
@@ -51,7 +60,8 @@ class DirtySet:
             if kind is None or kind in REPLACING:
                 move.replaced = True
                 move.filled = None
-            move.checked |= kind is ChangeKind.HANDOVER  # a new voter must resume any unfinished garbage collection
+            # A new voter must resume any unfinished garbage collection.
+            move.checked |= kind is ChangeKind.HANDOVER
             if kind is ChangeKind.MARK:
                 move.marked = mine
             move.collected |= kind is ChangeKind.SWEEP or (kind is None and register.marked > 0)
@@ -59,7 +69,8 @@ class DirtySet:
             move.filled = mine
 
     def checked(self, register: Register) -> None:
-        """Request a check for obsolete packs. A scrub, a rejoin and the first git process after startup all trigger this."""
+        """Request a check for obsolete packs.
+        A scrub, a rejoin and the first git process after startup all trigger this."""
         (self._moves.get(register.repository) or self._new(register)).checked = True
 
     def walked(self, register: Register) -> None:

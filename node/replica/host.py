@@ -1,7 +1,9 @@
-"""One repository on this node: feeds events to its machine (``protocol/replica.py``) and dispatches the effects.
+"""One repository on this node: feeds events to its machine (``protocol/replica.py``) and dispatches
+the effects.
 
-Everything runs on the event loop. The results of writes, staging and catch-up are fed back as events. A small push needs no
-task. Most callers can use a version once it is applied, but git must wait until it is written out (``applier.py``).
+Everything runs on the event loop. The results of writes, staging and catch-up are fed back as
+events. A small push needs no task. Most callers can use a version once it is applied, but git must
+wait until it is written out (``applier.py``).
 
     messaging.py   requests and replies of voters     journal_writer.py   writes to the journal
     staging.py     objects for a vote                 commits.py          what follows a commit
@@ -137,7 +139,8 @@ class ReplicaHost:
         """The latest result of ``end_rounds``."""
         self.advertisements = Advertisements()
         self._receiving = Counter[str]()
-        """The idempotency keys of the pushes that this node is receiving, checking or waiting for."""
+        """The idempotency keys of the pushes that this node is receiving, checking or waiting
+        for."""
         self._env = env
         self._storage = storage
         self._cluster = cluster
@@ -161,23 +164,38 @@ class ReplicaHost:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._next: deque[Event] = deque()
-        """Results that were available immediately. They are fed to the machine after the current effects are performed."""
+        """Results that were available immediately.
+        They are fed to the machine after the current effects are performed."""
         self._tasks = Tasks(repository=repository)
         self._alarms = Tasks(repository=repository)
-        """The tasks that write alarms to the journal. ``close`` waits for these tasks instead of cancelling them."""
+        """The tasks that write alarms to the journal.
+        ``close`` waits for these tasks instead of cancelling them."""
         self._closed: SetAside | None = None
         self._settling = False
         self._delay_s = 0.0
         self._delegations: dict[TxnId, asyncio.Task[None]] = {}
-        """The tasks that wait for an owner's reply, by submitted ID. A recall may end a request before that reply comes."""
-        self.packs = Packs(env.config, storage, cluster, activity.transfers, repository, lambda: self.peers)
-        self._messaging = Messaging(env, storage, cluster.peers, activity.report, repository, self.packs, self._tasks)
+        """The tasks that wait for an owner's reply, by submitted ID. A recall may end a request
+        before that reply comes."""
+        self.packs = Packs(
+            env.config, storage, cluster, activity.transfers, repository, lambda: self.peers
+        )
+        self._messaging = Messaging(
+            env, storage, cluster.peers, activity.report, repository, self.packs, self._tasks
+        )
         self._applier = Applier(storage, activity.alarms, self, loaded, self.packs, self._tasks)
-        self._answers = WaitingClients(env.config, activity.transactions, self._applier, self._tasks)
-        self._writer = JournalWriter(env, storage, activity.transactions, self, self._messaging, self._applier, self._tasks)
-        self._commits = Commits(env, storage, cluster, activity, self, self._applier, self._answers, self._tasks)
+        self._answers = WaitingClients(
+            env.config, activity.transactions, self._applier, self._tasks
+        )
+        self._writer = JournalWriter(
+            env, storage, activity.transactions, self, self._messaging, self._applier, self._tasks
+        )
+        self._commits = Commits(
+            env, storage, cluster, activity, self, self._applier, self._answers, self._tasks
+        )
         self._staging = Staging(storage.store, activity.files, self.packs, self.feed, self._tasks)
-        self._catching_up = CatchingUp(env, storage, cluster, self, self._writer, self.packs, self._applier, self._tasks)
+        self._catching_up = CatchingUp(
+            env, storage, cluster, self, self._writer, self.packs, self._applier, self._tasks
+        )
         self.suspect(cluster.peers.suspected)
         self.feed(Tick())
 
@@ -208,13 +226,20 @@ class ReplicaHost:
     @property
     def is_in_use(self) -> bool:
         """Whether closing this object now would fail a request or interrupt a vote."""
-        return bool(self._answers or self.readers or self._messaging.owed or self.in_doubt or self.lags)
+        return bool(
+            self._answers or self.readers or self._messaging.owed or self.in_doubt or self.lags
+        )
 
     def departed_after(self, version: int) -> bool:
-        """Whether this node has deleted its copy of ``version``. A peer that still offers it has missed a handover (P7)."""
+        """Whether this node has deleted its copy of ``version``.
+        A peer that still offers it has missed a handover (P7)."""
         departure = self._departure
         copying = self.repository in self._activity.transfers.incoming
-        return departure is not None and version <= departure.committed.version and not (self.has_copy or copying)
+        return (
+            departure is not None
+            and version <= departure.committed.version
+            and not (self.has_copy or copying)
+        )
 
     @property
     def aside(self) -> SetAside | None:
@@ -223,9 +248,22 @@ class ReplicaHost:
 
     @property
     def busy(self) -> bool:
-        """Whether this replica must stay in memory. For example, it may have an alarm that is not in the journal yet."""
-        waiting = self._messaging.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
-        return bool(waiting or self._receiving) or self._applier.busy or self.coordinator.busy or self.in_doubt
+        """Whether this replica must stay in memory.
+        For example, it may have an alarm that is not in the journal yet."""
+        waiting = (
+            self._messaging.owed
+            or self._answers
+            or self._writer.pending
+            or self._tasks
+            or self.readers
+            or self.aside
+        )
+        return (
+            bool(waiting or self._receiving)
+            or self._applier.busy
+            or self.coordinator.busy
+            or self.in_doubt
+        )
 
     @property
     def in_doubt(self) -> bool:
@@ -244,7 +282,11 @@ class ReplicaHost:
         status = self.voter.status(self.applied, str(self.aside or "")[:REASON_SHOWN_MAX])
         if self.progresses:
             status = replace(status, working=True)
-        return replace(status, committed=self._departure.committed) if self._departure and not self.has_copy else status
+        return (
+            replace(status, committed=self._departure.committed)
+            if self._departure and not self.has_copy
+            else status
+        )
 
     @contextmanager
     def receiving(self, key: str) -> Iterator[None]:
@@ -258,21 +300,30 @@ class ReplicaHost:
                 del self._receiving[key]
 
     def report(self, query: PushQuery) -> PushReport:
-        """Returns what this node knows about earlier copies of a push, apart from its history (D3, D4)."""
+        """Returns what this node knows about earlier copies of a push, apart from its history (D3,
+        D4)."""
         key = query.key
         doubt = self.voter.record.in_doubt
-        changes = (*self._messaging.preparing, *([doubt] if doubt else ()))  # their coordinator may have no record (C15)
+        # Their coordinator may have no record (C15).
+        changes = (*self._messaging.preparing, *([doubt] if doubt else ()))
         in_doubt = any(request.key == key for change in changes for request in change.requests)
         pending = key in self._receiving or self._answers.has_key(key) or in_doubt
-        return PushReport(pending, self.advertisements.shown_to(query.client), forgotten_to=EVERY_VERSION)
+        return PushReport(
+            pending, self.advertisements.shown_to(query.client), forgotten_to=EVERY_VERSION
+        )
 
-    def request(self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
-        """Handle a peer's verified claim, prepare, abort or commit. The reply is sent once its effects are durable."""
+    def request(
+        self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = ""
+    ) -> None:
+        """Handle a peer's verified claim, prepare, abort or commit.
+        The reply is sent once its effects are durable."""
         if self._closed:
             self._cluster.peers.outbox.refuse(sender, number, message, str(self.aside))
             return
         if isinstance(message, Commit) and (flaw := self._flaw(message)):
-            self.alarm(f"a commit of {sender} carries an invalid certificate: {flaw}", set_aside=False)
+            self.alarm(
+                f"a commit of {sender} carries an invalid certificate: {flaw}", set_aside=False
+            )
             return
         request = self._messaging.receive(sender, number, message)
         try:
@@ -282,8 +333,9 @@ class ReplicaHost:
                 self._messaging.reply(request, refused(message, str(error)))
 
     def _flaw(self, commit: Commit) -> str | None:
-        """Returns why the commit's certificate is invalid, or ``None``. If a different voter set signed the certificate, it is
-        compared with history instead. Such a certificate can only trigger a catch-up (P12)."""
+        """Returns why the commit's certificate is invalid, or ``None``. If a different voter set
+        signed the certificate, it is compared with history instead. Such a certificate can only
+        trigger a catch-up (P12)."""
         voters = self._machine.register.voters
         if commit.voters == voters.digest:
             return commit.certificate.flaw(voters, self._env.signer.verify_history)
@@ -293,12 +345,19 @@ class ReplicaHost:
     def reply(self, sender: NodeId, message: TransportReply) -> None:
         """Handle a peer's verified reply."""
         if not self._messaging.genuine(sender, message):
-            log.warning("reply refused", peer=sender, repository=self.repository, kind=type(message).__name__)
+            log.warning(
+                "reply refused",
+                peer=sender,
+                repository=self.repository,
+                kind=type(message).__name__,
+            )
             return
         if not isinstance(message, Promise):
             self._activity.transactions.on_reply(sender, message)
         elif message.seen:
-            self._cluster.peers.epochs.learn(each for each in message.seen if each[0] != self._env.config.me)
+            self._cluster.peers.epochs.learn(
+                each for each in message.seen if each[0] != self._env.config.me
+            )
         self.feed(Received(sender, message, self._cluster.peers.epochs.incarnations))
 
     def keepalive(self, sender: NodeId, ballot: Ballot) -> None:
@@ -307,24 +366,28 @@ class ReplicaHost:
 
     @property
     def progresses(self) -> bool:
-        """Whether a slow change or a catch-up is getting ahead, so that a read should keep waiting for it (C14)."""
+        """Whether a slow change or a catch-up is getting ahead, so that a read should keep waiting
+        for it (C14)."""
         return self._catching_up.progresses or self.coordinator.progresses(self._env.clock.now())
 
     def expect_push(self) -> None:
-        """Claims a round (C13) and writes objects out for git (F2), while a client is still building its pack.
+        """Claims a round (C13) and writes objects out for git (F2), while a client is still
+        building its pack.
 
-        The coordinator knows only of changes that this node has accepted. An unanswered request or a catch-up therefore
-        prevents the claim, because the owner may be busy."""
+        The coordinator knows only of changes that this node has accepted. An unanswered request or
+        a catch-up therefore prevents the claim, because the owner may be busy."""
         if not (self._messaging.owed or self.lags):
             self.feed(Announced())
         self._applier.write_out_objects_soon(WRITE_OUT_S)
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
-        """Submit a client's request, and return its outcome. This takes at most its limit plus the time for an abort.
+        """Submit a client's request, and return its outcome. This takes at most its limit plus the
+        time for an abort.
 
         Raises:
             NotAMember: this object is already closed, so nothing was submitted.
-            Busy: another node already forwarded the same request to this node, and that request is still pending.
+            Busy: another node already forwarded the same request to this node, and that request is
+                still pending.
         """
         if self._closed:  # a closed replica handles no events, so the request would wait forever
             raise NotAMember(str(self.aside))
@@ -334,7 +397,9 @@ class ReplicaHost:
         answer = self._answers.expect(submitted)
         try:
             from_peer = submitted.in_round is not None
-            self._activity.transactions.begin(self.repository, submitted.kind, submitted.request, watch, from_peer=from_peer)
+            self._activity.transactions.begin(
+                self.repository, submitted.kind, submitted.request, watch, from_peer=from_peer
+            )
             self._note_delay()
             if not self._storage.journal.levels.current.allows(Feature.PARALLEL_WRITES):
                 submitted = replace(submitted, write_first=True)
@@ -345,7 +410,8 @@ class ReplicaHost:
         return await answer
 
     def _note_delay(self) -> None:
-        """Tells the coordinator how long its rivals may take to be heard: a request travels there, and a proposal back."""
+        """Tells the coordinator how long its rivals may take to be heard: a request travels there,
+        and a proposal back."""
         delay_s = 2 * self._cluster.peers.heartbeats.slowest_round_trip_s(self.peers)
         delay_s = delay_s if delay_s > DELAY_S_MIN else 0.0
         if delay_s != self._delay_s:
@@ -353,7 +419,8 @@ class ReplicaHost:
             self.feed(Delayed(delay_s))
 
     def withdraw(self, txn: TxnId) -> None:
-        """Refuses a request that is still queued, and recalls a delegated one. A proposal runs to its outcome."""
+        """Refuses a request that is still queued, and recalls a delegated one.
+        A proposal runs to its outcome."""
         self.feed(Withdrawn(txn))
 
     def waits_for(self, txn: TxnId) -> str:
@@ -361,7 +428,8 @@ class ReplicaHost:
         return self.coordinator.waits_for(txn) if self.votes else "the repository's voters"
 
     def set_aside(self, aside: SetAside) -> None:
-        """Stop voting and serving reads. The caller must persist the reason, unless the next replay will fix the problem."""
+        """Stop voting and serving reads.
+        The caller must persist the reason, unless the next replay will fix the problem."""
         self._report_alarm(str(aside), set_aside=True)
         self.feed(aside)
         self._applier.set_aside()
@@ -372,14 +440,16 @@ class ReplicaHost:
         self._keep_aside(aside)
 
     def alarm(self, reason: str, *, set_aside: bool) -> None:
-        """Reports a violated invariant. With ``set_aside``, the replica is also set aside, and a repair cannot restore it."""
+        """Reports a violated invariant.
+        With ``set_aside``, the replica is also set aside, and a repair cannot restore it."""
         if set_aside:
             self.set_aside_durably(SetAside(Cause.HISTORY, reason))
         else:
             self._report_alarm(reason, set_aside=False)
 
     def _keep_aside(self, aside: SetAside) -> None:
-        """Persists the reason, even if the replica is already set aside. This stops a running repair from clearing it."""
+        """Persists the reason, even if the replica is already set aside.
+        This stops a running repair from clearing it."""
         self._report_alarm(str(aside), set_aside=True)
         self._alarms.spawn(self._storage.journal.set_aside(self.repository, aside))
         self._applier.set_aside()
@@ -389,7 +459,8 @@ class ReplicaHost:
         self._activity.alarms.record(self.repository, reason)
 
     def paused(self) -> AbstractAsyncContextManager[Register | None]:
-        """Pauses writing within the context, and yields the value on disk. See ``Applier.paused``."""
+        """Pauses writing within the context, and yields the value on disk.
+        See ``Applier.paused``."""
         return self._applier.paused()
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
@@ -397,19 +468,25 @@ class ReplicaHost:
         self.feed(Suspected(nodes))
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
-        """Records that this node has persisted a peer's newer incarnation. Call it before replying to that peer (R4)."""
+        """Records that this node has persisted a peer's newer incarnation.
+        Call it before replying to that peer (R4)."""
         self.feed(Enrolled(node, incarnation))
 
     def settle(self, version: int) -> None:
-        """Settles an undecided change found by a read. ``version`` is the change's committed base version (R5)."""
+        """Settles an undecided change found by a read.
+        ``version`` is the change's committed base version (R5)."""
         self.feed(SettleNow(version))
 
     def end_rounds(self) -> None:
-        """Asks the coordinator to end all rounds. History then shows which delegated requests were committed (C12)."""
+        """Asks the coordinator to end all rounds.
+        History then shows which delegated requests were committed (C12)."""
         self.feed(EndRounds())
 
-    def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
-        """Fetch history up to ``version`` in the background. Concurrent calls share one catch-up. See ``effects.CatchUp``."""
+    def catch_up(
+        self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None
+    ) -> None:
+        """Fetch history up to ``version`` in the background. Concurrent calls share one catch-up.
+        See ``effects.CatchUp``."""
         if not self._closed and not (self._departure and self.departed_after(version)):
             self._catching_up.to(version, holders, known_committed)
 
@@ -430,7 +507,9 @@ class ReplicaHost:
 
     def follow(self, later: Moved) -> None:
         """Catches up on the handovers that led to the voter set in ``later`` (P1)."""
-        self.catch_up(later.committed.version, later.voters.others(self._env.config.me), later.committed)
+        self.catch_up(
+            later.committed.version, later.voters.others(self._env.config.me), later.committed
+        )
 
     @property
     def applied(self) -> int:
@@ -443,7 +522,8 @@ class ReplicaHost:
         return self._applier.register
 
     async def wait_applied(self, version: int, timeout_s: float) -> bool:
-        """Whether ``version`` is applied within ``timeout_s``. Returns at once if the replica is set aside."""
+        """Whether ``version`` is applied within ``timeout_s``.
+        Returns at once if the replica is set aside."""
         return await self._applier.wait(version, timeout_s)
 
     @property
@@ -457,36 +537,47 @@ class ReplicaHost:
         return self._applier.synced
 
     def packs_needed(self) -> set[str] | None:
-        """Returns the packs still needed by committed, waiting or accepted changes, or ``None`` if they are unknown (K4)."""
+        """Returns the packs still needed by committed, waiting or accepted changes, or ``None`` if
+        they are unknown (K4)."""
         needed = self._applier.packs_needed()
         if needed is None:
             return None
         accepted = self.voter.record.in_doubt
-        return needed.union(self.register.packs, (pack.name for pack in (accepted.packs if accepted else ())))
+        return needed.union(
+            self.register.packs, (pack.name for pack in (accepted.packs if accepted else ()))
+        )
 
     async def is_collected(self) -> bool:
         """Calls ``Packs.is_collected`` with the value on disk."""
         return await self.packs.is_collected(self.disk_register, lambda: self.register)
 
     async def sync(self, timeout_s: float = WRITE_OUT_S) -> None:
-        """Ends the deferral of a sync, and waits for that sync. ``synced`` shows whether it has succeeded."""
+        """Ends the deferral of a sync, and waits for that sync.
+        ``synced`` shows whether it has succeeded."""
         await self._applier.sync(timeout_s)
 
     def write_out_soon(self) -> None:
         self._applier.write_out_soon()
 
-    async def write_out(self, version: int | None = None, timeout_s: float = WRITE_OUT_S, *, patient: bool = False) -> bool:
-        """Waits until git can read ``version`` (default: the last committed one) from disk (F2). See ``Applier.write_out``."""
+    async def write_out(
+        self, version: int | None = None, timeout_s: float = WRITE_OUT_S, *, patient: bool = False
+    ) -> bool:
+        """Waits until git can read ``version`` (default: the last committed one) from disk (F2).
+        See ``Applier.write_out``."""
         return await self._applier.write_out(
-            self.register.position.version if version is None else version, timeout_s, patient=patient
+            self.register.position.version if version is None else version,
+            timeout_s,
+            patient=patient,
         )
 
     async def write_out_objects(self) -> bool:
-        """Writes out objects for the git process that validates a push (F2). Returns False if some may still be missing."""
+        """Writes out objects for the git process that validates a push (F2).
+        Returns False if some may still be missing."""
         return self.register.position.version <= await self._applier.write_out_objects(WRITE_OUT_S)
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """Reads blobs of ``register``, which must come from this replica. Lost blobs are omitted from the result.
+        """Reads blobs of ``register``, which must come from this replica. Lost blobs are omitted
+        from the result.
 
         Raises:
             ReadUnavailable: the blobs have not been written to disk yet (F2).
@@ -494,12 +585,17 @@ class ReplicaHost:
         if not oids:
             return {}
         if await self._applier.write_out_objects(WRITE_OUT_S) < register.position.version:
-            raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
+            raise ReadUnavailable(
+                f"this node cannot write the files of {register.name} now; try again, "
+                "or ask another node"
+            )
         return await self._storage.store.reader.read_blobs(register.name, oids)
 
     async def close(self, reason: str = STOPPING) -> None:
-        """End every task and timer. Waiting peers are refused, and waiting clients receive the outcome ``unknown``."""
-        self._closed = SetAside(Cause.CLOSED, reason)  # reads that still reference this object must be refused
+        """End every task and timer.
+        Waiting peers are refused, and waiting clients receive the outcome ``unknown``."""
+        # Reads that still reference this object must be refused.
+        self._closed = SetAside(Cause.CLOSED, reason)
         if self._timer is not None:
             self._timer.cancel()
         self._messaging.refuse_all(reason)
@@ -509,7 +605,10 @@ class ReplicaHost:
         self._applier.close()
 
     def __repr__(self) -> str:
-        return f"<Replica {self.repository} {self.register.position} applied {self.applied} {self.coordinator.state.name}>"
+        return (
+            f"<Replica {self.repository} {self.register.position} applied {self.applied} "
+            f"{self.coordinator.state.name}>"
+        )
 
     # ------------------------------------------------------------ machines and effects
 
@@ -534,8 +633,9 @@ class ReplicaHost:
             self.feed(self._next.popleft())
 
     def _on_crash(self, error: Exception) -> None:
-        """Answers all waiting requests after the state machine has crashed and lost its effects. Peers are told that the
-        replica is set aside. A client receives ``unknown``, unless the machine still answers in time."""
+        """Answers all waiting requests after the state machine has crashed and lost its effects.
+        Peers are told that the replica is set aside. A client receives ``unknown``, unless the
+        machine still answers in time."""
         log.error("machine failed", repository=self.repository, exc_info=error)
         reason = str(self.aside)
         self._messaging.refuse_all(reason)
@@ -556,7 +656,12 @@ class ReplicaHost:
             case Reply(number, Promise() as promise):
                 self._messaging.reply(number, self._messaging.with_epochs(promise, self.peers))
             case Reply(number, message):
-                if self._departure and not self.has_copy and isinstance(message, Refused) and message.moved:
+                if (
+                    self._departure
+                    and not self.has_copy
+                    and isinstance(message, Refused)
+                    and message.moved
+                ):
                     message = replace(message, moved=self._departure)
                 self._messaging.reply(number, message)
             case StageObjects(change, holders, packs):
@@ -572,11 +677,15 @@ class ReplicaHost:
             case Discard(change):
                 self._tasks.spawn(self._storage.store.discard(change))
             case Aborted(change, reason):
-                self._tasks.spawn(self._activity.transactions.settle(change, OutcomeKind.ABORTED, reason))
+                self._tasks.spawn(
+                    self._activity.transactions.settle(change, OutcomeKind.ABORTED, reason)
+                )
             case Answer(submitted, outcome):
                 self._answer(submitted, outcome)
             case DelegateToOwner():
-                self._activity.transactions.delegated_to_owner(effect.txn, self.register.position.version)
+                self._activity.transactions.delegated_to_owner(
+                    effect.txn, self.register.position.version
+                )
                 txn = effect.submitted.request.txn
                 self._end_delegation(txn)
                 self._delegations[txn] = self._tasks.spawn(self._delegate_to_owner(effect))
@@ -589,7 +698,13 @@ class ReplicaHost:
             case CheckReadiness():
                 self._tasks.spawn(
                     check_readiness(
-                        self._env.config, self._storage, self._cluster.peers, self._activity, self, effect, self.feed
+                        self._env.config,
+                        self._storage,
+                        self._cluster.peers,
+                        self._activity,
+                        self,
+                        effect,
+                        self.feed,
                     )
                 )
             case Alarm(reason):
@@ -614,36 +729,57 @@ class ReplicaHost:
             waiting.cancel()
 
     async def _delegate(self, txn: TxnId, outcome: Outcome) -> None:
-        """Passes a request to the current voters (P15). Most maintenance is not passed on: the voters do it themselves.
-        A request that was delegated to this node goes back to its sender (C10)."""
+        """Passes a request to the current voters (P15). Most maintenance is not passed on: the
+        voters do it themselves. A request that was delegated to this node goes back to its sender
+        (C10)."""
         submitted = self._answers.submitted(txn)
-        if submitted and submitted.in_round is None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
+        if (
+            submitted
+            and submitted.in_round is None
+            and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}
+        ):
             self._activity.transactions.delegated(txn)
             outcome = await delegate_to_voter(
-                self._env.config, self._storage.store, self._cluster, self.register, submitted, outcome
+                self._env.config,
+                self._storage.store,
+                self._cluster,
+                self.register,
+                submitted,
+                outcome,
             )
-        if outcome.position is not None and (self.has_copy or self.repository == ACCESS_REPOSITORY.key):
-            self.catch_up(outcome.position.version, tuple(vote.node for vote in outcome.votes), outcome.position)
+        if outcome.position is not None and (
+            self.has_copy or self.repository == ACCESS_REPOSITORY.key
+        ):
+            self.catch_up(
+                outcome.position.version,
+                tuple(vote.node for vote in outcome.votes),
+                outcome.position,
+            )
             self._answers.answer_when_visible(txn, outcome)
         else:
             self._answers.answer(txn, outcome)
 
     async def _delegate_to_owner(self, effect: DelegateToOwner) -> None:
-        """Passes a request to the owner of the round (C9). If the owner rejects it, this node waits briefly to catch up with
-        the owner. The caller's next attempt can then use current refs."""
-        reply = await delegate_to_owner(self._env.config, self._storage.store, self._cluster.peers, self.register, effect)
+        """Passes a request to the owner of the round (C9). If the owner rejects it, this node waits
+        briefly to catch up with the owner. The caller's next attempt can then use current refs."""
+        reply = await delegate_to_owner(
+            self._env.config, self._storage.store, self._cluster.peers, self.register, effect
+        )
         if reply.version and reply.outcome and reply.outcome.kind is OutcomeKind.REJECTED:
             await self.wait_applied(reply.version, self._env.config.timing.recall_s)
         self._delegations.pop(effect.submitted.request.txn, None)
         self.feed(Returned(effect.txn, reply.outcome and reply.outcome.as_received()))
 
     def _wake(self, at: float) -> None:
-        """Sets the timer, unless it is already set for an earlier time. After each tick, the machine requests the next one."""
+        """Sets the timer, unless it is already set for an earlier time.
+        After each tick, the machine requests the next one."""
         if at < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer_at = at
-            self._timer = asyncio.get_running_loop().call_later(max(0.0, at - self._env.clock.now()), self._on_timer)
+            self._timer = asyncio.get_running_loop().call_later(
+                max(0.0, at - self._env.clock.now()), self._on_timer
+            )
 
     def _on_timer(self) -> None:
         overdue = self._env.clock.now() > self._timer_at + OVERDUE_S
@@ -657,7 +793,11 @@ class ReplicaHost:
         """Builds the certificate for a decision (C4)."""
         self._activity.transactions.decided(self.repository, decision.ballot)
         self._env.faults.hit(FaultPoint.BEFORE_DECISION)
-        self._next.append(Decided(decision.change, self._messaging.certificate(decision, self.register.voters.digest)))
+        self._next.append(
+            Decided(
+                decision.change, self._messaging.certificate(decision, self.register.voters.digest)
+            )
+        )
 
     def _settle(self) -> None:
         if not self._settling:
@@ -665,15 +805,22 @@ class ReplicaHost:
             self._tasks.spawn(self._settle_doubt())
 
     async def _settle_doubt(self) -> None:
-        """Catches up with a majority. If the change is still in doubt, the coordinator claims a round to settle it (R1)."""
+        """Catches up with a majority.
+        If the change is still in doubt, the coordinator claims a round to settle it (R1)."""
         try:
             answers = await self._cluster.majority.answers(self.register.voters, self.status())
             holder, highest = max(answers.items(), key=lambda answer: answer[1].committed.version)
             if highest.committed.version > self.register.position.version:
                 self.catch_up(highest.committed.version, (holder,), highest.committed)
-                await self.wait_applied(highest.committed.version, self._env.config.prepare_timeout_s)
+                await self.wait_applied(
+                    highest.committed.version, self._env.config.prepare_timeout_s
+                )
             if self.in_doubt:
-                log.info("settling a doubt", repository=self.repository, accepted=str(self.voter.record.accepted_ballot))
+                log.info(
+                    "settling a doubt",
+                    repository=self.repository,
+                    accepted=str(self.voter.record.accepted_ballot),
+                )
                 self.feed(SettleNow())
         except NodeError as error:
             if isinstance(error, VotersChanged) and error.later:

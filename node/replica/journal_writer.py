@@ -1,4 +1,5 @@
-"""Performs a replica's writes to the journal, and feeds each result back to its machine as an event."""
+"""Performs a replica's writes to the journal, and feeds each result back to its machine as an
+event."""
 
 import asyncio
 from collections.abc import Sequence
@@ -57,7 +58,8 @@ class Host(Protocol):
 
 
 class JournalWriter:
-    """Performs one repository's journal writes. Nothing is accepted or committed before its objects are on this node."""
+    """Performs one repository's journal writes.
+    Nothing is accepted or committed before its objects are on this node."""
 
     def __init__(
         self,
@@ -82,7 +84,8 @@ class JournalWriter:
         """When this node first accepted the change in doubt, or loaded it from the journal."""
 
     def write(self, op: Op, certificate: Certificate | None) -> None:
-        """Start a conditional write, and feed its result back as an event. An acceptance is written with its small packs."""
+        """Start a conditional write, and feed its result back as an event.
+        An acceptance is written with its small packs."""
         change = None
         if isinstance(op, AcceptOp):
             change = op.change
@@ -98,16 +101,20 @@ class JournalWriter:
             self._tasks.spawn(self._accept_large(op, change))
 
     def write_later(self, op: CommitOp, certificate: Certificate | None) -> None:
-        """Queue a commit (J1). Its packs were already stored on acceptance. The replica is busy until the write ends (J3)."""
-        writing = self._storage.journal.write(op, at_ms=self._env.clock.wall_ms(), certificate=certificate, later=True)
+        """Queue a commit (J1). Its packs were already stored on acceptance.
+        The replica is busy until the write ends (J3)."""
+        writing = self._storage.journal.write(
+            op, at_ms=self._env.clock.wall_ms(), certificate=certificate, later=True
+        )
         writing.add_done_callback(partial(self._written_later, op.change.position))
         self.pending += 1
         self._applier.unwritten(op.change.position.version, writing)
 
     async def learn(self, proved: Sequence[Step]) -> None:
-        """Commit proven changes in order (R2). Their objects must be staged. The journal performs writes in call order, and
-        writes queued together share one fsync. Another commit may arrive meanwhile and make the base of a write outdated. The
-        journal then refuses that write and all later writes."""
+        """Commit proven changes in order (R2). Their objects must be staged. The journal performs
+        writes in call order, and writes queued together share one fsync. Another commit may arrive
+        meanwhile and make the base of a write outdated. The journal then refuses that write and all
+        later writes."""
         store = self._storage.store
         writes = []
         for step in proved:
@@ -118,7 +125,9 @@ class JournalWriter:
             packs = store.inline(step.change.packs) if step.needs_objects else ()
             writes.append((CommitOp(self._host.repository, step.change), step.certificate, packs))
         if writes:
-            await asyncio.wait([self._write_with(op, certificate, packs) for op, certificate, packs in writes])
+            await asyncio.wait(
+                [self._write_with(op, certificate, packs) for op, certificate, packs in writes]
+            )
 
     async def skip_to(self, snapshot: Snapshot) -> None:
         """Commit a verified snapshot whose objects are staged (K9)."""
@@ -132,7 +141,8 @@ class JournalWriter:
         writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
         await asyncio.wait([writing])
         if self._storage.journal.failed:
-            return  # keep the objects, since the next start may find the snapshot in the journal (O4)
+            # Keep the objects, since the next start may find the snapshot in the journal (O4).
+            return
         if writing.exception() or writing.result()[0] is not WriteVerdict.DONE:
             await store.discard(needs)
 
@@ -148,7 +158,8 @@ class JournalWriter:
             self._write_with(op, None, store.inline(change.packs))
 
     async def _accept_files(self, op: Op, change: Change) -> None:
-        """Accept an upload. Check that its files exist, and protect them from deletion until the journal lists them (L1)."""
+        """Accept an upload. Check that its files exist, and protect them from deletion until the
+        journal lists them (L1)."""
         files = self._storage.store.files
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
@@ -162,13 +173,19 @@ class JournalWriter:
                 kept = stack.pop_all()
                 self._write_with(op, None, ()).add_done_callback(lambda _: kept.close())
 
-    def _write_with(self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]) -> Writing:
-        writing = self._storage.journal.write(op, at_ms=self._env.clock.wall_ms(), certificate=certificate, packs=packs)
+    def _write_with(
+        self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]
+    ) -> Writing:
+        writing = self._storage.journal.write(
+            op, at_ms=self._env.clock.wall_ms(), certificate=certificate, packs=packs
+        )
         writing.add_done_callback(partial(self._written, op, certificate, self._env.clock.now()))
         self.pending += 1
         return writing
 
-    def _written(self, op: Op, certificate: Certificate | None, began_at: float, writing: Writing) -> None:
+    def _written(
+        self, op: Op, certificate: Certificate | None, began_at: float, writing: Writing
+    ) -> None:
         self.pending -= 1
         error = writing.exception()
         if error is not None:
@@ -186,12 +203,15 @@ class JournalWriter:
         if before is None or op.change is None or before.position != op.change.position:
             self.accepted_at = now
         if op.ballot.node == self._host.voter.me:
-            self._transactions.accepted(op, now - began_at, sent=self._host.coordinator.state is not State.ISSUING)
+            self._transactions.accepted(
+                op, now - began_at, sent=self._host.coordinator.state is not State.ISSUING
+            )
         else:
             self._messaging.accepted(op.ballot, now - began_at)
 
     def _not_written(self, op: Op, error: BaseException) -> None:
-        """Tell the machine that a write was refused. This node must not send a promise or vote that it failed to store."""
+        """Tell the machine that a write was refused.
+        This node must not send a promise or vote that it failed to store."""
         ours = not isinstance(error, StorageError)
         said = repr(error) if ours else str(error)
         log.error(
@@ -201,15 +221,29 @@ class JournalWriter:
             error=said,
             exc_info=ours and error,
         )
-        if ours and not self._host.closed:  # the write may or may not have happened: assume the worst
-            self._host.set_aside_durably(SetAside(Cause.INTERNAL_ERROR, f"the journal was being written: {error!r}"))
+        # The write may or may not have happened: assume the worst.
+        if ours and not self._host.closed:
+            self._host.set_aside_durably(
+                SetAside(Cause.INTERNAL_ERROR, f"the journal was being written: {error!r}")
+            )
         self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
 
     def _written_later(self, position: Position, writing: Writing) -> None:
-        """Set the replica aside if a failed write left it ahead of the journal (J2). A failed journal stops voting anyway."""
+        """Set the replica aside if a failed write left it ahead of the journal (J2).
+        A failed journal stops voting anyway."""
         self.pending -= 1
         problem = unwritten(writing)
         if problem:
-            log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)
+            log.error(
+                "journal refused a write",
+                repository=self._host.repository,
+                op="CommitOp",
+                error=problem,
+            )
             if not (self._host.closed or self._storage.journal.failed):
-                self._host.set_aside(SetAside(Cause.NOT_APPLIED, f"version {position.version} cannot be written: {problem}"))
+                self._host.set_aside(
+                    SetAside(
+                        Cause.NOT_APPLIED,
+                        f"version {position.version} cannot be written: {problem}",
+                    )
+                )

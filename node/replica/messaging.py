@@ -1,8 +1,8 @@
 """Completes, signs and sends the messages between one replica and the other voters.
 
-The state machine fills in only the fields that it decides. This module adds small packs to prepares and timings to votes, and
-signs votes and decisions. In a promise, it records whether this node has the accepted change's objects. Messages are sent
-through ``peers/outbox.py``.
+The state machine fills in only the fields that it decides. This module adds small packs to prepares
+and timings to votes, and signs votes and decisions. In a promise, it records whether this node has
+the accepted change's objects. Messages are sent through ``peers/outbox.py``.
 
 A peer's request is kept here until it is answered. The machine refers to it by a local number.
 """
@@ -41,7 +41,8 @@ log = structlog.get_logger()
 
 @dataclass(slots=True)
 class _PeerRequest:
-    """A peer's request that is not answered yet. ``number`` is the request number that the peer assigned."""
+    """A peer's request that is not answered yet.
+    ``number`` is the request number that the peer assigned."""
 
     sender: NodeId
     number: str
@@ -54,7 +55,14 @@ class Messaging:
     """Sends one replica's requests and replies."""
 
     def __init__(
-        self, env: Environment, storage: Storage, peers: Peers, report: Report, repository: RepoId, packs: Packs, tasks: Tasks
+        self,
+        env: Environment,
+        storage: Storage,
+        peers: Peers,
+        report: Report,
+        repository: RepoId,
+        packs: Packs,
+        tasks: Tasks,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -77,21 +85,32 @@ class Messaging:
     @property
     def preparing(self) -> list[Change]:
         """The changes that peers have sent, and on which this node has not voted yet."""
-        return [each.message.change for each in self._requests.values() if isinstance(each.message, Prepare)]
+        return [
+            each.message.change
+            for each in self._requests.values()
+            if isinstance(each.message, Prepare)
+        ]
 
     # ------------------------------------------------------------ requests from this node
 
     def send(self, to: NodeId, message: TransportRequest) -> None:
-        """Send a request. The machine resends unanswered requests. A commit has no reply, so it is not resent."""
+        """Send a request. The machine resends unanswered requests.
+        A commit has no reply, so it is not resent."""
         if isinstance(message, Commit):
             self._peers.outbox.send_commit(to, message)
             return
         if not self._repeats(to, message):
             self._report.prepares_sent[to] += isinstance(message, Prepare)
         elif not self._peers.may_repeat():
-            log.debug("not sent again, the retry budget is spent", peer=to, repository=self._repository)
+            log.debug(
+                "not sent again, the retry budget is spent", peer=to, repository=self._repository
+            )
             return
-        self._peers.outbox.send(to, self._complete(message) if isinstance(message, Prepare) else message, message.deadline_s)
+        self._peers.outbox.send(
+            to,
+            self._complete(message) if isinstance(message, Prepare) else message,
+            message.deadline_s,
+        )
 
     def keep_alive(self, effect: SendKeepalive) -> None:
         if self._storage.journal.levels.current.allows(Feature.KEEPALIVES):
@@ -104,22 +123,28 @@ class Messaging:
         return self._env.signer.verify(sender, reply.statement.encode(), reply.signature)
 
     def _complete(self, prepare: Prepare) -> Prepare:
-        """Add the small packs to a prepare, and list this node as a holder of all objects. All peers are sent the same
-        ``Prepare`` instance, so that it is encoded only once."""
+        """Add the small packs to a prepare, and list this node as a holder of all objects. All
+        peers are sent the same ``Prepare`` instance, so that it is encoded only once."""
         if self._prepare[0] is not prepare:
             forks = prepare.change.requests[0].parent
             holders = (self._env.config.me, *prepare.holders)
-            packs = () if forks else self._storage.store.inline(prepare.change.packs)  # a fork's packs are linked already
-            self._prepare = (prepare, replace(prepare, packs=for_one_message(packs), holders=holders))
+            # A fork's packs are linked already.
+            packs = () if forks else self._storage.store.inline(prepare.change.packs)
+            self._prepare = (
+                prepare,
+                replace(prepare, packs=for_one_message(packs), holders=holders),
+            )
         assert self._prepare[1] is not None
         return self._prepare[1]
 
     def sent(self) -> None:
-        """Drop the cached prepare, whose packs may be large. Call this after all messages of one event are sent."""
+        """Drop the cached prepare, whose packs may be large.
+        Call this after all messages of one event are sent."""
         self._prepare = (None, None)
 
     def _repeats(self, to: NodeId, message: Claim | Prepare | Abort) -> bool:
-        """Whether this request repeats the last unanswered request of the same kind to this peer."""
+        """Whether this request repeats the last unanswered request of the same kind to this
+        peer."""
         again = self._last_sent.get((to, type(message))) == message.ballot
         self._last_sent[to, type(message)] = message.ballot
         return again
@@ -134,7 +159,11 @@ class Messaging:
         return self._request_count
 
     def reply(self, request: int, message: TransportReply) -> None:
-        if isinstance(message, Promise) and message.accepted is not None and message.accepted.change is not None:
+        if (
+            isinstance(message, Promise)
+            and message.accepted is not None
+            and message.accepted.change is not None
+        ):
             self._tasks.spawn(self._reply_promise(request, message, message.accepted.change))
             return
         if isinstance(message, Vote) and (waiting := self._requests.get(request)) is not None:
@@ -142,11 +171,16 @@ class Messaging:
         self._post(request, message)
 
     def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
-        """Add the voters' epochs to a promise, in case no other node knows that a voter was rolled back (R4)."""
+        """Add the voters' epochs to a promise, in case no other node knows that a voter was rolled
+        back (R4)."""
         if not self._storage.journal.levels.current.allows(Feature.RELAYED_EPOCHS):
             return promise
         return replace(
-            promise, seen=((self._env.config.me, self._storage.journal.epochs.epoch), *self._peers.epochs.among(peers))
+            promise,
+            seen=(
+                (self._env.config.me, self._storage.journal.epochs.epoch),
+                *self._peers.epochs.among(peers),
+            ),
         )
 
     def accepted(self, ballot: Ballot, disk_s: float) -> None:
@@ -157,23 +191,43 @@ class Messaging:
 
     def _complete_vote(self, vote: Vote, request: _PeerRequest) -> Vote:
         """Add this node's timings to a vote, and sign it if it is a yes."""
-        signature = self._env.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
-        held_s = self._env.clock.now() - self._peers.outbox.arrived_at(request.sender, request.number)
-        disk_s = request.disk_s if request.disk_s < held_s else held_s  # a duplicate prepare may have arrived during the write
-        return replace(vote, signature=signature, held_ms=round(held_s * 1000, 3), disk_ms=round(disk_s * 1000, 3))
+        signature = (
+            self._env.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
+        )
+        held_s = self._env.clock.now() - self._peers.outbox.arrived_at(
+            request.sender, request.number
+        )
+        # A duplicate prepare may have arrived during the write.
+        disk_s = request.disk_s if request.disk_s < held_s else held_s
+        return replace(
+            vote,
+            signature=signature,
+            held_ms=round(held_s * 1000, 3),
+            disk_ms=round(disk_s * 1000, 3),
+        )
 
     def refuse_all(self, reason: str) -> None:
         for number, request in list(self._requests.items()):
             self._post(number, refused(request.message, reason))
 
     async def _reply_promise(self, request: int, message: Promise, change: Change) -> None:
-        """Send a promise. It includes the accepted change's small packs, and says whether all its objects are here (V1)."""
+        """Send a promise. It includes the accepted change's small packs, and says whether all its
+        objects are here (V1)."""
         try:
             packs = await self._packs.small(change)
-            missing = [pack for pack in await self._storage.store.missing(change) if pack.sha256 not in packs]
+            missing = [
+                pack
+                for pack in await self._storage.store.missing(change)
+                if pack.sha256 not in packs
+            ]
         except NodeError as error:
-            log.error("objects of an accepted change unreadable", repository=self._repository, error=str(error))
-            self._post(request, message)  # send the promise anyway, because another node may have the objects
+            log.error(
+                "objects of an accepted change unreadable",
+                repository=self._repository,
+                error=str(error),
+            )
+            # Send the promise anyway, because another node may have the objects.
+            self._post(request, message)
             return
         along = () if change.requests[0].parent else for_one_message(packs.values())
         self._post(request, replace(message, staged=not missing, packs=along))
@@ -188,7 +242,8 @@ class Messaging:
     # ------------------------------------------------------------ decisions
 
     def certificate(self, decision: Decide, voters: Digest) -> Certificate:
-        """Build a certificate from the peers' votes, this node's own vote, and its signature of the decision (C4)."""
+        """Build a certificate from the peers' votes, this node's own vote, and its signature of the
+        decision (C4)."""
         position = decision.change.position
         ballot = decision.ballot
         quorum = decision.quorum
@@ -196,8 +251,18 @@ class Messaging:
         incarnation = self._storage.journal.identity.incarnation
 
         def signed(kind: StatementKind) -> SignedVote:
-            statement = Statement(kind, self._repository, voters, quorum, position, ballot, incarnation)
+            statement = Statement(
+                kind, self._repository, voters, quorum, position, ballot, incarnation
+            )
             return SignedVote(signer.node, incarnation, signer.sign(statement.encode()))
 
         votes = (*decision.votes, signed(StatementKind.YES_CHANGE))
-        return Certificate(self._repository, voters, quorum, position, ballot, votes, signed(StatementKind.DECISION))
+        return Certificate(
+            self._repository,
+            voters,
+            quorum,
+            position,
+            ballot,
+            votes,
+            signed(StatementKind.DECISION),
+        )

@@ -1,6 +1,7 @@
 """The basic parts of a node, in four groups. ``runtime.py`` builds them first.
 
-A class or function takes a whole group if it needs several of its parts. Otherwise it takes just the part that it needs.
+A class or function takes a whole group if it needs several of its parts. Otherwise it takes just
+the part that it needs.
 """
 
 import asyncio
@@ -31,7 +32,8 @@ from node.replica.transfer.moves import Transfers
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """The process's inputs: settings, time, randomness, keys, and the faults that a test injects."""
+    """The process's inputs: settings, time, randomness, keys, and the faults that a test
+    injects."""
 
     config: Config
     clock: ClusterClock
@@ -57,7 +59,8 @@ class Storage:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """The cluster as this node sees it: its nodes, how to reach them, and where repositories are."""
+    """The cluster as this node sees it: its nodes, how to reach them, and where repositories
+    are."""
 
     nodes: Nodes
     peers: Peers

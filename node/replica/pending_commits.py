@@ -13,12 +13,17 @@ Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
 
 
 def unwritten(commit: Writing) -> str:
-    """Given the finished journal write of a commit, return its error message, or "" if it succeeded."""
+    """Given the finished journal write of a commit, return its error message, or "" if it
+    succeeded."""
     error = commit.exception()
     if error is not None:
         return str(error) or type(error).__name__
     verdict, _ = commit.result()
-    return "" if verdict in (WriteVerdict.DONE, WriteVerdict.REPEATED) else f"the journal says {verdict.value}"
+    return (
+        ""
+        if verdict in (WriteVerdict.DONE, WriteVerdict.REPEATED)
+        else f"the journal says {verdict.value}"
+    )
 
 
 class PendingCommits:

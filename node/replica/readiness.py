@@ -1,4 +1,5 @@
-"""Checks whether a copy is complete, before a handover (P3) and before a replaced copy is deleted (P8, P13)."""
+"""Checks whether a copy is complete, before a handover (P3) and before a replaced copy is deleted
+(P8, P13)."""
 
 import asyncio
 from collections.abc import Callable
@@ -34,9 +35,11 @@ class Copy(Protocol):
 
 
 async def shortfall(storage: Storage, copy: Copy, version: int, lost: Lost) -> str:
-    """Return what is missing, or "" if the history, objects and large files up to ``version`` are durable on this node.
+    """Return what is missing, or "" if the history, objects and large files up to ``version`` are
+    durable on this node.
 
-    The objects of an applied change are in the journal, on the stage or in the repository. Raises ``StorageError``.
+    The objects of an applied change are in the journal, on the stage or in the repository. Raises
+    ``StorageError``.
     """
     if not await copy.wait_applied(version, WAIT_S) or copy.aside:
         return str(copy.aside or f"it does not have version {version} yet")
@@ -52,16 +55,27 @@ async def shortfall(storage: Storage, copy: Copy, version: int, lost: Lost) -> s
 
 
 async def lost_here(storage: Storage, activity: NodeActivity, register: Register) -> Lost:
-    """Return the missing data that this node has failed to fetch. The repository can be moved without that data."""
+    """Return the missing data that this node has failed to fetch.
+    The repository can be moved without that data."""
     repository = register.repository
-    skipped = await storage.journal.skipped(repository) if repository in activity.transfers.unfilled else range(0)
-    files = await storage.store.files.lacking([file for file in activity.files.lost if file.sha256 in register.files])
+    skipped = (
+        await storage.journal.skipped(repository)
+        if repository in activity.transfers.unfilled
+        else range(0)
+    )
+    files = await storage.store.files.lacking(
+        [file for file in activity.files.lost if file.sha256 in register.files]
+    )
     return Lost((skipped.start, skipped.stop), tuple(file.sha256 for file in files))
 
 
 async def lacking_files(store: ObjectStore, register: Register, lost: Lost) -> list[LargeFile]:
     excused = frozenset(lost.files)
-    files = [each.file for name, each in register.files.items() if not each.file.upload and name not in excused]
+    files = [
+        each.file
+        for name, each in register.files.items()
+        if not each.file.upload and name not in excused
+    ]
     return list(await store.files.lacking(files, durably=True)) if files else []
 
 
@@ -74,8 +88,13 @@ async def check_readiness(
     effect: CheckReadiness,
     feed: Callable[[Ready], None],
 ) -> None:
-    """Query the new voters, and feed a ``Ready`` event for each voter that has caught up to the base (P3)."""
-    question = CheckCopy(copy.register.repository, effect.base, lost=await lost_here(storage, activity, copy.register))
+    """Query the new voters, and feed a ``Ready`` event for each voter that has caught up to the
+    base (P3)."""
+    question = CheckCopy(
+        copy.register.repository,
+        effect.base,
+        lost=await lost_here(storage, activity, copy.register),
+    )
 
     async def query(node: NodeId) -> None:
         with suppress(NodeError):

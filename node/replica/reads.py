@@ -1,16 +1,18 @@
 """Linearizable, bounded and local reads, which every node serves.
 
-A linearizable read queries a majority, then waits until this node has applied the highest version they report (R5). The query
-(``peers/majority.py``) is sent after the read arrived, even if several reads share it (M7). If the highest accepted record
-contains a change, the read waits for its commit. Meanwhile it repeats the query, because the change may end as "no change"; a
-later query is equally valid. If the doubt persists, the voters settle it themselves (R1). The timeout counts only the
-time in which neither the change nor this node's catch-up makes progress (C14).
+A linearizable read queries a majority, then waits until this node has applied the highest version
+they report (R5). The query (``peers/majority.py``) is sent after the read arrived, even if several
+reads share it (M7). If the highest accepted record contains a change, the read waits for its
+commit. Meanwhile it repeats the query, because the change may end as "no change"; a later query is
+equally valid. If the doubt persists, the voters settle it themselves (R1). The timeout counts only
+the time in which neither the change nor this node's catch-up makes progress (C14).
 
 A bounded read serves the applied value, if a linearizable read confirmed the copy recently enough
 (``protocol/reads/staleness.py``).
 
-A local read serves the applied value at once. If the client passes a minimum version, every kind of read waits a limited time
-for it. The wait ends early if a majority lacks that version, because every majority knows all acknowledged versions.
+A local read serves the applied value at once. If the client passes a minimum version, every kind of
+read waits a limited time for it. The wait ends early if a majority lacks that version, because
+every majority knows all acknowledged versions.
 
 A replica that is set aside serves no reads, because its data may be wrong rather than merely stale.
 """
@@ -30,17 +32,20 @@ from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
 
 RETRY = Backoff(0.05, 0.5)
-"""While a read cannot be served, the pause between its queries doubles up to a limit. After a long wait, the pause is an
-eighth of the time waited so far. One read thus sends about 13 queries in 5 seconds, and 35 in a minute."""
+"""While a read cannot be served, the pause between its queries doubles up to a limit. After a long
+wait, the pause is an eighth of the time waited so far. One read thus sends about 13 queries in 5
+seconds, and 35 in a minute."""
 
 BUDGET_PAUSE_S = 2.0
 """The pause while the retry budget is exhausted."""
 
 LATE_S = 1.0
-"""A wait that ends this late, or a query that takes this long, shows a suspended or slow process rather than silence."""
+"""A wait that ends this late, or a query that takes this long, shows a suspended or slow process
+rather than silence."""
 
 CATCH_UP_S = 60.0
-"""How long a read replica may download changes to serve a read. Forwarding the read instead would transfer the same data."""
+"""How long a read replica may download changes to serve a read.
+Forwarding the read instead would transfer the same data."""
 
 
 class Reader:
@@ -56,11 +61,14 @@ class Reader:
         self._timing = env.config.timing
 
     async def linearizable(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """Return the applied value once it includes version ``at_least`` and all changes acknowledged before this call.
+        """Return the applied value once it includes version ``at_least`` and all changes
+        acknowledged before this call.
 
         Raises:
-            ReadUnavailable: no majority answered, the version cannot be reached in time, or this replica is set aside.
-            VersionNotReached: a majority answered, and ``at_least`` is newer than any version it knows.
+            ReadUnavailable: no majority answered, the version cannot be reached in time, or this
+                replica is set aside.
+            VersionNotReached: a majority answered, and ``at_least`` is newer than any version it
+                knows.
         """
         replica.readers += 1
         try:
@@ -69,26 +77,32 @@ class Reader:
             replica.readers -= 1
 
     async def confirm(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """Perform a linearizable read, and record its time so that later bounded reads can rely on it."""
+        """Perform a linearizable read, and record its time so that later bounded reads can rely on
+        it."""
         asked_at = self._clock.instant()
         register = await self.linearizable(replica, at_least)
         replica.confirmation.renew(asked_at)
         return register
 
     def age_s(self, replica: ReplicaHost, max_age_s: float) -> float | None:
-        """Return an upper bound on the age of the applied value, or ``None`` if it may be older than ``max_age_s``."""
+        """Return an upper bound on the age of the applied value, or ``None`` if it may be older
+        than ``max_age_s``."""
         return replica.confirmation.within(max_age_s, self._clock.instant())
 
     async def local(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """Return the applied value. Peers are queried only if that value is older than ``at_least``.
+        """Return the applied value. Peers are queried only if that value is older than
+        ``at_least``.
 
         Raises:
-            ReadUnavailable: this replica is set aside, or its disk lacks objects of changes committed before startup.
+            ReadUnavailable: this replica is set aside, or its disk lacks objects of changes
+                committed before startup.
             VersionNotReached: ``at_least`` was not applied in time, or a majority does not know it.
         """
         refuse_if_set_aside(replica)
         if replica.applied < replica.applied_register.position.version:
-            raise ReadUnavailable("objects of a committed change are missing on this node and are being downloaded")
+            raise ReadUnavailable(
+                "objects of a committed change are missing on this node and are being downloaded"
+            )
         if replica.applied >= at_least:
             return replica.applied_register
         replica.readers += 1
@@ -98,7 +112,8 @@ class Reader:
             replica.readers -= 1
 
     def check(self, replica: ReplicaHost) -> None:
-        """Raise ``ReadUnavailable`` if a linearizable read would be refused without querying any peer."""
+        """Raise ``ReadUnavailable`` if a linearizable read would be refused without querying any
+        peer."""
         refuse_if_set_aside(replica)
         self._majority.check(replica.register.voters, replica.status())
 
@@ -143,7 +158,8 @@ class _Read:
         return applied
 
     async def _follow(self, changed: VotersChanged) -> None:
-        """Catch up to a handover that this node has missed, or pause so that a lagging voter can catch up (P1)."""
+        """Catch up to a handover that this node has missed, or pause so that a lagging voter can
+        catch up (P1)."""
         if changed.later is None:
             await asyncio.sleep(RETRY.first_s)
         else:
@@ -153,21 +169,28 @@ class _Read:
             raise changed
 
     def _beyond(self, wall: Barrier) -> bool:
-        """Whether the requested version is known not to exist. While a handover is in doubt, new voters may have it (P4)."""
-        return wall.applied < self._at_least and not (wall.doubtful and self._reader._nodes.from_list)
+        """Whether the requested version is known not to exist.
+        While a handover is in doubt, new voters may have it (P4)."""
+        return wall.applied < self._at_least and not (
+            wall.doubtful and self._reader._nodes.from_list
+        )
 
     def _unknown(self, wall: Barrier) -> VersionNotReached:
         return VersionNotReached(
-            f"version {self._at_least} of this repository is not known to a majority, {wall.applied} is the newest; "
-            "check the version number, or try again"
+            f"version {self._at_least} of this repository is not known to a majority, "
+            f"{wall.applied} is the newest; check the version number, or try again"
         )
 
     def _prefetch(self, wall: Barrier, answers: Mapping[NodeId, Status]) -> None:
-        """Download committed changes from the nodes that just reported them, since other nodes may be unresponsive. If a
-        change is accepted but not yet committed, the read has to wait."""
+        """Download committed changes from the nodes that just reported them, since other nodes may
+        be unresponsive. If a change is accepted but not yet committed, the read has to wait."""
         committed = wall.applied - 1 if wall.doubtful else wall.applied
-        holders = tuple(node for node, status in answers.items() if status.committed.version == committed)
-        self._replica.catch_up(committed, holders, answers[holders[0]].committed if holders else None)
+        holders = tuple(
+            node for node, status in answers.items() if status.committed.version == committed
+        )
+        self._replica.catch_up(
+            committed, holders, answers[holders[0]].committed if holders else None
+        )
 
 
 class _Linearizable(_Read):
@@ -189,7 +212,9 @@ class _Linearizable(_Read):
             wall = barrier(answers.values())
             if self._beyond(wall):
                 raise self._unknown(wall)
-            if replica.applied >= max(wall.applied, self._at_least) and wall.holds(asked, replica.applied_register.voters):
+            if replica.applied >= max(wall.applied, self._at_least) and wall.holds(
+                asked, replica.applied_register.voters
+            ):
                 return replica.applied_register
             self._prefetch(wall, answers)
             if not replica.votes and reader._catalog.keeps_read_replica(replica.repository):
@@ -197,12 +222,19 @@ class _Linearizable(_Read):
                 self._timeout_s = max(self._timeout_s, CATCH_UP_S) if behind else self._timeout_s
             working = any(status.working for status in answers.values())
             self._extend(working or self._waited_s > asked_at_s + LATE_S)
-            if wall.doubtful and not working and self._waited_s > reader._timing.of(replica.voter.record.in_doubt).prepare_s:
+            if (
+                wall.doubtful
+                and not working
+                and self._waited_s > reader._timing.of(replica.voter.record.in_doubt).prepare_s
+            ):
                 replica.settle(wall.applied - 1)
             if await self._applied(wall.applied, ask_again=wall.doubtful):
                 refuse_if_set_aside(replica)
-                # If the change was a handover, query the new voters, which may have acknowledged later changes (P4).
-                if replica.applied >= self._at_least and wall.holds(asked, replica.applied_register.voters):
+                # If the change was a handover, query the new voters, which may have acknowledged
+                # later changes (P4).
+                if replica.applied >= self._at_least and wall.holds(
+                    asked, replica.applied_register.voters
+                ):
                     return replica.applied_register
             if not self._left_s:
                 doubt = (
@@ -214,7 +246,8 @@ class _Linearizable(_Read):
 
 
 class _LocalRead(_Read):
-    """A read that waits for a given version. It needs no majority (unlike R5), and only committed changes count."""
+    """A read that waits for a given version.
+    It needs no majority (unlike R5), and only committed changes count."""
 
     async def read(self) -> Register:
         reader = self._reader
@@ -240,13 +273,21 @@ class _LocalRead(_Read):
                 return replica.applied_register
             if not self._left_s:
                 raise VersionNotReached(
-                    f"this node has version {replica.applied}, but needs {self._at_least}; try again, or ask another node"
+                    f"this node has version {replica.applied}, but needs {self._at_least}; "
+                    "try again, or ask another node"
                 )
 
 
 def refuse_if_set_aside(replica: ReplicaHost) -> None:
-    """Raise ``ReadUnavailable`` if this replica's data may be wrong, or if this node has no copy."""
-    if replica.voter.abstains and not replica.has_copy and replica.repository != ACCESS_REPOSITORY.key:
+    """Raise ``ReadUnavailable`` if this replica's data may be wrong, or if this node has no
+    copy."""
+    if (
+        replica.voter.abstains
+        and not replica.has_copy
+        and replica.repository != ACCESS_REPOSITORY.key
+    ):
         raise NotAVoter(replica.voters)
     if replica.aside:
-        raise BeingRepaired(f"this replica is set aside ({replica.aside}); another node can serve the read")
+        raise BeingRepaired(
+            f"this replica is set aside ({replica.aside}); another node can serve the read"
+        )

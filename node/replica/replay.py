@@ -1,18 +1,22 @@
-"""Replay at startup: removes unused files, then durably brings the disk in line with the journal (V6).
+"""Replay at startup: removes unused files, then durably brings the disk in line with the journal
+(V6).
 
-The journal is the source of truth, and the refs on disk are its materialised view. Changes that were applied but not synced
-when the process ended are written again, as are torn packs of a change in doubt (F4). The same code runs after a SIGKILL and
-after a power cut.
+The journal is the source of truth, and the refs on disk are its materialised view. Changes that
+were applied but not synced when the process ended are written again, as are torn packs of a change
+in doubt (F4). The same code runs after a SIGKILL and after a power cut.
 
-Only repositories that are unsynced or in doubt can have had writes in progress, so startup examines only those. The scrub
-examines the rest (``maintenance/repair/leftovers.py``). However, a node that has lost its journal examines every folder.
+Only repositories that are unsynced or in doubt can have had writes in progress, so startup examines
+only those. The scrub examines the rest (``maintenance/repair/leftovers.py``). However, a node that
+has lost its journal examines every folder.
 
-Startup continues even if a change's objects are nowhere on this disk. This happens after a crash while fetching history from
-before a deletion, since those objects are not downloaded. The repository stays unapplied and serves no linearizable reads until
-its packs are downloaded, or until the node learns of a deletion that makes them unnecessary (``applier.py``).
+Startup continues even if a change's objects are nowhere on this disk. This happens after a crash
+while fetching history from before a deletion, since those objects are not downloaded. The
+repository stays unapplied and serves no linearizable reads until its packs are downloaded, or until
+the node learns of a deletion that makes them unnecessary (``applier.py``).
 
-A damaged journal row, or a folder in place of a file, does not prevent startup either. The scrub repairs the damage once the
-node has started. Until then the repository is durably set aside, and no file that may belong to it is removed.
+A damaged journal row, or a folder in place of a file, does not prevent startup either. The scrub
+repairs the damage once the node has started. Until then the repository is durably set aside, and no
+file that may belong to it is removed.
 """
 
 from collections import Counter
@@ -36,14 +40,21 @@ log = structlog.get_logger()
 
 
 async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
-    """Replay the journal. Runs under the data directory's lock, before anything is served. Raises ``StorageError``."""
+    """Replay the journal. Runs under the data directory's lock, before anything is served.
+    Raises ``StorageError``."""
     unsynced = await journal.unsynced()
     in_doubt = await journal.in_doubt()
-    lost = journal.epochs.member_record.state is MemberState.REJOINING and not journal.epochs.unrestored
+    lost = (
+        journal.epochs.member_record.state is MemberState.REJOINING
+        and not journal.epochs.unrestored
+    )
     removed = await _remove_all_leftovers(config, journal, store) if lost else Counter[str]()
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
-        with suppress(JournalDamaged, WrongKind, PermissionDenied):  # these errors recur below, and are reported there
-            removed.update(await _remove_leftovers(store, await journal.load(repository, config.voters)))
+        # These errors recur below, and are reported there.
+        with suppress(JournalDamaged, WrongKind, PermissionDenied):
+            removed.update(
+                await _remove_leftovers(store, await journal.load(repository, config.voters))
+            )
     removed.update(await store.cleanup.remove_leftovers(await _packs_in_use(journal)))
     for repository, synced in unsynced:
         async with _aside_if_damaged(journal, repository):
@@ -55,7 +66,8 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
 
 
 def orphaned(name: str, register: Register) -> bool:
-    """Whether the folder ``name`` is unused: its repository never existed, was deleted, or is now spelled in another case."""
+    """Whether the folder ``name`` is unused: its repository never existed, was deleted, or is now
+    spelled in another case."""
     return not register.exists or register.name != name
 
 
@@ -70,20 +82,30 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
     except JournalDamaged as error:
         log.error("not replayed, the journal is damaged", repository=repository, error=str(error))
         await set_aside(journal, repository, error)
-    except PermissionDenied as error:  # the scrub returns the replica to service once its files are writable
+    except PermissionDenied as error:
+        # The scrub returns the replica to service once its files are writable.
         log.error("not replayed, permission denied", repository=repository, error=str(error))
         await set_aside(journal, repository, error)
     except WrongKind as error:
-        log.error("not replayed, the repository is damaged", repository=repository, error=str(error))
+        log.error(
+            "not replayed, the repository is damaged", repository=repository, error=str(error)
+        )
         await set_aside(journal, repository, error)
 
 
-async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
-    """Rewrite torn packs of the change in doubt. A crash can tear them, since packs may be written before the commit (F4)."""
+async def _rewrite_early_packs(
+    config: Config, journal: Journal, store: ObjectStore, repository: RepoId
+) -> None:
+    """Rewrite torn packs of the change in doubt.
+    A crash can tear them, since packs may be written before the commit (F4)."""
     loaded = await journal.load(repository, config.voters)
     change = loaded.record.in_doubt
     if change is not None and loaded.register.exists:
-        small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]
+        small = [
+            (pack, inline)
+            for pack in change.packs
+            if (inline := await journal.inline_pack(pack)) is not None
+        ]
         await store.rewrite_torn(loaded.register.name, small)
 
 
@@ -94,7 +116,8 @@ async def set_aside(journal: Journal, repository: RepoId, error: Exception | str
 
 
 async def _remove_leftovers(store: ObjectStore, loaded: Loaded) -> Counter[str]:
-    """Remove one repository's leftovers. After an unsynced deletion, these include folders whose names differ only in case."""
+    """Remove one repository's leftovers.
+    After an unsynced deletion, these include folders whose names differ only in case."""
     register = loaded.register
     removed = Counter[str]()
     if register.deleted_at_version > loaded.synced:
@@ -107,16 +130,23 @@ async def _remove_leftovers(store: ObjectStore, loaded: Loaded) -> Counter[str]:
     return removed
 
 
-async def _remove_all_leftovers(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
-    """Clean up all folders after a journal loss. Unknown folders are moved aside rather than deleted, because one of them may
-    be a repository's last copy, which is needed if an operator accepts the loss (R4)."""
+async def _remove_all_leftovers(
+    config: Config, journal: Journal, store: ObjectStore
+) -> Counter[str]:
+    """Clean up all folders after a journal loss. Unknown folders are moved aside rather than
+    deleted, because one of them may be a repository's last copy, which is needed if an operator
+    accepts the loss (R4)."""
     removed = Counter[str]()
     async with aclosing(store.cleanup.folders()) as names:
         async for name in names:
             try:
-                register = (await journal.load(RepositoryName.parse(name).key, config.voters)).register
+                register = (
+                    await journal.load(RepositoryName.parse(name).key, config.voters)
+                ).register
             except JournalDamaged as error:
-                log.error("existence unknown, the journal is damaged", repository=name, error=str(error))
+                log.error(
+                    "existence unknown, the journal is damaged", repository=name, error=str(error)
+                )
                 continue
             if orphaned(name, register):
                 await keep_aside(store, name)
@@ -127,7 +157,8 @@ async def _remove_all_leftovers(config: Config, journal: Journal, store: ObjectS
 
 
 async def _packs_in_use(journal: Journal) -> set[str] | None:
-    """Return the packs in use. If the journal is damaged, return ``None``; all staged packs then stay until the next start."""
+    """Return the packs in use.
+    If the journal is damaged, return ``None``; all staged packs then stay until the next start."""
     try:
         return await journal.packs_in_use()
     except JournalDamaged as error:
@@ -135,8 +166,11 @@ async def _packs_in_use(journal: Journal) -> set[str] | None:
         return None
 
 
-async def replay_one(config: Config, journal: Journal, store: ObjectStore, repository: RepoId, synced: int) -> bool:
-    """Durably write everything committed after version ``synced`` to disk. Return False if objects are missing."""
+async def replay_one(
+    config: Config, journal: Journal, store: ObjectStore, repository: RepoId, synced: int
+) -> bool:
+    """Durably write everything committed after version ``synced`` to disk.
+    Return False if objects are missing."""
     register = (await journal.load(repository, config.voters)).register
     if register.exists and store.obsolete_packs is not None:
         await store.obsolete_packs.drop_torn(register.name, register.packs)
@@ -144,7 +178,12 @@ async def replay_one(config: Config, journal: Journal, store: ObjectStore, repos
         await write_register(journal, store, register, synced)
     except ObjectsMissing as error:
         names = [pack.name for pack in error.packs]
-        log.error("objects are missing, not applied", repository=repository, version=error.version, packs=names)
+        log.error(
+            "objects are missing, not applied",
+            repository=repository,
+            version=error.version,
+            packs=names,
+        )
         return False
     if register.name:  # a deleted repository must be synced too
         await store.sync(register.name)

@@ -1,7 +1,9 @@
-"""Rewrites one repository's objects, refs and HEAD on disk to match the journal (V6). This is used for replay, after a failed
-sync, and after a snapshot. It needs no history, because the register lists the packs (K1).
+"""Rewrites one repository's objects, refs and HEAD on disk to match the journal (V6). This is used
+for replay, after a failed sync, and after a snapshot. It needs no history, because the register
+lists the packs (K1).
 
-The store writes new files even if the files already exist, because data that can be read back is not necessarily durable.
+The store writes new files even if the files already exist, because data that can be read back is
+not necessarily durable.
 """
 
 from collections.abc import Sequence
@@ -16,15 +18,22 @@ class ObjectsMissing(Exception):
     """Packs of a committed change are nowhere on this disk."""
 
     def __init__(self, version: int, packs: Sequence[PackRef]) -> None:
-        super().__init__(f"objects of version {version} are missing: {', '.join(pack.name for pack in packs[:5])}")
+        super().__init__(
+            f"objects of version {version} are missing: "
+            f"{', '.join(pack.name for pack in packs[:5])}"
+        )
         self.version = version
         self.packs = tuple(packs)
 
 
-async def write_register(journal: Journal, store: ObjectStore, register: Register, since: int) -> None:
-    """Write the packs that were added after version ``since``, and the refs of ``register``. The caller runs ``store.sync``.
+async def write_register(
+    journal: Journal, store: ObjectStore, register: Register, since: int
+) -> None:
+    """Write the packs that were added after version ``since``, and the refs of ``register``. The
+    caller runs ``store.sync``.
 
-    If the repository was deleted after ``since``, the folder may still hold its old packs, so all unlisted packs are removed.
+    If the repository was deleted after ``since``, the folder may still hold its old packs, so all
+    unlisted packs are removed.
 
     Raises:
         ObjectsMissing: neither packs nor refs were written.
@@ -34,7 +43,11 @@ async def write_register(journal: Journal, store: ObjectStore, register: Registe
         await store.clear(register)
     if register.exists:
         needs = register.needs(since)
-        small = [inline for pack in needs.packs if (inline := await journal.inline_pack(pack)) is not None]
+        small = [
+            inline
+            for pack in needs.packs
+            if (inline := await journal.inline_pack(pack)) is not None
+        ]
         kept = {inline.sha256 for inline in small}
         absent = [pack for pack in await store.missing(needs) if pack.sha256 not in kept]
         if absent:

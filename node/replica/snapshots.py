@@ -1,6 +1,8 @@
-"""Fetches a snapshot and its objects from a peer. Used when history would cost more to fetch, or needs deleted packs (K9).
+"""Fetches a snapshot and its objects from a peer. Used when history would cost more to fetch, or
+needs deleted packs (K9).
 
-Packs may be replaced during the fetch. The next attempt then fetches the new pack list, and reuses any packs already staged.
+Packs may be replaced during the fetch. The next attempt then fetches the new pack list, and reuses
+any packs already staged.
 """
 
 import asyncio
@@ -53,7 +55,8 @@ async def staged_snapshot(
     *,
     lossy: bool = False,
 ) -> Snapshot:
-    """Fetch and verify a newer snapshot, and stage its packs. ``catch_up.staged_history`` explains the ``lossy`` option.
+    """Fetch and verify a newer snapshot, and stage its packs. ``catch_up.staged_history`` explains
+    the ``lossy`` option.
 
     Raises:
         NoSnapshot, StorageError, Busy
@@ -73,8 +76,11 @@ async def staged_snapshot(
     raise NoSnapshot("; ".join(failures) or "no reachable peer")
 
 
-async def snapshot_pages(peers: Peers, here: Register, holder: NodeId) -> AsyncGenerator[SnapshotPage, None]:
-    """Fetch a snapshot's pages from ``holder``, without verifying them. Raises ``NoSnapshot`` or ``TransportError``."""
+async def snapshot_pages(
+    peers: Peers, here: Register, holder: NodeId
+) -> AsyncGenerator[SnapshotPage, None]:
+    """Fetch a snapshot's pages from ``holder``, without verifying them.
+    Raises ``NoSnapshot`` or ``TransportError``."""
     question = SnapshotWanted(here.repository, here.position.version)
     for following in range(1, PAGES_MAX + 1):
         page = await peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S)
@@ -90,7 +96,8 @@ async def snapshot_pages(peers: Peers, here: Register, holder: NodeId) -> AsyncG
 async def _received(
     journal: Journal, peers: Peers, here: Register, holder: NodeId
 ) -> tuple[list[SnapshotPage], IncomingList | None]:
-    """Fetches all pages. The tags of names and rights are moved from the pages to disk to save memory (N7)."""
+    """Fetches all pages.
+    The tags of names and rights are moved from the pages to disk to save memory (N7)."""
     pages: list[SnapshotPage] = []
     incoming = None
     refs = 0
@@ -120,13 +127,28 @@ async def _without_list(page: SnapshotPage, incoming: IncomingList) -> SnapshotP
 
 
 async def _proved(
-    signer: Signer, here: Register, pages: Sequence[SnapshotPage], known: Collection[Position], incoming: IncomingList | None
+    signer: Signer,
+    here: Register,
+    pages: Sequence[SnapshotPage],
+    known: Collection[Position],
+    incoming: IncomingList | None,
 ) -> Snapshot:
     def flaw(voters: VoterSet, certificate: Certificate) -> str | None:
         return certificate.flaw(voters, signer.verify_history)
 
-    work = partial(proved, here.repository, pages, flaw, frozenset(known), incoming.with_rest if incoming else RefTable)
-    snapshot = await asyncio.to_thread(work) if any(page.refs or page.files for page in pages[1:]) else work()
+    work = partial(
+        proved,
+        here.repository,
+        pages,
+        flaw,
+        frozenset(known),
+        incoming.with_rest if incoming else RefTable,
+    )
+    snapshot = (
+        await asyncio.to_thread(work)
+        if any(page.refs or page.files for page in pages[1:])
+        else work()
+    )
     if snapshot.register.position.version <= here.position.version:
         raise NoSnapshot("the peer has no newer version")
     if here.position.version and not snapshot.register.voters.may_follow(here.voters):
@@ -145,7 +167,9 @@ async def _stage(
 ) -> None:
     needs = snapshot.register.needs(here.position.version)
     try:
-        problem = await packs.stage_change(needs, holders, tuple(pack for page in pages for pack in page.packs))
+        problem = await packs.stage_change(
+            needs, holders, tuple(pack for page in pages for pack in page.packs)
+        )
         if problem and not lossy:
             raise NoSnapshot(problem)
     except BaseException:
@@ -153,6 +177,12 @@ async def _stage(
             await store.discard(needs)
         raise
     if problem:
-        log.error("rejoined without objects", repository=here.repository, version=needs.position.version, error=problem)
-        for pack in await store.missing(needs):  # one by one, so that an unavailable pack does not block the rest
+        log.error(
+            "rejoined without objects",
+            repository=here.repository,
+            version=needs.position.version,
+            error=problem,
+        )
+        # One by one, so that an unavailable pack does not block the rest.
+        for pack in await store.missing(needs):
             await packs.stage((pack,), holders)

@@ -29,14 +29,16 @@ log = structlog.get_logger()
 SYNC_DELAY_S = 1.0
 """The delay before changes are written out and synced."""
 SYNC_DELAY_SYNCS, SYNC_DELAY_S_MAX = 20, 10.0
-"""On a slow disk, the delay is as long as this many syncs, up to a limit. Most of the disk's time is then left for votes."""
+"""On a slow disk, the delay is as long as this many syncs, up to a limit.
+Most of the disk's time is then left for votes."""
 DEFERRED_DELAYS = 20
-"""A sync is deferred for at most this many delays. After 30 s, Linux writes the files back by itself. It may then forget an
-error before the sync can report it."""
+"""A sync is deferred for at most this many delays. After 30 s, Linux writes the files back by
+itself. It may then forget an error before the sync can report it."""
 DEFERRED_PACKS_MAX = 32
 DEFERRED_BYTES_MAX = 1024**2
 DEFERRED_REPOSITORIES_MAX = 64
-"""These limits bound the small packs that deferred syncs keep in the journal, and the replay after a crash."""
+"""These limits bound the small packs that deferred syncs keep in the journal, and the replay after
+a crash."""
 SYNC_RETRY = Backoff(SYNC_DELAY_S, 60.0)
 
 
@@ -118,13 +120,15 @@ class Syncer:
         self._sync_wanted = True
 
     def schedule(self) -> None:
-        """Schedule a sync, even while more changes are waiting: a long catch-up must not delay the sync until its end."""
+        """Schedule a sync, even while more changes are waiting: a long catch-up must not delay the
+        sync until its end."""
         if not self._syncing:
             self._syncing = True
             self._tasks.spawn(self._sync())
 
     async def sync_now(self, timeout_s: float) -> None:
-        """Write out and sync all changes now. Return when that is done or has been given up, or after ``timeout_s``."""
+        """Write out and sync all changes now.
+        Return when that is done or has been given up, or after ``timeout_s``."""
         if self._syncing:
             version = self._writer.applied
             self._sync_wanted = True
@@ -135,16 +139,21 @@ class Syncer:
                     await self._waiters.until(lambda: self.synced >= version or not self._syncing)
 
     def report_denied(self, error: PermissionDenied) -> None:
-        """Records an alarm that lasts until the next sync. A repair can fix permissions only on files that the node owns."""
+        """Records an alarm that lasts until the next sync.
+        A repair can fix permissions only on files that the node owns."""
         self._denied = Reason.PERMISSION_DENIED.worded(str(error))
         self._alarms.record(self._repository, self._denied)
-        self._storage.damage_signs.add(self._writer.disk_register, f"a change cannot be applied: {error}")
+        self._storage.damage_signs.add(
+            self._writer.disk_register, f"a change cannot be applied: {error}"
+        )
 
     async def _sync(self) -> None:
-        """Write out the waiting changes, sync them, then let the journal drop its copies of small packs.
+        """Write out the waiting changes, sync them, then let the journal drop its copies of small
+        packs.
 
-        A failed fsync is never simply retried, because the retry would succeed without proving anything. If the disk fails,
-        this node stops voting until it restarts and replays. If the disk was full, everything since the last sync is rewritten.
+        A failed fsync is never simply retried, because the retry would succeed without proving
+        anything. If the disk fails, this node stops voting until it restarts and replays. If the
+        disk was full, everything since the last sync is rewritten.
         """
         try:
             await self._sync_all()
@@ -154,18 +163,24 @@ class Syncer:
             self._waiters.wake()
 
     async def _wait_for_sync(self, pause_s: float) -> None:
-        """Wait until a sync is due. Meanwhile, write out the changes whose commits have reached the journal. A commit that is
-        still queued two delays later is flushed, which shows whether the disk is full."""
+        """Wait until a sync is due. Meanwhile, write out the changes whose commits have reached the
+        journal. A commit that is still queued two delays later is flushed, which shows whether the
+        disk is full."""
         deferred = self._storage.deferred_syncs
         now = asyncio.get_running_loop().time
         due_at = now() + DEFERRED_DELAYS * SYNC_DELAY_S
         earlier = deque([0, 0], maxlen=2)
         while True:
-            delay_s = max(pause_s, min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX))
+            delay_s = max(
+                pause_s,
+                min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX),
+            )
             with suppress(TimeoutError):
                 async with asyncio.timeout(delay_s):
                     await self._hurry.wait()
-            crowded = self._repository not in deferred and len(deferred) >= DEFERRED_REPOSITORIES_MAX
+            crowded = (
+                self._repository not in deferred and len(deferred) >= DEFERRED_REPOSITORIES_MAX
+            )
             troubled = self._rewrite_first or self._denied or self._writer.stuck
             if self._sync_wanted or troubled or crowded or now() >= due_at:
                 break
@@ -174,7 +189,9 @@ class Syncer:
             earlier.append(self._writer.applied)
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(due_at - delay_s):
-                    await self._waiters.until(lambda: self._writer.last_waiting is not None or self._sync_wanted)
+                    await self._waiters.until(
+                        lambda: self._writer.last_waiting is not None or self._sync_wanted
+                    )
         deferred.discard(self._repository)
         self._hurry.clear()
         self._sync_wanted = False
@@ -205,7 +222,9 @@ class Syncer:
                 await self._storage.journal.mark_synced(self._repository, version)
             except DiskFailed as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
-                self._storage.journal.fail(f"{self._writer.disk_register.name} could not be made durable: {error}")
+                self._storage.journal.fail(
+                    f"{self._writer.disk_register.name} could not be made durable: {error}"
+                )
                 return
             except ObjectsMissing as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
@@ -214,7 +233,12 @@ class Syncer:
                 return
             except Exception as error:
                 ours = not isinstance(error, NodeError | OSError)
-                log.error("sync failed", repository=self._repository, error=repr(error) if ours else str(error), exc_info=ours)
+                log.error(
+                    "sync failed",
+                    repository=self._repository,
+                    error=repr(error) if ours else str(error),
+                    exc_info=ours,
+                )
                 if isinstance(error, PermissionDenied):
                     self.report_denied(error)
                 pause_s = SYNC_RETRY.after(pause_s)

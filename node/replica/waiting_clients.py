@@ -1,7 +1,7 @@
 """The clients that wait at this node for the outcome of a request to one repository.
 
-``protocol/consensus/clients.py`` decides each client's outcome, and this module delivers it. A client whose change is committed
-can immediately read it on this node, unless the disk is slow.
+``protocol/consensus/clients.py`` decides each client's outcome, and this module delivers it. A
+client whose change is committed can immediately read it on this node, unless the disk is slow.
 """
 
 import asyncio
@@ -20,7 +20,9 @@ from node.replica.transactions.recorder import Transactions
 class WaitingClients:
     """Delivers outcomes to the clients that are waiting on one replica."""
 
-    def __init__(self, config: Config, transactions: Transactions, applier: Applier, tasks: Tasks) -> None:
+    def __init__(
+        self, config: Config, transactions: Transactions, applier: Applier, tasks: Tasks
+    ) -> None:
         self._config = config
         self._transactions = transactions
         self._tasks = tasks
@@ -49,8 +51,8 @@ class WaitingClients:
         self._waiting.pop(txn, None)
 
     def answer_when_visible(self, txn: TxnId, outcome: Outcome) -> None:
-        """Answer a client once its committed change is visible to reads. The wait has a timeout, so that a failing disk cannot
-        hold back the answer."""
+        """Answer a client once its committed change is visible to reads. The wait has a timeout, so
+        that a failing disk cannot hold back the answer."""
         if outcome.position is not None and self._applier.applied < outcome.position.version:
             self._tasks.spawn(self._answer_later(txn, outcome, outcome.position.version))
         else:
@@ -72,7 +74,8 @@ class WaitingClients:
             self._tasks.spawn(self._transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
-        """Wait for the deadline, then answer the remaining clients with ``unknown``. Their requests may have been lost."""
+        """Wait for the deadline, then answer the remaining clients with ``unknown``.
+        Their requests may have been lost."""
         txns = list(self._waiting)
         config = self._config
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
@@ -88,17 +91,26 @@ class WaitingClients:
                 answer.set_result(outcome)
 
     def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
-        """Add the last attempt's ID and base to an ``unknown`` outcome, so that any node can look up the real outcome later
-        (``settling.py``). The request will not be proposed again. If it was never proposed, every lookup reports "aborted"."""
+        """Add the last attempt's ID and base to an ``unknown`` outcome, so that any node can look
+        up the real outcome later (``settling.py``). The request will not be proposed again. If it
+        was never proposed, every lookup reports "aborted"."""
         last_try = self._transactions.last_try(submitted)
         if last_try is None:
             return outcome
         txn, version = last_try
         applied = self._applier.register
         return replace(
-            outcome, txn=txn, base=Base(applied.repository, applied.position.version if version is None else version)
+            outcome,
+            txn=txn,
+            base=Base(applied.repository, applied.position.version if version is None else version),
         )
 
     def _unknown(self, txn: TxnId, reason: str, voters: VoterSet) -> Outcome:
         told = f"{reason}; the other nodes will settle the transaction, or this one when it is back"
-        return Outcome(OutcomeKind.UNKNOWN, txn, voters.quorum(self._config.quorum), len(voters.nodes), reason=told)
+        return Outcome(
+            OutcomeKind.UNKNOWN,
+            txn,
+            voters.quorum(self._config.quorum),
+            len(voters.nodes),
+            reason=told,
+        )

@@ -1,7 +1,9 @@
-"""Decides whether this node is degraded, and which peers are in a better condition. ``routing.py`` forwards requests to those.
+"""Decides whether this node is degraded, and which peers are in a better condition. ``routing.py``
+forwards requests to those.
 
-Heartbeats carry each node's cause. A request only ever goes to a node with a less severe cause, so nodes that are equally
-degraded all keep their requests. These verdicts are hints: safety never depends on them.
+Heartbeats carry each node's cause. A request only ever goes to a node with a less severe cause, so
+nodes that are equally degraded all keep their requests. These verdicts are hints: safety never
+depends on them.
 """
 
 from collections.abc import Iterable
@@ -19,7 +21,8 @@ from node.service.slow_disk import SlowDisk
 NODE_BEHIND_S, REPLICA_BEHIND_S = 10.0, 1.0
 """A node, or one of its replicas, is behind once it has lacked a committed change for this long."""
 CATCH_UP_WRITES = 4
-"""Catching up may take this many writes longer, so that equally slow nodes do not count as behind."""
+"""Catching up may take this many writes longer, so that equally slow nodes do not count as
+behind."""
 
 
 class Cause(Enum):
@@ -40,7 +43,8 @@ _SEVERITY = {
     Cause.BUILDING_INDEX.value: 3,
     Cause.DISK_FAILED.value: 3,
 }
-"""A node at 1 serves every request, but late. At 2 it refuses pushes, and at 3 it may refuse anything."""
+"""A node at 1 serves every request, but late.
+At 2 it refuses pushes, and at 3 it may refuse anything."""
 
 
 class Rights(Protocol):
@@ -53,7 +57,14 @@ class Rights(Protocol):
 class Degradation:
     """This node's condition, compared with its peers'."""
 
-    def __init__(self, peers: Peers, disk: Disk, slow_disk: SlowDisk, rights: Rights, lag_detector: LagDetector) -> None:
+    def __init__(
+        self,
+        peers: Peers,
+        disk: Disk,
+        slow_disk: SlowDisk,
+        rights: Rights,
+        lag_detector: LagDetector,
+    ) -> None:
         self.slow_disk = slow_disk
         self._peers = peers
         self._disk = disk
@@ -74,8 +85,13 @@ class Degradation:
         return Cause.BEHIND if self._exceeds(self._lag_detector.behind_s, NODE_BEHIND_S) else None
 
     def cause_for(self, replica: ReplicaHost | None, waited_s: float = 0.0) -> Cause | None:
-        """Like ``cause``, but also considers the replica's own lag, and how long a request has already waited for it."""
-        lags = replica is not None and replica.lags and self._exceeds(max(replica.catching_up_s, waited_s), REPLICA_BEHIND_S)
+        """Like ``cause``, but also considers the replica's own lag, and how long a request has
+        already waited for it."""
+        lags = (
+            replica is not None
+            and replica.lags
+            and self._exceeds(max(replica.catching_up_s, waited_s), REPLICA_BEHIND_S)
+        )
         return self.cause or (Cause.BEHIND if lags else None)
 
     def _exceeds(self, lag_s: float, limit_s: float) -> bool:
@@ -85,36 +101,58 @@ class Degradation:
     def condition(self) -> Condition:
         """The value for ``Pong.condition``."""
         cause = self.cause
-        return Condition(cause.value if cause else "", round(self.slow_disk.delay_s, 4), self.slow_disk.is_measured)
+        return Condition(
+            cause.value if cause else "",
+            round(self.slow_disk.delay_s, 4),
+            self.slow_disk.is_measured,
+        )
 
     @property
     def problem(self) -> str:
         """Describes the cause for /health. ``Disk`` describes a full or failed disk."""
         match self.cause:
             case Cause.DISK_SLOW:
-                return f"disk slow: a write takes {self.slow_disk.delay_s:.1f} s, much longer than on another node"
+                return (
+                    f"disk slow: a write takes {self.slow_disk.delay_s:.1f} s, "
+                    "much longer than on another node"
+                )
             case Cause.BUILDING_INDEX:
                 return "this node is building its index of names and rights"
             case Cause.BEHIND:
-                return f"this node has lacked committed changes for {self._lag_detector.behind_s:.0f} s"
+                return (
+                    "this node has lacked committed changes for "
+                    f"{self._lag_detector.behind_s:.0f} s"
+                )
         return ""
 
     def severity(self, peer: NodeId) -> int:
-        """Returns a sort key. A peer that reports no condition counts as healthy, and an unknown cause as the worst."""
+        """Returns a sort key.
+        A peer that reports no condition counts as healthy, and an unknown cause as the worst."""
         pong = self._peers.pongs.get(peer)
-        return _SEVERITY.get(pong.condition.cause, max(_SEVERITY.values())) if pong and pong.condition else 0
+        return (
+            _SEVERITY.get(pong.condition.cause, max(_SEVERITY.values()))
+            if pong and pong.condition
+            else 0
+        )
 
     def better(self, cause: Cause, nodes: Iterable[NodeId]) -> list[NodeId]:
         """Returns those nodes that are alive and report a less severe cause, or none at all."""
         reporting = self._peers.conditions
-        return [node for node in nodes if node in reporting and self.severity(node) < _SEVERITY[cause.value]]
+        return [
+            node
+            for node in nodes
+            if node in reporting and self.severity(node) < _SEVERITY[cause.value]
+        ]
 
     def should_be_avoided(self, voters: Iterable[NodeId]) -> bool:
-        """Whether load balancers should avoid this node, because it is degraded and cannot forward all requests. That is so if
-        no other voter reports, or if a better one does but SSH keys cannot be looked up here. Equally degraded nodes stay,
-        and so does a node that is only slow or behind, because it can still serve every request."""
+        """Whether load balancers should avoid this node, because it is degraded and cannot forward
+        all requests. That is so if no other voter reports, or if a better one does but SSH keys
+        cannot be looked up here. Equally degraded nodes stay, and so does a node that is only slow
+        or behind, because it can still serve every request."""
         cause = self.cause
         others = self._peers.others.intersection(voters)
         if cause is None or cause in (Cause.BEHIND, Cause.DISK_SLOW) or not others:
             return False
-        return others.isdisjoint(self._peers.conditions) or (cause is Cause.BUILDING_INDEX and bool(self.better(cause, others)))
+        return others.isdisjoint(self._peers.conditions) or (
+            cause is Cause.BUILDING_INDEX and bool(self.better(cause, others))
+        )

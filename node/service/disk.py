@@ -1,4 +1,5 @@
-"""The state of this node's disk: good, short of space, or failed. It determines what the node may promise and what it reports.
+"""The state of this node's disk: good, short of space, or failed. It determines what the node may
+promise and what it reports.
 
 failed   A write or fsync of the journal, or an fsync of a file that the journal refers to, returned an I/O error. The kernel
          reports the error once and then marks the pages clean, so nothing written since the last good fsync can be trusted
@@ -22,24 +23,28 @@ from node.protocol.model.reasons import Reason
 
 MIB = 1024**2
 WATCH_S, SHORT_WATCH_S = 5.0, 1.0
-"""Free space is checked every ``WATCH_S``, or every ``SHORT_WATCH_S`` while it is low. Each write also checks it."""
+"""Free space is checked every ``WATCH_S``, or every ``SHORT_WATCH_S`` while it is low.
+Each write also checks it."""
 
 log = structlog.get_logger()
 
 
 class Disk:
-    """Reports the state of the disk. It is consulted before every vote, and never waits for the disk itself."""
+    """Reports the state of the disk.
+    It is consulted before every vote, and never waits for the disk itself."""
 
     def __init__(self, config: Config, journal: Journal, store: ObjectStore) -> None:
         self._free_bytes_min = config.free_bytes_min
         self._journal = journal
         self._store = store
         self.free_bytes: int | None = None
-        """The free disk space. The ``short`` property updates this value, and is read every few seconds."""
+        """The free disk space.
+        The ``short`` property updates this value, and is read every few seconds."""
 
     @property
     def failed(self) -> str:
-        """Why nothing can be written until the node is restarted, or "" if the disk has not failed."""
+        """Why nothing can be written until the node is restarted, or "" if the disk has not
+        failed."""
         failed = "" if self._journal.gone else self._journal.failed
         return f"disk failed: {failed}" if failed else ""
 
@@ -50,23 +55,29 @@ class Disk:
         if free >= self._free_bytes_min:
             return ""
         return Reason.DISK_FULL.worded(
-            f"disk full: {free // MIB} MiB are free, {self._free_bytes_min // MIB} MiB are needed (free_bytes_min)"
+            f"disk full: {free // MIB} MiB are free, "
+            f"{self._free_bytes_min // MIB} MiB are needed (free_bytes_min)"
         )
 
     @property
     def problem(self) -> str:
-        """Why the disk has failed or, if it has not, why it is short of space. Empty if the disk is healthy."""
+        """Why the disk has failed or, if it has not, why it is short of space.
+        Empty if the disk is healthy."""
         return self.failed or self.short
 
     def refuses(self, repository: RepoId, kind: ChangeKind) -> str:
-        """Return why a change of this kind is refused, or "". A nearly full disk still accepts labels, deletions (which free
-        space), and changes of access rights (since locking a user out must always work)."""
+        """Return why a change of this kind is refused, or "". A nearly full disk still accepts
+        labels, deletions (which free space), and changes of access rights (since locking a user out
+        must always work)."""
         return self.failed or (
-            "" if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == ACCESS_REPOSITORY.key else self.short
+            ""
+            if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == ACCESS_REPOSITORY.key
+            else self.short
         )
 
     async def watch(self) -> None:
-        """Log when the disk fails, when it runs low on space, and when it has enough space again."""
+        """Log when the disk fails, when it runs low on space, and when it has enough space
+        again."""
         told = False
         while not self.failed:
             short = self.short

@@ -1,7 +1,9 @@
-"""Decides whether this node serves a client's request or forwards it, and chooses the nodes to forward it to.
+"""Decides whether this node serves a client's request or forwards it, and chooses the nodes to
+forward it to.
 
-A node without a copy must forward. A degraded node (``degradation.py``) prefers to: it offers the request to its *stand-ins*,
-the voters in a better condition, and serves the request itself if none accepts. A request is never forwarded twice.
+A node without a copy must forward. A degraded node (``degradation.py``) prefers to: it offers the
+request to its *stand-ins*, the voters in a better condition, and serves the request itself if none
+accepts. A request is never forwarded twice.
 """
 
 import asyncio
@@ -28,20 +30,24 @@ from node.service.degradation import Cause, Degradation
 from node.service.disk import Disk
 
 TRIES = 3
-"""The number of voters tried per round. If all fail, the repository is located again and a second round follows."""
+"""The number of voters tried per round.
+If all fail, the repository is located again and a second round follows."""
 WATCH_S = 0.25
 FRESH_BEATS = 1.5
-"""A peer that has answered within this many heartbeat intervals is assumed to be reachable, and is not probed."""
+"""A peer that has answered within this many heartbeat intervals is assumed to be reachable, and is
+not probed."""
 
 SIGNATURE_S = 600
-"""How long a signature is valid, by the recipient's time. Forwarding therefore works even if the clocks disagree."""
+"""How long a signature is valid, by the recipient's time.
+Forwarding therefore works even if the clocks disagree."""
 USED_MAX = 32_768
 _FORM = Form("forwarded", 4)
 
 
 class Elsewhere(Exception):
-    """This node does not serve the repository. The front end catches this exception and forwards the whole request, so the
-    handler's work so far must be safe to repeat. It is not a ``NodeError``, since handlers turn those into refusals."""
+    """This node does not serve the repository. The front end catches this exception and forwards
+    the whole request, so the handler's work so far must be safe to repeat. It is not a
+    ``NodeError``, since handlers turn those into refusals."""
 
     def __init__(
         self,
@@ -52,9 +58,10 @@ class Elsewhere(Exception):
         stand_ins: Sequence[NodeId] = (),
         unchecked: bool = False,
     ) -> None:
-        """``read`` means that a read replica can serve the request. If ``node`` is set, only that node can serve it. If
-        ``stand_ins`` are given, only they are tried, and this node can still serve the request if they all refuse it.
-        ``unchecked`` means that this node has neither resolved the request's name nor checked its rights."""
+        """``read`` means that a read replica can serve the request. If ``node`` is set, only that
+        node can serve it. If ``stand_ins`` are given, only they are tried, and this node can still
+        serve the request if they all refuse it. ``unchecked`` means that this node has neither
+        resolved the request's name nor checked its rights."""
         super().__init__(f"this node has no copy of {repository}")
         self.read = read
         self.node = node
@@ -91,8 +98,9 @@ class NodeRouting:
         self._used = BoundedDict[str, None](USED_MAX)
 
     async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
-        """Pins the repository if this node serves it, and returns whether it did. If ``read`` is set, a read replica qualifies
-        too. The node keeps a pinned copy until ``unpin`` is called, even if a handover replaces the node."""
+        """Pins the repository if this node serves it, and returns whether it did. If ``read`` is
+        set, a read replica qualifies too. The node keeps a pinned copy until ``unpin`` is called,
+        even if a handover replaces the node."""
         serves = not self._cluster.catalog.enabled or await self._serves(repository, read)
         if serves:
             self._locator.pins[repository] += 1
@@ -105,7 +113,8 @@ class NodeRouting:
             del pins[repository]
 
     async def _serves(self, repository: RepoId, read: bool) -> bool:
-        """Whether to handle the request on this node. If no other node could serve it, it is handled (and refused) here."""
+        """Whether to handle the request on this node.
+        If no other node could serve it, it is handled (and refused) here."""
         request = current()
         forwarded = request is not None and request.via is not None
         listing = self._cluster.catalog.get(repository)
@@ -125,16 +134,23 @@ class NodeRouting:
         if self.stopping and not (request and request.pinned) and self._has_live_peer(replica):
             return False
         if read and not replica.votes and self._cluster.catalog.keeps_read_replica(repository):
-            stuck = self._disk.problem and not self._cluster.peers.silent.issuperset(replica.voters.nodes)
-            return replica.has_copy and not (replica.aside or stuck or repository in self._transfers.incoming)
+            stuck = self._disk.problem and not self._cluster.peers.silent.issuperset(
+                replica.voters.nodes
+            )
+            return replica.has_copy and not (
+                replica.aside or stuck or repository in self._transfers.incoming
+            )
         return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
 
     def _has_live_peer(self, replica: ReplicaHost) -> bool:
         return not self._cluster.peers.silent.issuperset(replica.voters.others(self._env.config.me))
 
-    def stand_ins(self, repository: RepoId, *, read: bool = False, waited_s: float = 0.0) -> list[NodeId]:
-        """Returns the nodes that would serve the repository better than this one, best first. A healthy node has none. Every
-        node has the access records. A read replica that is behind keeps its reads, as it must fetch the same data anyway."""
+    def stand_ins(
+        self, repository: RepoId, *, read: bool = False, waited_s: float = 0.0
+    ) -> list[NodeId]:
+        """Returns the nodes that would serve the repository better than this one, best first. A
+        healthy node has none. Every node has the access records. A read replica that is behind
+        keeps its reads, as it must fetch the same data anyway."""
         replica = self._replicas.peek(repository)
         catalog = self._cluster.catalog
         cause = self._degradation.cause_for(replica, waited_s)
@@ -157,11 +173,16 @@ class NodeRouting:
     def knows_rights(self) -> bool:
         """Whether this node can resolve names and check rights without waiting for its disk."""
         replica = self._replicas.peek(ACCESS_REPOSITORY.key)
-        current = self._cluster.catalog.source.known and replica is not None and not replica.may_be_outdated
+        current = (
+            self._cluster.catalog.source.known
+            and replica is not None
+            and not replica.may_be_outdated
+        )
         return current and self._degradation.cause is not Cause.BUILDING_INDEX
 
     async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
-        """Whether too few voters are reachable. Heartbeats take seconds to reveal a partition, so silent voters are probed."""
+        """Whether too few voters are reachable.
+        Heartbeats take seconds to reveal a partition, so silent voters are probed."""
         if not self._cluster.catalog.source.known:
             return True
         try:
@@ -170,8 +191,12 @@ class NodeRouting:
                 return False
             voters = replica.voters
             peers = self._cluster.peers
-            others = set(voters.others(self._env.config.me)) - (peers.suspected if write else peers.silent - peers.late)
-            if 1 + len(others) < (self._cluster.nodes.quorum(repository, voters) if write else voters.majority):
+            others = set(voters.others(self._env.config.me)) - (
+                peers.suspected if write else peers.silent - peers.late
+            )
+            if 1 + len(others) < (
+                self._cluster.nodes.quorum(repository, voters) if write else voters.majority
+            ):
                 return True
             if 1 + len(others & self._heard_lately()) < voters.majority:
                 await self._cluster.majority.answers(voters, replica.status())
@@ -184,7 +209,11 @@ class NodeRouting:
     def _heard_lately(self) -> set[NodeId]:
         fresh_s = FRESH_BEATS * self._env.config.heartbeat_s
         states = self._cluster.peers.heartbeats.states()
-        return {peer.node for peer in states if peer.last_seen_s is not None and peer.last_seen_s <= fresh_s}
+        return {
+            peer.node
+            for peer in states
+            if peer.last_seen_s is not None and peer.last_seen_s <= fresh_s
+        }
 
     def _overloaded(self, repository: RepoId) -> bool:
         try:
@@ -201,46 +230,63 @@ class NodeRouting:
         return self._locator.first(repository, replica.voters.nodes) != self._env.config.me
 
     async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
-        """Yields the nodes to try, best first. These are the voters and, for a read, the read replicas. The caller takes the
-        next node only after a failure. To avoid competing claims, all nodes send a repository's writes to the same voter.
-        Raises ``ReadUnavailable``."""
+        """Yields the nodes to try, best first. These are the voters and, for a read, the read
+        replicas. The caller takes the next node only after a failure. To avoid competing claims,
+        all nodes send a repository's writes to the same voter. Raises ``ReadUnavailable``."""
         locator = self._locator
         tried = set[NodeId]()
         for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
             tried.add(node)
             yield node
-        if repository in locator.known and (first := self._in_order(repository, write)[:1]) and first[0] not in tried:
+        if (
+            repository in locator.known
+            and (first := self._in_order(repository, write)[:1])
+            and first[0] not in tried
+        ):
             tried.update(first)
             yield first[0]
         for _ in range(2):  # the second round covers a handover that happened meanwhile
             await locator.find(repository)
-            for node in [node for node in self._in_order(repository, write) if node not in tried][:TRIES]:
+            for node in [node for node in self._in_order(repository, write) if node not in tried][
+                :TRIES
+            ]:
                 tried.add(node)
                 yield node
 
     def _in_order(self, repository: RepoId, write: bool) -> list[NodeId]:
         voters = self._locator.known.get(repository)
-        live = (self._cluster.peers.others - self._cluster.peers.silent).intersection(voters.nodes if voters else ())
+        live = (self._cluster.peers.others - self._cluster.peers.silent).intersection(
+            voters.nodes if voters else ()
+        )
         return self._best_first(repository, live, write=write)
 
-    def _best_first(self, repository: RepoId, nodes: Iterable[NodeId], *, write: bool) -> list[NodeId]:
+    def _best_first(
+        self, repository: RepoId, nodes: Iterable[NodeId], *, write: bool
+    ) -> list[NodeId]:
         ranked = self._locator.ranked(repository, nodes)
-        return sorted(ranked if write else sorted(ranked, key=self._distance), key=self._degradation.severity)
+        return sorted(
+            ranked if write else sorted(ranked, key=self._distance), key=self._degradation.severity
+        )
 
     def _nearby_read_replicas(self, repository: RepoId) -> list[NodeId]:
-        """Returns the live read replicas that are closer to this node than the repository's home region is, closest first."""
+        """Returns the live read replicas that are closer to this node than the repository's home
+        region is, closest first."""
         catalog = self._cluster.catalog
         peers = self._cluster.peers
         live = peers.others - peers.silent
         readers = live.intersection(catalog.read_replicas(repository))
         if not readers:
             return []
-        home = min(map(self._distance, live.intersection(catalog.wanted(repository))), default=(math.inf, True))
+        home = min(
+            map(self._distance, live.intersection(catalog.wanted(repository))),
+            default=(math.inf, True),
+        )
         ranked = self._locator.ranked(repository, readers)
         return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
 
     def _distance(self, node: NodeId) -> tuple[float, bool]:
-        """Returns a sort key. Nodes in this region rank by zone, not latency: an unstable order would defeat their caches."""
+        """Returns a sort key. Nodes in this region rank by zone, not latency: an unstable order
+        would defeat their caches."""
         nodes = self._cluster.nodes
         if nodes.region_of(node) != nodes.region:
             return self._cluster.peers.heartbeats.round_trip_s(node), True
@@ -261,7 +307,8 @@ class NodeRouting:
         return self._cluster.nodes.records[node].url
 
     def sign(self, to: NodeId, content: bytes) -> tuple[str, TxnId]:
-        """Returns a single-use signature for the recipient node, and the new transaction ID covered by the signature."""
+        """Returns a single-use signature for the recipient node, and the new transaction ID covered
+        by the signature."""
         txn = as_forwarded(self._env.entropy.txn_id())
         me = self._env.config.me
         cluster = self._env.config.cluster
@@ -270,10 +317,15 @@ class NodeRouting:
         return _FORM.seal(words, cluster, me, ends_s, self._env.signer.sign), txn
 
     def verify(self, signature: str, content: bytes) -> tuple[NodeId, TxnId] | None:
-        """Returns the signer and the transaction ID, or ``None`` for a forged, expired, reused or misdirected signature."""
+        """Returns the signer and the transaction ID, or ``None`` for a forged, expired, reused or
+        misdirected signature."""
         config = self._env.config
-        match _FORM.open(signature, config.cluster, self._env.clock.wall_ms(), self._env.signer.verify):
-            case [[sender, config.me, txn, digest], _] if digest == sha256(content).hexdigest() and txn not in self._used:
+        match _FORM.open(
+            signature, config.cluster, self._env.clock.wall_ms(), self._env.signer.verify
+        ):
+            case [[sender, config.me, txn, digest], _] if (
+                digest == sha256(content).hexdigest() and txn not in self._used
+            ):
                 self._used[txn] = None
                 return NodeId(sender), TxnId(txn)
         return None
@@ -281,15 +333,18 @@ class NodeRouting:
 
 @dataclass(slots=True)
 class RoutedRequest:
-    """The routing state of one client request. Inside its ``with`` block, ``current`` returns it."""
+    """The routing state of one client request.
+    Inside its ``with`` block, ``current`` returns it."""
 
     routing: NodeRouting
     via: NodeId | None = None
     """The node that forwarded the request."""
     failure: Exception | None = None
-    """The error from forwarding. The handler is rerun with this error, so that it can report the error in its own format."""
+    """The error from forwarding.
+    The handler is rerun with this error, so that it can report the error in its own format."""
     repository: RepoId | None = None
-    """The repository that a forwarded request is for. The forwarding node has already chosen its home or an outpost."""
+    """The repository that a forwarded request is for.
+    The forwarding node has already chosen its home or an outpost."""
     unchecked: bool = False
     """Whether the forwarding node has left it to this node to resolve the name."""
     stays: bool = False
@@ -303,7 +358,8 @@ class RoutedRequest:
     pinned: set[tuple[RepoId, bool]] = field(default_factory=set)
     """The pinned repositories, each with a flag that says whether it was pinned only for a read."""
     ended: bool = False
-    """Whether the request is over. Tasks and connections that outlive the request still see this object in their context."""
+    """Whether the request is over.
+    Tasks and connections that outlive the request still see this object in their context."""
 
     @property
     def resolves_name(self) -> bool:
@@ -311,12 +367,17 @@ class RoutedRequest:
         return self.via is None or self.unchecked
 
     def to_stand_in(self, waited_s: float = 0.0) -> Elsewhere | None:
-        """Returns where to forward the request if this node is degraded, unless the request already uses several copies."""
+        """Returns where to forward the request if this node is degraded, unless the request already
+        uses several copies."""
         if not self.movable or len(self.pinned) > 1:
             return None
         repository, read = next(iter(self.pinned), (ACCESS_REPOSITORY.key, True))
         stand_ins = self.routing.stand_ins(repository, read=read, waited_s=waited_s)
-        return Elsewhere(repository, read=read, stand_ins=stand_ins, unchecked=not self.pinned) if stand_ins else None
+        return (
+            Elsewhere(repository, read=read, stand_ins=stand_ins, unchecked=not self.pinned)
+            if stand_ins
+            else None
+        )
 
     def __enter__(self) -> Self:
         _current.set(self)
@@ -337,10 +398,15 @@ def current() -> RoutedRequest | None:
 
 
 async def require_local(repository: RepoId, *, read: bool = False) -> None:
-    """Raises ``Elsewhere`` unless this node serves the repository. Call it only after checking the client's rights:
-    forwarding reveals that the repository exists. Does nothing outside a client request."""
+    """Raises ``Elsewhere`` unless this node serves the repository. Call it only after checking the
+    client's rights: forwarding reveals that the repository exists. Does nothing outside a client
+    request."""
     request = current()
-    if request is None or (repository, False) in request.pinned or (repository, read) in request.pinned:
+    if (
+        request is None
+        or (repository, False) in request.pinned
+        or (repository, read) in request.pinned
+    ):
         return
     if request.failure is not None:
         raise request.failure
@@ -355,9 +421,10 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def allow_stand_in(*, for_repository: bool = True) -> None:
-    """Declares that the request is not about this particular node, so that a degraded node may forward it. Call it before
-    checking the client's rights. Raises ``Elsewhere`` at once if any node can serve the request, or if the check would be slow
-    or impossible here. The stand-in then checks the rights. Otherwise ``require_local`` raises it, and names only voters."""
+    """Declares that the request is not about this particular node, so that a degraded node may
+    forward it. Call it before checking the client's rights. Raises ``Elsewhere`` at once if any
+    node can serve the request, or if the check would be slow or impossible here. The stand-in then
+    checks the rights. Otherwise ``require_local`` raises it, and names only voters."""
     request = current()
     if request is None or request.stays or request.via is not None or request.failure is not None:
         return
@@ -369,14 +436,21 @@ def allow_stand_in(*, for_repository: bool = True) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """Raises ``Elsewhere`` unless this node is the first live voter. For single-node jobs. Call ``require_local`` first."""
+    """Raises ``Elsewhere`` unless this node is the first live voter. For single-node jobs.
+    Call ``require_local`` first."""
     request = current()
-    if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
+    if (
+        request is not None
+        and request.via is None
+        and request.failure is None
+        and request.routing.defers(repository)
+    ):
         raise Elsewhere(repository)
 
 
 def require_node(repository: RepoId, node: NodeId) -> None:
-    """Raises ``Elsewhere`` to forward a request that only ``node`` can serve. Check the client's rights first."""
+    """Raises ``Elsewhere`` to forward a request that only ``node`` can serve.
+    Check the client's rights first."""
     request = current()
     if request is not None and request.via is None:
         raise request.failure or Elsewhere(repository, read=True, node=node)

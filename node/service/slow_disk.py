@@ -1,11 +1,13 @@
-"""Notices that this node's disk is much slower than a peer's. If all disks are equally slow, none of them counts as slow.
+"""Notices that this node's disk is much slower than a peer's. If all disks are equally slow, none
+of them counts as slow.
 
-Heartbeats carry each node's write delay. That of an idle node is old, so a comparison only raises a suspicion. This node then
-measures its own delay again, and asks its peers to measure theirs. The disk is slow once a peer's new measurement confirms the
-comparison. From then on the node keeps measuring, because it must notice its recovery in an idle cluster too.
+Heartbeats carry each node's write delay. That of an idle node is old, so a comparison only raises a
+suspicion. This node then measures its own delay again, and asks its peers to measure theirs. The
+disk is slow once a peer's new measurement confirms the comparison. From then on the node keeps
+measuring, because it must notice its recovery in an idle cluster too.
 
-One faster peer is enough. If two of three disks are slow, a push needs one slow vote in any case. But through the fast node it
-waits for nothing else, and a read there waits for no slow disk at all.
+One faster peer is enough. If two of three disks are slow, a push needs one slow vote in any case.
+But through the fast node it waits for nothing else, and a read there waits for no slow disk at all.
 """
 
 import asyncio
@@ -23,24 +25,28 @@ from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 
 SLOW_S, SLOW_FACTOR = 0.5, 4
-"""A disk is slow if a write takes at least ``SLOW_S``, and ``SLOW_FACTOR`` times as long as on a peer."""
+"""A disk is slow if a write takes at least ``SLOW_S``, and ``SLOW_FACTOR`` times as long as on a
+peer."""
 RECOVERY_S = 3.0
 """A slow disk has recovered once it has stayed below half of that limit for this long."""
 WATCH_S = 0.1
 STALL_S, STALL_POLL_S, STALL_WAIT_S = 0.02, 0.01, 1.5
-"""A running sync may be the start of a stall once it is ``STALL_S`` old. A new write waits up to ``STALL_WAIT_S`` for it."""
+"""A running sync may be the start of a stall once it is ``STALL_S`` old.
+A new write waits up to ``STALL_WAIT_S`` for it."""
 HURRY_S, HURRIED_PEERS = 2.0, 2
 """For this long after a suspicion has arisen, the fastest peers get extra heartbeats."""
 FRESH_S = 1.5
 """A measurement counts as new for this long after it began."""
 PAUSE_FACTOR, PAUSE_S_MAX = 4, 10.0
-"""The pause after a measurement is a multiple of its duration, so that measurements rarely delay a vote."""
+"""The pause after a measurement is a multiple of its duration, so that measurements rarely delay a
+vote."""
 
 log = structlog.get_logger()
 
 
 class SlowDisk:
-    """Compares this node's write delay with its peers'. While writes are fast, it has no timer and writes nothing."""
+    """Compares this node's write delay with its peers'. While writes are fast, it has no timer and
+    writes nothing."""
 
     def __init__(self, clock: Clock, journal: Journal, peers: Peers, tasks: Tasks) -> None:
         self._clock = clock
@@ -71,11 +77,16 @@ class SlowDisk:
         return self._clock.now() - self._measured_at <= FRESH_S
 
     async def wait_while_stalled(self) -> None:
-        """Waits until an unusually long sync has ended, or the disk is known to be slow. A write would wait for that sync in
-        any case, and can no longer be forwarded once it has begun."""
+        """Waits until an unusually long sync has ended, or the disk is known to be slow. A write
+        would wait for that sync in any case, and can no longer be forwarded once it has begun."""
         give_up_at = self._clock.now() + STALL_WAIT_S
         before_s = 0.0
-        while self.delay_s > before_s and self._faster_peers(STALL_S) and not self.slow and self._clock.now() < give_up_at:
+        while (
+            self.delay_s > before_s
+            and self._faster_peers(STALL_S)
+            and not self.slow
+            and self._clock.now() < give_up_at
+        ):
             before_s = self.delay_s
             await asyncio.sleep(STALL_POLL_S)
 
@@ -130,16 +141,26 @@ class SlowDisk:
                 slow_at = self._clock.now()
                 self._measure()
 
-    def _faster_peers(self, at_least_s: float = SLOW_S, factor: float = SLOW_FACTOR) -> list[NodeId]:
-        """Returns the live peers that write ``factor`` times as fast, fastest first, if a write takes ``at_least_s`` here."""
+    def _faster_peers(
+        self, at_least_s: float = SLOW_S, factor: float = SLOW_FACTOR
+    ) -> list[NodeId]:
+        """Returns the live peers that write ``factor`` times as fast, fastest first, if a write
+        takes ``at_least_s`` here."""
         own_s = self.delay_s
         if own_s < at_least_s or self._journal.failed:
             return []
-        delays_s = {peer: condition.write_delay_s for peer, condition in self._peers.conditions.items()}
-        return sorted((peer for peer in delays_s if own_s >= factor * delays_s[peer]), key=delays_s.__getitem__)
+        delays_s = {
+            peer: condition.write_delay_s for peer, condition in self._peers.conditions.items()
+        }
+        return sorted(
+            (peer for peer in delays_s if own_s >= factor * delays_s[peer]),
+            key=delays_s.__getitem__,
+        )
 
     def _measure(self) -> None:
-        if (self._measuring is None or self._measuring.done()) and self._clock.now() >= self._measure_at:
+        if (
+            self._measuring is None or self._measuring.done()
+        ) and self._clock.now() >= self._measure_at:
             self._measuring = self._tasks.spawn(self._take_measurement())
 
     async def _take_measurement(self) -> None:
@@ -147,5 +168,8 @@ class SlowDisk:
         pause_s = PAUSE_S_MAX
         with suppress(StorageError):  # a full or failed disk is reported as such
             await self._journal.measure_write_delay()
-            self._measured_at, pause_s = began_at, min(pause_s, PAUSE_FACTOR * (self._clock.now() - began_at))
+            self._measured_at, pause_s = (
+                began_at,
+                min(pause_s, PAUSE_FACTOR * (self._clock.now() - began_at)),
+            )
         self._measure_at = self._clock.now() + pause_s

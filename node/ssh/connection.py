@@ -1,7 +1,9 @@
-"""Serves one client's connection in its own process: key exchange, authentication, and a relay for each command.
+"""Serves one client's connection in its own process: key exchange, authentication, and a relay for
+each command.
 
-The node decides which keys are known, and executes the commands. There is no shell, terminal, SFTP or forwarding.
-Flow control and S1 rely on the internals of asyncssh, so run ``tests/integration/api/ssh`` before upgrading it.
+The node decides which keys are known, and executes the commands. There is no shell, terminal, SFTP
+or forwarding. Flow control and S1 rely on the internals of asyncssh, so run
+``tests/integration/api/ssh`` before upgrading it.
 """
 
 import asyncio
@@ -31,9 +33,16 @@ KEY_EXCHANGES = (
     "ecdh-sha2-nistp521",
 )
 """Finite-field Diffie-Hellman is omitted because each attempt is expensive for the server."""
-CIPHERS = ("aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes192-ctr", "aes256-ctr")
+CIPHERS = (
+    "aes128-gcm@openssh.com",
+    "aes256-gcm@openssh.com",
+    "aes128-ctr",
+    "aes192-ctr",
+    "aes256-ctr",
+)
 MACS = ("hmac-sha2-256", "hmac-sha2-512")
-"""ChaCha20-Poly1305 and encrypt-then-MAC are omitted, to protect unpatched clients from Terrapin (S11)."""
+"""ChaCha20-Poly1305 and encrypt-then-MAC are omitted, to protect unpatched clients from Terrapin
+(S11)."""
 SIGNATURES = (
     "ssh-ed25519",
     "ecdsa-sha2-nistp256",
@@ -48,11 +57,14 @@ SIGNATURES = (
 
 KEEPALIVE_S = 30
 WINDOW_BYTES = 1024**2
-"""How many unacknowledged bytes a client may send per command. The process buffers up to four times this amount."""
+"""How many unacknowledged bytes a client may send per command.
+The process buffers up to four times this amount."""
 UNSENT_BYTES_MAX = 256 * 1024
-"""Limits unsent data in the kernel's buffer. Otherwise a slow client would seem idle for a minute while draining megabytes."""
+"""Limits unsent data in the kernel's buffer.
+Otherwise a slow client would seem idle for a minute while draining megabytes."""
 LINGER_S = 2.0
-"""How long the connection stays open after the node has stopped, so that its last output can reach the client."""
+"""How long the connection stays open after the node has stopped, so that its last output can reach
+the client."""
 
 
 def options_of(host_keys: Sequence[str]) -> Options:
@@ -85,22 +97,30 @@ def options_of(host_keys: Sequence[str]) -> Options:
 
 
 async def serve(options: Options, client: socket.socket, line: socket.socket) -> None:
-    """Serves the connection until the client or the node disconnects. Modifies this process's copy of ``options``."""
+    """Serves the connection until the client or the node disconnects.
+    Modifies this process's copy of ``options``."""
     loop = asyncio.get_running_loop()
     server = Server(line)
-    loop.set_exception_handler(lambda _, context: server.broke(context.get("exception") or context["message"]))
+    loop.set_exception_handler(
+        lambda _, context: server.broke(context.get("exception") or context["message"])
+    )
     client.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
     options.protocol_factory = lambda: server
-    transport, _ = await loop.connect_accepted_socket(partial(_Connection, loop, options, server.has_room), client)
+    transport, _ = await loop.connect_accepted_socket(
+        partial(_Connection, loop, options, server.has_room), client
+    )
     loop.add_reader(line, server.receive)
     await server.ended.wait()
     transport.close()
 
 
 class _Connection(asyncssh.SSHServerConnection):
-    """Adds back-pressure. asyncssh alone keeps writing to a full socket, up to the client's window size (2 GB for PuTTY)."""
+    """Adds back-pressure. asyncssh alone keeps writing to a full socket, up to the client's window
+    size (2 GB for PuTTY)."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, options: Options, has_room: asyncio.Event) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, options: Options, has_room: asyncio.Event
+    ) -> None:
         super().__init__(loop, options)
         self._has_room = has_room
 
@@ -111,7 +131,8 @@ class _Connection(asyncssh.SSHServerConnection):
         self._has_room.set()
 
     async def reload_config(self) -> None:
-        """Does nothing, since no setting depends on the user name. The base method would start a thread to reload settings."""
+        """Does nothing, since no setting depends on the user name.
+        The base method would start a thread to reload settings."""
 
 
 class Server(asyncssh.SSHServer):
@@ -145,7 +166,8 @@ class Server(asyncssh.SSHServer):
         return True
 
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
-        """Wraps ``key.verify`` to record which key really signed, since asyncssh also calls this without a signature (S1)."""
+        """Wraps ``key.verify`` to record which key really signed, since asyncssh also calls this
+        without a signature (S1)."""
         fingerprint = fingerprint_of(key.public_data)
         verify = key.verify
 
@@ -172,7 +194,9 @@ class Server(asyncssh.SSHServer):
     # ------------------------------------------------------------ after signing in
 
     def session_requested(self) -> asyncssh.SSHServerProcess[bytes] | bool:
-        return self._signed_in and asyncssh.SSHServerProcess(partial(relay, self._line, self.has_room), None, 0, False)
+        return self._signed_in and asyncssh.SSHServerProcess(
+            partial(relay, self._line, self.has_room), None, 0, False
+        )
 
     def receive(self) -> None:
         loop = asyncio.get_running_loop()
@@ -184,7 +208,11 @@ class Server(asyncssh.SSHServer):
                 self._leave(reason)
             case _:
                 loop.remove_reader(self._line)
-                loop.call_later(LINGER_S if self._signed_in else 0, self._leave, "this node has stopped: try again")
+                loop.call_later(
+                    LINGER_S if self._signed_in else 0,
+                    self._leave,
+                    "this node has stopped: try again",
+                )
 
     def _leave(self, reason: str) -> None:
         with suppress(asyncssh.Error):

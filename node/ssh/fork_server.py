@@ -1,6 +1,8 @@
-"""Manages the fork server, a process that starts with the first connection and exits after an idle period.
+"""Manages the fork server, a process that starts with the first connection and exits after an idle
+period.
 
-No process has to be killed. Each one exits when its socket to the node closes, which also happens when the node dies.
+No process has to be killed. Each one exits when its socket to the node closes, which also happens
+when the node dies.
 """
 
 import asyncio
@@ -15,7 +17,8 @@ from node.common.tasks import Tasks
 from node.ssh import ipc
 
 ENVIRONMENT = {"HOME": "/nonexistent"}
-"""The fork server's entire environment. ``HOME`` is set because asyncssh needs it, and a container's user may have no home."""
+"""The fork server's entire environment.
+``HOME`` is set because asyncssh needs it, and a container's user may have no home."""
 IDLE_S = 600.0
 STARTED_S = 10.0
 """A process that has run this long counts as successfully started."""
@@ -28,16 +31,19 @@ class ForkServer:
 
     def __init__(self) -> None:
         self.problem = ""
-        """The reason why the fork server cannot start, or an empty string if there is none. Shown by /health."""
+        """The reason why the fork server cannot start, or an empty string if there is none.
+        Shown by /health."""
         self._line: socket.socket | None = None
         self._idle: asyncio.TimerHandle | None = None
         self._processes = Tasks()
 
     def fork(self, client: socket.socket, host_keys: Sequence[str]) -> socket.socket:
-        """Forks a process for the connection, and returns a socket to that process. The caller closes both sockets.
+        """Forks a process for the connection, and returns a socket to that process. The caller
+        closes both sockets.
 
         Raises:
-            OSError: no file descriptors are left, or hundreds of connections are already waiting for a process.
+            OSError: no file descriptors are left, or hundreds of connections are already waiting
+                for a process.
         """
         line = self._line or self._start(host_keys)
         if self._idle is not None:
@@ -54,7 +60,8 @@ class ForkServer:
         return ours
 
     def retire(self) -> None:
-        """Lets the fork server exit. Open connections continue, and the next connection starts a new fork server."""
+        """Lets the fork server exit.
+        Open connections continue, and the next connection starts a new fork server."""
         if self._line is not None:
             self._line.close()
         if self._idle is not None:
@@ -84,7 +91,11 @@ class ForkServer:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(STARTED_S):
                         await process.wait()
-                self.problem = "the SSH process does not start: see this node's log" if (process.returncode or 0) > 0 else ""
+                self.problem = (
+                    "the SSH process does not start: see this node's log"
+                    if (process.returncode or 0) > 0
+                    else ""
+                )
                 code = await process.wait()
                 if code:
                     log.error("ssh process ended", reason=f"exit code {code}")

@@ -1,4 +1,5 @@
-"""The messages between a connection's process and the node. Each message is one packet on a private socket pair."""
+"""The messages between a connection's process and the node.
+Each message is one packet on a private socket pair."""
 
 import socket
 from collections.abc import Sequence
@@ -10,7 +11,8 @@ TEXT_MAX = 1000
 """The maximum length, in characters, of any text that is sent to or received from a client."""
 
 SIGN_IN_S = 120
-"""The login timeout, as in sshd. The user may need this time to verify the host key and type a passphrase."""
+"""The login timeout, as in sshd.
+The user may need this time to verify the host key and type a passphrase."""
 KEYS_MAX = 20
 """How many keys a client may offer. An SSH agent may hold a dozen keys."""
 COMMANDS_MAX = 10
@@ -18,7 +20,8 @@ COMMANDS_MAX = 10
 
 
 class Offered(msgspec.Struct, frozen=True, tag=True):
-    """The client has offered a public key, but has not proved that it owns the key. The node replies with ``Known``."""
+    """The client has offered a public key, but has not proved that it owns the key.
+    The node replies with ``Known``."""
 
     fingerprint: str
 
@@ -36,12 +39,13 @@ class Proved(msgspec.Struct, frozen=True, tag=True):
 
 
 class Command(msgspec.Struct, frozen=True, tag=True):
-    """A command to run, sent with two sockets. The first socket carries the command's input and output. The second returns the
-    ``Exit`` message, and closes when the client disconnects."""
+    """A command to run, sent with two sockets. The first socket carries the command's input and
+    output. The second returns the ``Exit`` message, and closes when the client disconnects."""
 
     line: str
     protocol: str
-    """The value of ``GIT_PROTOCOL``, the only variable of the client's environment that reaches the node (S4)."""
+    """The value of ``GIT_PROTOCOL``, the only variable of the client's environment that reaches the
+    node (S4)."""
 
 
 class Exit(msgspec.Struct, frozen=True, tag=True):
@@ -73,14 +77,17 @@ def pair() -> tuple[socket.socket, socket.socket]:
 def send(line: socket.socket, message: Packet, sockets: Sequence[socket.socket] = ()) -> bool:
     """Sends a message. Returns false if the other side has closed its socket or is not reading."""
     try:
-        socket.send_fds(line, [msgspec.msgpack.encode(message)], [each.fileno() for each in sockets])
+        socket.send_fds(
+            line, [msgspec.msgpack.encode(message)], [each.fileno() for each in sockets]
+        )
     except OSError:
         return False
     return True
 
 
 def receive(line: socket.socket) -> tuple[Packet | None, list[socket.socket]]:
-    """Receives a message, or ``None`` if the other side has closed its socket. Raises ``BlockingIOError``."""
+    """Receives a message, or ``None`` if the other side has closed its socket.
+    Raises ``BlockingIOError``."""
     try:
         packet, descriptors, _, _ = socket.recv_fds(line, BYTES_MAX, 2)
     except ConnectionResetError:

@@ -1,7 +1,8 @@
 """The fork server: it loads asyncssh once and forks a child for each connection, as sshd does.
 
-Its stdin is a socket. The first packet carries the host keys. Each later packet carries one socket to a client and one to the
-node. An abusive client can slow down, exhaust or crash only the child that serves it.
+Its stdin is a socket. The first packet carries the host keys. Each later packet carries one socket
+to a client and one to the node. An abusive client can slow down, exhaust or crash only the child
+that serves it.
 """
 
 import asyncio
@@ -44,14 +45,17 @@ def main() -> None:
 
 
 def _fork() -> bool:
-    """Forks, and returns true in the child. If the fork fails for lack of resources, only this connection is closed."""
+    """Forks, and returns true in the child.
+    If the fork fails for lack of resources, only this connection is closed."""
     try:
         return os.fork() == 0
     except (BlockingIOError, MemoryError):
         return False
 
 
-def _child(options: Options, memory_bytes: int, client: socket.socket, line: socket.socket) -> NoReturn:
+def _child(
+    options: Options, memory_bytes: int, client: socket.socket, line: socket.socket
+) -> NoReturn:
     try:
         resource.setrlimit(resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

@@ -1,4 +1,5 @@
-"""Relays one command's bytes between the client and the node, with back-pressure in both directions."""
+"""Relays one command's bytes between the client and the node, with back-pressure in both
+directions."""
 
 import asyncio
 import socket
@@ -11,35 +12,54 @@ from node.ssh.ipc import TEXT_MAX, Command, Exit
 
 READ_BYTES = 256 * 1024
 ALL_BYTES = 2**30
-"""A read of this size drains the buffer. That matters because asyncssh lets the client send a full window after any read."""
+"""A read of this size drains the buffer.
+That matters because asyncssh lets the client send a full window after any read."""
 
-NODE_GONE = Exit(1, "ERROR: this node has ended the command, or has stopped: a push may or may not have been committed")
+NODE_GONE = Exit(
+    1,
+    "ERROR: this node has ended the command, or has stopped: "
+    "a push may or may not have been committed",
+)
 
 Process = asyncssh.SSHServerProcess[bytes]
 
 
 async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) -> None:
-    """Relays one command until it ends. ``has_room`` is set while the client's connection can accept more data."""
+    """Relays one command until it ends.
+    ``has_room`` is set while the client's connection can accept more data."""
     data, their_data = socket.socketpair()
     exits, their_exits = ipc.pair()
     with data, exits:
         with their_data, their_exits:
-            protocol = process.channel.get_environment_bytes().get(b"GIT_PROTOCOL", b"").decode("latin-1")
-            command = Command((process.command or process.subsystem or "")[:TEXT_MAX], protocol[:TEXT_MAX])
+            protocol = (
+                process.channel.get_environment_bytes().get(b"GIT_PROTOCOL", b"").decode("latin-1")
+            )
+            command = Command(
+                (process.command or process.subsystem or "")[:TEXT_MAX], protocol[:TEXT_MAX]
+            )
             ipc.send(line, command, (their_data, their_exits))
         data.setblocking(False)
         exits.setblocking(False)
         up, down, closed = map(
-            asyncio.create_task, (_up(process, data), _down(process, data, exits, has_room), process.wait_closed())
+            asyncio.create_task,
+            (_up(process, data), _down(process, data, exits, has_room), process.wait_closed()),
         )
         await asyncio.wait((down, closed), return_when=asyncio.FIRST_COMPLETED)
         process.close()
-        await closed  # until the client has received all output, the node counts the command as running
+        # Until the client has received all output, the node counts the command as running.
+        await closed
         for task in (up, down):
             task.cancel()
         for task in (up, down):
-            # Either side may disconnect at any moment. A signal from the client is treated as the end of its input.
-            with suppress(asyncio.CancelledError, OSError, asyncssh.Error, asyncssh.SignalReceived, asyncssh.BreakReceived):
+            # Either side may disconnect at any moment. A signal from the client is treated as the
+            # end of its input.
+            with suppress(
+                asyncio.CancelledError,
+                OSError,
+                asyncssh.Error,
+                asyncssh.SignalReceived,
+                asyncssh.BreakReceived,
+            ):
                 await task
 
 
@@ -47,20 +67,25 @@ async def _up(process: Process, data: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     try:
         while piece := await process.stdin.read(ALL_BYTES):
-            with suppress(ConnectionError):  # the node refused the command, but the client may send the rest of its input
+            # The node refused the command, but the client may send the rest of its input.
+            with suppress(ConnectionError):
                 await loop.sock_sendall(data, piece)
     finally:
         data.shutdown(socket.SHUT_WR)
 
 
-async def _down(process: Process, data: socket.socket, exits: socket.socket, has_room: asyncio.Event) -> None:
+async def _down(
+    process: Process, data: socket.socket, exits: socket.socket, has_room: asyncio.Event
+) -> None:
     loop = asyncio.get_running_loop()
-    with suppress(ConnectionResetError):  # no output is lost: a reset only means that the node left some input unread
+    # No output is lost: a reset only means that the node left some input unread.
+    with suppress(ConnectionResetError):
         while piece := await loop.sock_recv(data, READ_BYTES):
             process.stdout.write(piece)
             await process.stdout.drain()
             await has_room.wait()
-            await asyncio.sleep(0)  # yield to the loop, since the calls above never block if both sides are fast
+            # Yield to the loop, since the calls above never block if both sides are fast.
+            await asyncio.sleep(0)
     said = ipc.read(await loop.sock_recv(exits, ipc.BYTES_MAX))
     ended = said if isinstance(said, Exit) else NODE_GONE
     if ended.errors:

@@ -1,1 +1,2 @@
-"""On-disk storage: the journal, and repositories in git's format. Neither package imports the other."""
+"""On-disk storage: the journal, and repositories in git's format.
+Neither package imports the other."""

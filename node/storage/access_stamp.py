@@ -1,6 +1,8 @@
-"""Stores the time at which a majority last confirmed the access rights, in case the node restarts during a partition.
+"""Stores the time at which a majority last confirmed the access rights, in case the node restarts
+during a partition.
 
-Nothing is synced. If the file is stale, torn or missing, the node merely starts refusing clients sooner.
+Nothing is synced. If the file is stale, torn or missing, the node merely starts refusing clients
+sooner.
 """
 
 import asyncio
@@ -29,4 +31,6 @@ class AccessStampFile:
 
     async def save(self, stamp: Stamp) -> None:
         with suppress(OSError):
-            await asyncio.to_thread(rewrite_all, self._path, self._path.with_suffix(".tmp"), msgspec.json.encode(stamp))
+            await asyncio.to_thread(
+                rewrite_all, self._path, self._path.with_suffix(".tmp"), msgspec.json.encode(stamp)
+            )

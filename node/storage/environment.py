@@ -1,7 +1,8 @@
 """What a node needs from its machine: Linux, Python, SQLite and git.
 
-A node checks these requirements before it opens its data directory, because a missing feature would later look like damage: an
-old SQLite reports an intact journal as malformed. ``gitquorum up`` and ``gitquorum doctor`` run the same checks.
+A node checks these requirements before it opens its data directory, because a missing feature would
+later look like damage: an old SQLite reports an intact journal as malformed. ``gitquorum up`` and
+``gitquorum doctor`` run the same checks.
 """
 
 import platform
@@ -39,7 +40,11 @@ def requirements() -> list[Requirement]:
 def _system() -> Requirement:
     found = f"{platform.system()} {platform.release()}"
     if platform.system() != "Linux":
-        return Requirement("system", f"a node needs Linux, and this is {found}", "use containers: gitquorum init --compose")
+        return Requirement(
+            "system",
+            f"a node needs Linux, and this is {found}",
+            "use containers: gitquorum init --compose",
+        )
     return Requirement("system", found)
 
 
@@ -47,9 +52,15 @@ def _python() -> Requirement:
     found = f"{platform.python_version()} ({sys.executable})"
     fix = "install gitquorum with another Python"
     if sys.version_info < PYTHON_MIN:
-        return Requirement("python", f"a node needs Python {PYTHON_MIN[0]}.{PYTHON_MIN[1]} or newer, and this is {found}", fix)
+        return Requirement(
+            "python",
+            f"a node needs Python {PYTHON_MIN[0]}.{PYTHON_MIN[1]} or newer, and this is {found}",
+            fix,
+        )
     if platform.system() == "Linux" and not hasattr(resource, "prlimit"):
-        return Requirement("python", f"a node needs resource.prlimit, which Python {found} lacks", fix)
+        return Requirement(
+            "python", f"a node needs resource.prlimit, which Python {found} lacks", fix
+        )
     return Requirement("python", found)
 
 
@@ -57,7 +68,9 @@ def _sqlite() -> Requirement:
     try:
         check_sqlite()
     except UnsupportedEnvironment as error:
-        return Requirement("sqlite", str(error), "upgrade libsqlite3, or use a Python that includes a newer one")
+        return Requirement(
+            "sqlite", str(error), "upgrade libsqlite3, or use a Python that includes a newer one"
+        )
     return Requirement("sqlite", sqlite3.sqlite_version)
 
 

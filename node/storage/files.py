@@ -1,7 +1,8 @@
-"""Writes files atomically through a temporary file, so that a reader sees either the old content or the new.
+"""Writes files atomically through a temporary file, so that a reader sees either the old content or
+the new.
 
-On a nearly full disk, a write may be partial and still succeed; only the next write fails. So everything is written
-by ``write_all``, and an incomplete file is never renamed into place.
+On a nearly full disk, a write may be partial and still succeed; only the next write fails. So
+everything is written by ``write_all``, and an incomplete file is never renamed into place.
 """
 
 import os
@@ -19,8 +20,8 @@ def write_all(descriptor: int, content: bytes | bytearray | memoryview) -> None:
 def rewrite_all(path: str | Path, temporary: str | Path, content: bytes, mode: int = 0o644) -> None:
     """Writes ``content`` to ``temporary``, then renames that file to ``path``. Nothing is synced.
 
-    After a crash, ``temporary`` is overwritten by the next attempt or removed at the next start. After an error, it is removed
-    immediately.
+    After a crash, ``temporary`` is overwritten by the next attempt or removed at the next start.
+    After an error, it is removed immediately.
     """
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
     descriptor = os.open(temporary, flags, mode)
@@ -37,7 +38,8 @@ def rewrite_all(path: str | Path, temporary: str | Path, content: bytes, mode: i
 
 
 def fsync(path: str | Path) -> None:
-    """Syncs a file or directory. A missing path is skipped, since its parent directory is synced too."""
+    """Syncs a file or directory.
+    A missing path is skipped, since its parent directory is synced too."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):
@@ -51,7 +53,9 @@ def fsync(path: str | Path) -> None:
 def write_private_text(path: Path, text: str | bytes, mode: int = 0o600) -> None:
     """Replaces ``path`` atomically. By default, only the owner can read the file."""
     fresh = path.with_name(path.name + ".new")
-    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "wb") as file:
+    with os.fdopen(
+        os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "wb"
+    ) as file:
         file.write(text.encode() if isinstance(text, str) else text)
         file.flush()
         os.fchmod(file.fileno(), mode)

@@ -1,7 +1,8 @@
 """Stores each webhook's delivery progress for each repository in ``data_dir/.hooks.sqlite``.
 
-The file is never synced, so it does not slow down the journal. A damaged file is removed, and a damaged row is ignored, because
-a cursor that is too high would suppress events. The other nodes also store the cursors.
+The file is never synced, so it does not slow down the journal. A damaged file is removed, and a
+damaged row is ignored, because a cursor that is too high would suppress events. The other nodes
+also store the cursors.
 """
 
 import asyncio
@@ -19,7 +20,10 @@ from node.protocol.messages import HookCursor
 FILE = ".hooks.sqlite"
 
 _TABLES = (
-    "CREATE TABLE IF NOT EXISTS marks (hook, repository, taken, seen, sum, PRIMARY KEY (hook, repository)) WITHOUT ROWID",
+    (
+        "CREATE TABLE IF NOT EXISTS marks (hook, repository, taken, seen, sum, PRIMARY KEY (hook, "
+        "repository)) WITHOUT ROWID"
+    ),
     "CREATE TABLE IF NOT EXISTS checkpoint (journal, incarnation, sequence, sum)",
 )
 _NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY", "SQLITE_IOERR")
@@ -28,7 +32,8 @@ _T = TypeVar("_T")
 
 
 class SqliteCursors:
-    """Implements ``ports.CursorFile``. The file is open only during a call, and is created by the first call."""
+    """Implements ``ports.CursorFile``.
+    The file is open only during a call, and is created by the first call."""
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE
@@ -37,20 +42,35 @@ class SqliteCursors:
         def rows(db: sqlite3.Connection) -> Iterable[Any]:
             if keys is None:
                 return db.execute("SELECT * FROM marks")
-            return (row for key in keys for row in db.execute("SELECT * FROM marks WHERE hook = ? AND repository = ?", key))
+            return (
+                row
+                for key in keys
+                for row in db.execute("SELECT * FROM marks WHERE hook = ? AND repository = ?", key)
+            )
 
         return await self._run(lambda db: [HookCursor(*row) for row in _intact(rows(db))])
 
     async def save(self, cursors: Sequence[HookCursor]) -> None:
-        rows = (_summed(cursor.hook, cursor.repository, cursor.taken, cursor.seen) for cursor in cursors)
-        await self._run(lambda db: db.executemany("REPLACE INTO marks VALUES (?, ?, ?, ?, ?)", rows).close())
+        rows = (
+            _summed(cursor.hook, cursor.repository, cursor.taken, cursor.seen) for cursor in cursors
+        )
+        await self._run(
+            lambda db: db.executemany("REPLACE INTO marks VALUES (?, ?, ?, ?, ?)", rows).close()
+        )
 
     async def hooks(self, after: str, limit: int) -> Sequence[str]:
-        query = "SELECT DISTINCT hook FROM marks WHERE hook > ? AND typeof(hook) = 'text' ORDER BY hook LIMIT ?"
+        query = (
+            "SELECT DISTINCT hook FROM marks WHERE hook > ? AND typeof(hook) = 'text' "
+            "ORDER BY hook LIMIT ?"
+        )
         return await self._run(lambda db: [hook for (hook,) in db.execute(query, (after, limit))])
 
     async def remove(self, hooks: Collection[str]) -> None:
-        await self._run(lambda db: db.executemany("DELETE FROM marks WHERE hook = ?", zip(hooks, strict=True)).close())
+        await self._run(
+            lambda db: db.executemany(
+                "DELETE FROM marks WHERE hook = ?", zip(hooks, strict=True)
+            ).close()
+        )
 
     async def checkpoint(self) -> Checkpoint | None:
         rows = await self._run(lambda db: _intact(db.execute("SELECT * FROM checkpoint")))

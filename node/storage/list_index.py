@@ -1,8 +1,10 @@
-"""Stores the index of names and rights in ``data_dir/.list``. Implements ``ports/list_index.py`` on SQLite.
+"""Stores the index of names and rights in ``data_dir/.list``. Implements ``ports/list_index.py`` on
+SQLite.
 
-The file is derived from the journal and the packs, so it may be deleted at any time, and a save is not synced. The write-ahead
-log keeps the file consistent after a power cut. Each build gets a new file name, because requests may still read the old file.
-A file that has no stored position was left by an interrupted build.
+The file is derived from the journal and the packs, so it may be deleted at any time, and a save is
+not synced. The write-ahead log keeps the file consistent after a power cut. Each build gets a new
+file name, because requests may still read the old file. A file that has no stored position was left
+by an interrupted build.
 """
 
 import asyncio
@@ -21,8 +23,8 @@ from node.storage.journal.errors import is_full, primary_code
 
 FOLDER = ".list"
 FORMAT = 3
-"""Increase this whenever the tables or the terms (``catalog/index.py``, ``access/terms.py``) change. A file in another
-format is rebuilt."""
+"""Increase this whenever the tables or the terms (``catalog/index.py``, ``access/terms.py``)
+change. A file in another format is rebuilt."""
 OPEN_MAX = 2
 """Two index files stay open: the current file and the previous file."""
 CHECK_PAGE = 10_000
@@ -78,7 +80,9 @@ class SqliteIndexFolder:
                 for path in self._folder.iterdir():
                     path.unlink()
             except OSError as error:
-                raise ListUnreadable(f"{self._folder} cannot be emptied: {error.strerror}") from error
+                raise ListUnreadable(
+                    f"{self._folder} cannot be emptied: {error.strerror}"
+                ) from error
             self._open.append(SqliteIndexFile(self._folder / f"{token_hex(8)}.sqlite", new=True))
             return self._open[-1]
 
@@ -89,7 +93,8 @@ class SqliteIndexFolder:
 
 
 class SqliteIndexFile:
-    """Implements ``ports.IndexFile``. Lookups have a connection of their own, so they never wait for a save."""
+    """Implements ``ports.IndexFile``.
+    Lookups have a connection of their own, so they never wait for a save."""
 
     def __init__(self, path: Path, *, new: bool = False) -> None:
         """Blocking. Raises ``ListUnreadable``."""
@@ -108,29 +113,39 @@ class SqliteIndexFile:
                 if new:
                     self._writer.executescript(_TABLES)
                 if self._reader.execute("PRAGMA user_version").fetchone() == (FORMAT,):
-                    version, digest = self._reader.execute("SELECT version, digest FROM state").fetchone() or (0, "")
+                    version, digest = self._reader.execute(
+                        "SELECT version, digest FROM state"
+                    ).fetchone() or (0, "")
                     self.position = Position(version, Digest(digest)) if digest else None
         except ListUnreadable:
             self.close()
             raise
 
     def terms(self, after: str, before: str, limit: int) -> list[str]:
-        bounds = [bound.encode(errors="replace").decode() for bound in (after, before)]  # a client's text may be invalid
+        # A client's text may be invalid.
+        bounds = [bound.encode(errors="replace").decode() for bound in (after, before)]
         with self._reading, self._translated():
             rows = self._reader.execute(
-                "SELECT term FROM terms WHERE term > ? AND term < ? ORDER BY 1 LIMIT ?", (*bounds, limit)
+                "SELECT term FROM terms WHERE term > ? AND term < ? ORDER BY 1 LIMIT ?",
+                (*bounds, limit),
             )
             return [term for (term,) in rows.fetchall()]
 
     def blob(self, oid: Oid) -> bytes | None:
         with self._reading, self._translated():
-            content, kept_sum = self._reader.execute("SELECT content, sum FROM blobs WHERE oid = ?", (oid,)).fetchone() or (
+            content, kept_sum = self._reader.execute(
+                "SELECT content, sum FROM blobs WHERE oid = ?", (oid,)
+            ).fetchone() or (
                 0,
                 0,
             )
-        return content if isinstance(content, bytes) and kept_sum == _blob_sum(oid, content) else None
+        return (
+            content if isinstance(content, bytes) and kept_sum == _blob_sum(oid, content) else None
+        )
 
-    async def save(self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None) -> None:
+    async def save(
+        self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None
+    ) -> None:
         await asyncio.to_thread(self._save, changes, blobs, position)
 
     async def check(self) -> None:
@@ -144,11 +159,16 @@ class SqliteIndexFile:
                 connection.close()
 
     def _connect(self) -> sqlite3.Connection:
-        self._connections.append(sqlite3.connect(self._path, isolation_level=None, check_same_thread=False))
+        self._connections.append(
+            sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
+        )
         return self._connections[-1]
 
-    def _save(self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None) -> None:
-        """Writes many rows per statement, because after each statement this thread must compete for the GIL again."""
+    def _save(
+        self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None
+    ) -> None:
+        """Writes many rows per statement, because after each statement this thread must compete for
+        the GIL again."""
         db = self._writer
         terms = sorted(changes)
         difference = 0
@@ -157,30 +177,44 @@ class SqliteIndexFile:
             for first in range(0, len(terms), _VARIABLES_MAX):
                 part = terms[first : first + _VARIABLES_MAX]
                 known = {
-                    term for (term,) in db.execute(f"SELECT term FROM terms WHERE term IN ({_placeholders(part, '?')})", part)
+                    term
+                    for (term,) in db.execute(
+                        f"SELECT term FROM terms WHERE term IN ({_placeholders(part, '?')})", part
+                    )
                 }
                 added = [term for term in part if changes[term] and term not in known]
                 if added:
                     db.execute(f"INSERT INTO terms VALUES {_placeholders(added, '(?)')}", added)
                 removed = [term for term in known if not changes[term]]
                 if removed:
-                    db.execute(f"DELETE FROM terms WHERE term IN ({_placeholders(removed, '?')})", removed)
+                    db.execute(
+                        f"DELETE FROM terms WHERE term IN ({_placeholders(removed, '?')})", removed
+                    )
                 difference += _terms_sum(added) - _terms_sum(removed)
             rows = ((oid, content, _blob_sum(oid, content)) for oid, content in blobs.items())
             db.executemany("REPLACE INTO blobs VALUES (?, ?, ?)", rows)
             state = (position.version, position.digest) if position else (None, None)
-            db.execute("UPDATE state SET version = ?, digest = ?, terms_sum = terms_sum + ?", (*state, difference))
+            db.execute(
+                "UPDATE state SET version = ?, digest = ?, terms_sum = terms_sum + ?",
+                (*state, difference),
+            )
         self.position = position
 
     def _check(self) -> None:
-        with self._translated(), closing(sqlite3.connect(f"{self._path.absolute().as_uri()}?mode=ro", uri=True)) as db:
+        with (
+            self._translated(),
+            closing(sqlite3.connect(f"{self._path.absolute().as_uri()}?mode=ro", uri=True)) as db,
+        ):
             db.execute("BEGIN")
             (total,) = db.execute("SELECT coalesce(max(terms_sum), -1) FROM state").fetchone()
             after = ""
             page = (
-                "SELECT group_concat(term, char(10)), max(term) FROM (SELECT term FROM terms WHERE term > ? ORDER BY 1 LIMIT ?)"
+                "SELECT group_concat(term, char(10)), "
+                "max(term) FROM (SELECT term FROM terms WHERE term > ? ORDER BY 1 LIMIT ?)"
             )
-            while not self._closed and (found := db.execute(page, (after, CHECK_PAGE)).fetchone())[0]:
+            while (
+                not self._closed and (found := db.execute(page, (after, CHECK_PAGE)).fetchone())[0]
+            ):
                 total = total - _terms_sum(found[0].split("\n"))
                 after = found[1]
         if total and not self._closed:
@@ -192,7 +226,9 @@ class SqliteIndexFile:
         try:
             yield
         except (sqlite3.Error, UnicodeError) as error:
-            passing = isinstance(error, sqlite3.Error) and (is_full(error) or primary_code(error) in _NO_DAMAGE)
+            passing = isinstance(error, sqlite3.Error) and (
+                is_full(error) or primary_code(error) in _NO_DAMAGE
+            )
             self.damaged |= not passing
             raise ListUnreadable(f"{self._path}: {error}") from error
 

@@ -1,6 +1,8 @@
-"""Allows one process per data directory, using an advisory lock (flock(2)). The kernel releases it if the process dies.
+"""Allows one process per data directory, using an advisory lock (flock(2)). The kernel releases it
+if the process dies.
 
-The lock file is never deleted, and contains the last owner's pid. The pid is used only in the error message.
+The lock file is never deleted, and contains the last owner's pid. The pid is used only in the error
+message.
 """
 
 import fcntl
@@ -13,7 +15,8 @@ LOCK_NAME = ".lock"
 
 
 class DataDirectoryLock:
-    """A lock held from ``acquire`` until ``release`` or process exit. It is close-on-exec, so git does not inherit it."""
+    """A lock held from ``acquire`` until ``release`` or process exit.
+    It is close-on-exec, so git does not inherit it."""
 
     def __init__(self, descriptor: int, path: Path) -> None:
         self._descriptor: int | None = descriptor
@@ -24,7 +27,8 @@ class DataDirectoryLock:
         """Locks ``data_dir``, which is created if it does not exist.
 
         Raises:
-            DataDirectoryInUse: another process holds the lock. The message names that process and says what to do.
+            DataDirectoryInUse: another process holds the lock. The message names that process and
+                says what to do.
             StorageError: the directory cannot be created or written to.
         """
         path = data_dir / LOCK_NAME
@@ -32,7 +36,9 @@ class DataDirectoryLock:
             data_dir.mkdir(parents=True, exist_ok=True)
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
-            raise StorageError(f"data directory {data_dir} cannot be used: {error.strerror}") from error
+            raise StorageError(
+                f"data directory {data_dir} cannot be used: {error.strerror}"
+            ) from error
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
@@ -41,13 +47,17 @@ class DataDirectoryLock:
             raise DataDirectoryInUse(_in_use(data_dir, holder)) from error
         except OSError as error:
             os.close(descriptor)
-            raise StorageError(f"data directory {data_dir} cannot be locked: {error.strerror}") from error
+            raise StorageError(
+                f"data directory {data_dir} cannot be locked: {error.strerror}"
+            ) from error
         try:
             os.ftruncate(descriptor, 0)
             os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         except OSError as error:
             os.close(descriptor)
-            raise StorageError(f"data directory {data_dir} cannot be written to: {error.strerror}") from error
+            raise StorageError(
+                f"data directory {data_dir} cannot be written to: {error.strerror}"
+            ) from error
         return cls(descriptor, path)
 
     def release(self) -> None:
@@ -57,7 +67,10 @@ class DataDirectoryLock:
             self._descriptor = None
 
     def __repr__(self) -> str:
-        return f"<DataDirectoryLock {self.path} {'held' if self._descriptor is not None else 'released'}>"
+        return (
+            f"<DataDirectoryLock {self.path} "
+            f"{'held' if self._descriptor is not None else 'released'}>"
+        )
 
 
 def _holder(descriptor: int) -> int | None:
@@ -68,7 +81,16 @@ def _holder(descriptor: int) -> int | None:
 
 def _in_use(data_dir: Path, holder: int | None) -> str:
     if holder is None:
-        return f"data directory {data_dir} is in use by another process; stop it, or choose another data_dir"
+        return (
+            f"data directory {data_dir} is in use by another process; stop it, "
+            "or choose another data_dir"
+        )
     if holder == os.getpid():
-        return f"data directory {data_dir} is in use by this process (pid {holder}); close its journal first"
-    return f"data directory {data_dir} is in use by process {holder}; stop it (kill {holder}), or choose another data_dir"
+        return (
+            f"data directory {data_dir} is in use by this process (pid {holder}); "
+            "close its journal first"
+        )
+    return (
+        f"data directory {data_dir} is in use by process {holder}; stop it (kill {holder}), "
+        "or choose another data_dir"
+    )

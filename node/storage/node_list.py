@@ -1,10 +1,12 @@
-"""Stores the cluster information that must survive the loss of the journal. Implements ``ports.NodeFolder`` on disk.
+"""Stores the cluster information that must survive the loss of the journal. Implements
+``ports.NodeFolder`` on disk.
 
     nodes.json       the last known list of nodes, used by the node and the CLI to find the peers
     founding.json    the cluster that the node belongs to
 
-Both are in the data directory, with copies beside the private key as ``key.pem.nodes.json`` and ``key.pem.founding.json``. The
-copies reveal when a data directory has accidentally been emptied or replaced by an old one (``membership/recall.py``).
+Both are in the data directory, with copies beside the private key as ``key.pem.nodes.json`` and
+``key.pem.founding.json``. The copies reveal when a data directory has accidentally been emptied or
+replaced by an old one (``membership/recall.py``).
 """
 
 import asyncio
@@ -26,7 +28,8 @@ _writing = threading.Lock()
 
 
 def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | None:
-    """Returns the newer of the two stored node lists, or ``None`` if both are unreadable. The next heartbeat rewrites both."""
+    """Returns the newer of the two stored node lists, or ``None`` if both are unreadable.
+    The next heartbeat rewrites both."""
     own, nodes = DiskFolder.of_data(data_dir).read()
     other, copy = DiskFolder.of_key(private_key).read() if private_key else (None, None)
     if copy is None or (own and other and foreign(own.founders, other.founders)):
@@ -35,7 +38,8 @@ def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | No
 
 
 class DiskFolder:
-    """The node list and the founding record in one location, which is either the data directory or the key's folder."""
+    """The node list and the founding record in one location, which is either the data directory or
+    the key's folder."""
 
     def __init__(self, folder: Path, prefix: str) -> None:
         self.nodes_file = folder / f"{prefix}nodes.json"
@@ -51,7 +55,8 @@ class DiskFolder:
 
     @property
     def writable(self) -> bool:
-        """Whether the folder can be written to. Containers often mount the key's folder read-only."""
+        """Whether the folder can be written to.
+        Containers often mount the key's folder read-only."""
         return os.access(self.nodes_file.parent, os.W_OK)
 
     def read(self) -> tuple[FoundingRecord | None, NodeList | None]:
@@ -81,7 +86,8 @@ class DiskFolder:
             return None
 
     def _read_founding(self) -> FoundingRecord | None:
-        """Reads the founding record. A damaged file does not identify the cluster, but proves that the node belonged to one."""
+        """Reads the founding record.
+        A damaged file does not identify the cluster, but proves that the node belonged to one."""
         try:
             blob, checksum = _read(self.founding_file, "founding")
             if sha256(blob).hexdigest() == checksum:
@@ -111,7 +117,11 @@ def _write(path: Path, field: str, blob: bytes) -> None:
     temporary = path.with_suffix(".new")
     with _writing:
         with temporary.open("wb") as file:
-            write_all(file.fileno(), b'{"sha256":"%b","%b":%b}\n' % (sha256(blob).hexdigest().encode(), field.encode(), blob))
+            write_all(
+                file.fileno(),
+                b'{"sha256":"%b","%b":%b}\n'
+                % (sha256(blob).hexdigest().encode(), field.encode(), blob),
+            )
         fsync(temporary)
         temporary.replace(path)
         fsync(path.parent)

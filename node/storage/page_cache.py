@@ -1,4 +1,5 @@
-"""Works with the kernel's page cache, so that large transfers wait less for the disk. Nothing here makes data durable."""
+"""Works with the kernel's page cache, so that large transfers wait less for the disk.
+Nothing here makes data durable."""
 
 import ctypes
 import os
@@ -11,19 +12,25 @@ _sync_file_range = getattr(ctypes.CDLL(None), "sync_file_range", None)
 
 
 def start_write_back(descriptor: int, size_before: int, size: int) -> None:
-    """Lets the disk write what was appended to a file, so that a later ``fsync`` has little left to wait for. Call it in a
-    thread. It does not wait for the result, so a write error is left for that ``fsync`` to report."""
+    """Lets the disk write what was appended to a file, so that a later ``fsync`` has little left to
+    wait for. Call it in a thread. It does not wait for the result, so a write error is left for
+    that ``fsync`` to report."""
     first, end = (each - each % WRITE_BACK_BYTES for each in (size_before, size))
     if first < end and _sync_file_range is not None:
-        _sync_file_range(descriptor, ctypes.c_int64(first), ctypes.c_int64(end - first), _SYNC_FILE_RANGE_WRITE)
+        _sync_file_range(
+            descriptor, ctypes.c_int64(first), ctypes.c_int64(end - first), _SYNC_FILE_RANGE_WRITE
+        )
 
 
 def is_cached(descriptor: int, at: int, size: int) -> bool:
-    """Whether the first, middle and last of these bytes are in the page cache. False if the system cannot tell."""
+    """Whether the first, middle and last of these bytes are in the page cache.
+    False if the system cannot tell."""
     if not hasattr(os, "RWF_NOWAIT"):  # conda-forge's Python is built without preadv2
         return False
     places = (at, at + size // 2, at + size - 1)
     try:
-        return all(os.preadv(descriptor, [bytearray(1)], place, os.RWF_NOWAIT) == 1 for place in places)
+        return all(
+            os.preadv(descriptor, [bytearray(1)], place, os.RWF_NOWAIT) == 1 for place in places
+        )
     except OSError:
         return False

@@ -1,7 +1,9 @@
-"""The object store's worker threads. All disk I/O, hashing and process spawning runs here, never on the event loop.
+"""The object store's worker threads. All disk I/O, hashing and process spawning runs here, never on
+the event loop.
 
-Contract: ``run`` turns the operating system's errors into ``DiskRefused``, so callers never see an ``OSError``. Cancelling a
-caller does not stop its thread. Use ``finish`` for cleanup work that must complete before the caller returns.
+Contract: ``run`` turns the operating system's errors into ``DiskRefused``, so callers never see an
+``OSError``. Cancelling a caller does not stop its thread. Use ``finish`` for cleanup work that must
+complete before the caller returns.
 """
 
 import asyncio
@@ -24,7 +26,8 @@ log = structlog.get_logger()
 
 
 class Job(asyncio.Future[T]):
-    """A future for work that cannot be cancelled. If the awaiting task is cancelled, it still waits for the work to end."""
+    """A future for work that cannot be cancelled.
+    If the awaiting task is cancelled, it still waits for the work to end."""
 
     hurry: Callable[[], None] | None = None
     """Called when a cancellation is attempted, to make the work end sooner."""
@@ -36,7 +39,8 @@ class Job(asyncio.Future[T]):
 
 
 class Threads:
-    """A ``ThreadPoolExecutor`` that follows the contract in the module docstring. Call ``close`` to shut it down."""
+    """A ``ThreadPoolExecutor`` that follows the contract in the module docstring.
+    Call ``close`` to shut it down."""
 
     def __init__(self, count: int) -> None:
         self._pool = ThreadPoolExecutor(count, "objects")
@@ -51,7 +55,8 @@ class Threads:
         return await asyncio.wrap_future(self._submit(partial(function, *args, **kwargs)))
 
     def finish(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Job[T]:
-        """Like ``run``, but if the caller is cancelled, waits for ``function`` to finish before raising the cancellation."""
+        """Like ``run``, but if the caller is cancelled, waits for ``function`` to finish before
+        raising the cancellation."""
         job: Job[T] = Job()
         self._submit(partial(function, *args, **kwargs)).add_done_callback(partial(_resolve, job))
         return job
@@ -80,7 +85,11 @@ def _translated(work: Callable[[], T]) -> T:
 
 def _resolve(job: Job[T], done: Future[T]) -> None:
     error = done.exception()
-    deliver = partial(job.set_result, done.result()) if error is None else partial(job.set_exception, error)
+    deliver = (
+        partial(job.set_result, done.result())
+        if error is None
+        else partial(job.set_exception, error)
+    )
     try:
         job.get_loop().call_soon_threadsafe(deliver)
     except RuntimeError:
@@ -96,7 +105,8 @@ def _log_failure(done: Future[object]) -> None:
 
 
 async def wait_shielded(work: "asyncio.Future[T]") -> None:
-    """Waits for ``work``, which must be bounded, even if the caller is cancelled. The caller then re-raises the cancellation.
+    """Waits for ``work``, which must be bounded, even if the caller is cancelled. The caller then
+    re-raises the cancellation.
 
     An exception from ``work`` is ignored, because no caller is left to handle it.
     """

@@ -1,4 +1,5 @@
-"""Stores the day on which this node last accepted each token and key, in ``data_dir/.last-use.sqlite``."""
+"""Stores the day on which this node last accepted each token and key, in
+``data_dir/.last-use.sqlite``."""
 
 import asyncio
 import sqlite3
@@ -13,8 +14,14 @@ from node.ports.uses import Coverage
 FILE = ".last-use.sqlite"
 
 _TABLES = (
-    "CREATE TABLE IF NOT EXISTS uses (credential TEXT PRIMARY KEY, day INTEGER NOT NULL) WITHOUT ROWID",
-    "CREATE TABLE IF NOT EXISTS coverage (one INTEGER PRIMARY KEY, complete_after INTEGER, boot INTEGER, cluster_state TEXT)",
+    (
+        "CREATE TABLE IF NOT EXISTS uses (credential TEXT PRIMARY KEY, "
+        "day INTEGER NOT NULL) WITHOUT ROWID"
+    ),
+    (
+        "CREATE TABLE IF NOT EXISTS coverage (one INTEGER PRIMARY KEY, complete_after INTEGER, "
+        "boot INTEGER, cluster_state TEXT)"
+    ),
 )
 
 _NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY", "SQLITE_IOERR")
@@ -30,7 +37,10 @@ class SqliteUses:
         self._existed = False
 
     async def days(self, credentials: Sequence[str]) -> dict[str, int]:
-        query = f"SELECT * FROM uses WHERE typeof(day) = 'integer' AND credential IN ({', '.join('?' * len(credentials))})"
+        query = (
+            "SELECT * FROM uses WHERE typeof(day) = 'integer' AND credential IN "
+            f"({', '.join('?' * len(credentials))})"
+        )
         return await self._if_present(lambda db: dict(db.execute(query, tuple(credentials))), {})
 
     async def save(self, days: Mapping[str, int], coverage: Coverage | None = None) -> None:
@@ -44,22 +54,35 @@ class SqliteUses:
         self._existed = True
 
     async def coverage(self) -> Coverage | None:
-        query = "SELECT complete_after, boot, cluster_state FROM coverage WHERE typeof(complete_after) = 'integer'"
-        return await self._if_present(lambda db: next((Coverage(*row) for row in db.execute(query).fetchall()), None), None)
+        query = (
+            "SELECT complete_after, boot, "
+            "cluster_state FROM coverage WHERE typeof(complete_after) = 'integer'"
+        )
+        return await self._if_present(
+            lambda db: next((Coverage(*row) for row in db.execute(query).fetchall()), None), None
+        )
 
     async def unused(self, before: int, after: str, limit: int) -> list[str]:
-        query = "SELECT credential FROM uses WHERE day < ? AND credential > ? ORDER BY credential LIMIT ?"
-        return await self._if_present(lambda db: [row[0] for row in db.execute(query, (before, after, limit))], [])
+        query = (
+            "SELECT credential FROM uses WHERE day < ? AND credential > ? ORDER BY "
+            "credential LIMIT ?"
+        )
+        return await self._if_present(
+            lambda db: [row[0] for row in db.execute(query, (before, after, limit))], []
+        )
 
     async def forget(self, credentials: Sequence[str]) -> None:
         rows = [(each,) for each in credentials]
-        await self._if_present(lambda db: db.executemany("DELETE FROM uses WHERE credential = ?", rows).close(), None)
+        await self._if_present(
+            lambda db: db.executemany("DELETE FROM uses WHERE credential = ?", rows).close(), None
+        )
 
     async def _if_present(self, work: Callable[[sqlite3.Connection], _T], otherwise: _T) -> _T:
         return await self._database.run(work) if self._present() else otherwise
 
     def _present(self) -> bool:
-        """Whether the file exists. If it has vanished, this raises once, so that the caller learns of the loss."""
+        """Whether the file exists.
+        If it has vanished, this raises once, so that the caller learns of the loss."""
         try:
             existed = self._existed
             self._existed = self._database.path.exists()
@@ -71,9 +94,11 @@ class SqliteUses:
 
 
 class SideDatabase:
-    """A small SQLite file whose loss is harmless. A damaged file is removed, and the next call starts anew.
+    """A small SQLite file whose loss is harmless. A damaged file is removed, and the next call
+    starts anew.
 
-    The file is open only during a call, and is created by the first call. Every call first executes ``setup``.
+    The file is open only during a call, and is created by the first call. Every call first executes
+    ``setup``.
     """
 
     def __init__(self, path: Path, *setup: str) -> None:

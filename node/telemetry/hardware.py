@@ -1,7 +1,8 @@
-"""Reads the kernel's statistics for the node's disk and the whole machine, and the age of the nightly backup. It may block,
-so it runs in a thread.
+"""Reads the kernel's statistics for the node's disk and the whole machine, and the age of the
+nightly backup. It may block, so it runs in a thread.
 
-Unavailable figures are omitted: the data directory may be gone, and a container may hide the machine's disks.
+Unavailable figures are omitted: the data directory may be gone, and a container may hide the
+machine's disks.
 """
 
 import shutil
@@ -30,7 +31,9 @@ def _room(data_dir: Path) -> Iterator[Reading]:
     usage = shutil.disk_usage(data_dir)
     yield Reading("disk_size_bytes", usage.used + usage.free)
     yield Reading("disk_free_bytes", usage.free)
-    yield Reading("journal_bytes", sum(file.stat().st_size for file in data_dir.glob(JOURNAL_FILES)))
+    yield Reading(
+        "journal_bytes", sum(file.stat().st_size for file in data_dir.glob(JOURNAL_FILES))
+    )
 
 
 def _backup(node_folder: Path) -> Iterator[Reading]:

@@ -1,7 +1,8 @@
 """The metrics port, which serves ``/metrics``, ``/livez`` and ``/readyz`` without authentication.
 
-It is independent of the client port, so it answers even if that port is overloaded or not open yet (W2). It serves no secrets
-(W3), and no token is required, because a node without a majority cannot validate tokens.
+It is independent of the client port, so it answers even if that port is overloaded or not open yet
+(W2). It serves no secrets (W3), and no token is required, because a node without a majority cannot
+validate tokens.
 """
 
 import asyncio
@@ -14,7 +15,8 @@ from node.common.text.hosts import url_host
 from node.telemetry.text import CONTENT_TYPE
 
 CONNECTIONS_MAX = 8
-"""Above this limit, each new connection closes the oldest connection, so that idle clients cannot lock Prometheus out."""
+"""Above this limit, each new connection closes the oldest connection, so that idle clients cannot
+lock Prometheus out."""
 CONNECTION_S = 5.0
 REQUEST_BYTES_MAX = 16 * 1024
 
@@ -22,7 +24,8 @@ Answer = tuple[HTTPStatus, bytes]
 
 
 class MetricsPort:
-    """Serves one request per connection. The ``ready`` callback receives the role to check: ``read`` or ``write``."""
+    """Serves one request per connection.
+    The ``ready`` callback receives the role to check: ``read`` or ``write``."""
 
     def __init__(self, text: Callable[[], Awaitable[bytes]], ready: Callable[[str], bool]) -> None:
         self._text = text
@@ -35,10 +38,15 @@ class MetricsPort:
         """Raises ``OSError`` if the node cannot listen on the address."""
         try:
             # Given no host, asyncio listens in each family that the machine has.
-            server = await asyncio.start_server(self._accept, None if host == ALL else host, port, limit=REQUEST_BYTES_MAX)
+            server = await asyncio.start_server(
+                self._accept, None if host == ALL else host, port, limit=REQUEST_BYTES_MAX
+            )
         except OSError as error:
             address = url_host(host, port)
-            raise OSError(f"metrics cannot be served on {address} ({error.strerror}); set another metrics_port") from error
+            raise OSError(
+                f"metrics cannot be served on {address} ({error.strerror}); "
+                "set another metrics_port"
+            ) from error
         try:
             yield
         finally:
@@ -63,7 +71,9 @@ class MetricsPort:
             task.cancel()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with suppress(TimeoutError, ConnectionError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+        with suppress(
+            TimeoutError, ConnectionError, asyncio.IncompleteReadError, asyncio.LimitOverrunError
+        ):
             async with asyncio.timeout(CONNECTION_S):
                 method, _, rest = (await reader.readuntil(b"\r\n\r\n")).partition(b" ")
                 status, body = await self._answer(method, rest.partition(b" ")[0])
@@ -81,10 +91,21 @@ class MetricsPort:
                 return HTTPStatus.OK, b"alive\n"
             case b"/readyz", b"" | b"role=read" | b"role=write" as query:
                 ready = self._ready("write" if query == b"role=write" else "read")
-                return (HTTPStatus.OK, b"ready\n") if ready else (HTTPStatus.SERVICE_UNAVAILABLE, b"not ready\n")
-        return HTTPStatus.NOT_FOUND, b"this port serves /metrics, /livez, /readyz and /readyz?role=write\n"
+                return (
+                    (HTTPStatus.OK, b"ready\n")
+                    if ready
+                    else (HTTPStatus.SERVICE_UNAVAILABLE, b"not ready\n")
+                )
+        return (
+            HTTPStatus.NOT_FOUND,
+            b"this port serves /metrics, /livez, /readyz and /readyz?role=write\n",
+        )
 
 
 def _head(status: HTTPStatus, length: int) -> bytes:
-    lines = [f"HTTP/1.1 {status.value} {status.phrase}", f"content-type: {CONTENT_TYPE}", f"content-length: {length}"]
+    lines = [
+        f"HTTP/1.1 {status.value} {status.phrase}",
+        f"content-type: {CONTENT_TYPE}",
+        f"content-length: {length}",
+    ]
     return "\r\n".join((*lines, "allow: GET, HEAD", "connection: close", "", "")).encode()

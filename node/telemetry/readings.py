@@ -1,6 +1,8 @@
-"""Reads the statistics of a running node's components. Nothing here waits, contacts a peer, or speeds up heartbeats (W2).
+"""Reads the statistics of a running node's components. Nothing here waits, contacts a peer, or
+speeds up heartbeats (W2).
 
-The adapters' statistics are read in ``node/serve.py``, the only module that has access to the adapters.
+The adapters' statistics are read in ``node/serve.py``, the only module that has access to the
+adapters.
 """
 
 import time
@@ -42,13 +44,24 @@ def of_requests(counts: Report, service: Service) -> Iterator[Reading]:
 
 
 def of_state(
-    env: Environment, storage: Storage, readiness: NodeReadiness, membership: Membership, replicas: Replicas
+    env: Environment,
+    storage: Storage,
+    readiness: NodeReadiness,
+    membership: Membership,
+    replicas: Replicas,
 ) -> Iterator[Reading]:
     ready = readiness.ready("read")
     yield from each("ready", {"read": ready, "write": readiness.ready("write")})
-    yield Reading("member", 1, ("rejoining" if ready and storage.fence.restoring else membership.view().member_state,))
+    yield Reading(
+        "member",
+        1,
+        ("rejoining" if ready and storage.fence.restoring else membership.view().member_state,),
+    )
     levels = storage.journal.levels.current
-    yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
+    yield from each(
+        "level",
+        {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active},
+    )
     if cause := readiness.degradation.cause:
         yield Reading("degraded", 1, (cause.value,))
     yield Reading("behind_seconds", readiness.behind_s)
@@ -88,9 +101,13 @@ def of_data(config: Config, counts: Report, data: DataStatus) -> Iterator[Readin
     yield Reading("disk_failed", bool(data.disk.failed))
     yield Reading("looked_timestamp_seconds", data.scrub.checked_at_ms / 1000)
     yield Reading("look_interval_seconds", config.scrub_interval_s)
-    yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
+    yield from each(
+        "damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired}
+    )
     yield Reading("history_saved_bytes_total", counts.history_bytes_saved)
-    yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
+    yield from each(
+        "packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted}
+    )
     yield Reading("packs_saved_bytes_total", counts.bytes_saved)
     yield Reading("history_whole", data.backfill.complete)
     if (missing := data.reconciler.missing) is not None:

@@ -1,7 +1,8 @@
-"""Answers Prometheus scrapes: reads the node's statistics on the event loop, and renders the text in a thread.
+"""Answers Prometheus scrapes: reads the node's statistics on the event loop, and renders the text
+in a thread.
 
-A scrape contacts no other node, and waits only briefly for the disk (W2). Costly measurements run only while the node is being
-scraped, so an unmonitored node stays idle.
+A scrape contacts no other node, and waits only briefly for the disk (W2). Costly measurements run
+only while the node is being scraped, so an unmonitored node stays idle.
 """
 
 import asyncio
@@ -30,7 +31,9 @@ WATCHED_S = 600.0
 class Scrapes:
     """Renders and caches the metrics text. ``close`` ends its timer and its threads."""
 
-    def __init__(self, config: Config, sources: Sequence[Source], nodes: Nodes | None = None) -> None:
+    def __init__(
+        self, config: Config, sources: Sequence[Source], nodes: Nodes | None = None
+    ) -> None:
         self._nodes = nodes or Nodes(config)
         self._config = config
         self._loop = asyncio.get_running_loop()
@@ -49,7 +52,9 @@ class Scrapes:
             if self._loop.time() - self._made_at >= KEEP_S:
                 await self._sample_hardware()
                 readings = [_frozen(reading) for source in self._sources for reading in source()]
-                self._text = await self._loop.run_in_executor(self._threads, self._write, [*readings, *self._hardware])
+                self._text = await self._loop.run_in_executor(
+                    self._threads, self._write, [*readings, *self._hardware]
+                )
                 self._made_at = self._loop.time()
             return self._text
 
@@ -59,7 +64,9 @@ class Scrapes:
 
     async def _sample_hardware(self) -> None:
         folders = self._config.data_dir, self._config.private_key.parent
-        sampling = self._sampling = self._sampling or self._loop.run_in_executor(self._threads, hardware, *folders)
+        sampling = self._sampling = self._sampling or self._loop.run_in_executor(
+            self._threads, hardware, *folders
+        )
         await asyncio.wait((sampling,), timeout=DISK_WAIT_S)
         if sampling.done():
             self._sampling = None
@@ -89,7 +96,11 @@ class LoopDelay:
             self._timer.cancel()
 
     def _sleep(self, now: float) -> None:
-        self._timer = self._loop.call_at(now + SLEEP_S, self._wake, now + SLEEP_S) if now < self._until else None
+        self._timer = (
+            self._loop.call_at(now + SLEEP_S, self._wake, now + SLEEP_S)
+            if now < self._until
+            else None
+        )
 
     def _wake(self, due_at: float) -> None:
         now = self._loop.time()
@@ -99,4 +110,8 @@ class LoopDelay:
 
 def _frozen(reading: Reading) -> Reading:
     """Copies a histogram, because the node keeps updating it while a thread renders the text."""
-    return reading._replace(value=reading.value.copy()) if isinstance(reading.value, Histogram) else reading
+    return (
+        reading._replace(value=reading.value.copy())
+        if isinstance(reading.value, Histogram)
+        else reading
+    )

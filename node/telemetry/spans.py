@@ -1,7 +1,8 @@
 """Converts a transaction's record to OpenTelemetry spans, in OTLP's JSON. All functions are pure.
 
-The root span is the transaction. Its children are the phases, and ``prepare`` has a child per voter. Unlike protobuf's JSON,
-OTLP's JSON uses hexadecimal ids and numeric enums (https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding).
+The root span is the transaction. Its children are the phases, and ``prepare`` has a child per
+voter. Unlike protobuf's JSON, OTLP's JSON uses hexadecimal ids and numeric enums
+(https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding).
 """
 
 import re
@@ -18,7 +19,9 @@ _INTERNAL = 1
 _SERVER = 2
 _CLIENT = 3
 _ERROR = 2
-_TRACEPARENT = re.compile(r"(?!ff)([0-9a-f]{2})-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f]{2}(-.*)?")
+_TRACEPARENT = re.compile(
+    r"(?!ff)([0-9a-f]{2})-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f]{2}(-.*)?"
+)
 
 Json = dict[str, Any]
 Link = tuple[str, str]
@@ -26,25 +29,30 @@ Link = tuple[str, str]
 
 
 def trace_id(txn: str) -> str:
-    """Derives the trace id from a transaction id. The shell equivalent is ``printf %s ID | sha256sum | cut -c-32``."""
+    """Derives the trace id from a transaction id.
+    The shell equivalent is ``printf %s ID | sha256sum | cut -c-32``."""
     return sha256(txn.encode()).hexdigest()[:32]
 
 
 def link_of(traceparent: str) -> Link | None:
-    """Returns ``None`` if the header is not valid (W3C Trace Context, 3.2). Only versions after 00 may have extra fields."""
+    """Returns ``None`` if the header is not valid (W3C Trace Context, 3.2).
+    Only versions after 00 may have extra fields."""
     found = _TRACEPARENT.fullmatch(traceparent)
     return (found[2], found[3]) if found and not (found[1] == "00" and found[4]) else None
 
 
 def export(cluster: str, node: str, spans: Iterable[Json]) -> Json:
     """Builds the body of an OTLP export request."""
-    resource = _attributes({"service.name": "gitquorum", "service.namespace": cluster, "service.instance.id": node})
+    resource = _attributes(
+        {"service.name": "gitquorum", "service.namespace": cluster, "service.instance.id": node}
+    )
     scope = {"scope": {"name": "gitquorum"}, "spans": list(spans)}
     return {"resourceSpans": [{"resource": {"attributes": resource}, "scopeSpans": [scope]}]}
 
 
 def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Json]:
-    """Yields the spans of a finished transaction. The ``judge`` phase precedes submission, so its offset is negative."""
+    """Yields the spans of a finished transaction.
+    The ``judge`` phase precedes submission, so its offset is negative."""
     assert record.outcome is not None
     at_ms = -record.phases_ms.get("judge", 0.0)
     about = {
@@ -57,7 +65,10 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
     }
     root = _span(record, record.kind, "", _SERVER, at_ms, sum(record.phases_ms.values()), about)
     if record.outcome in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
-        root["status"] = {"code": _ERROR, "message": f"{record.outcome.value}: {record.reason}"[:TEXT_LENGTH_MAX]}
+        root["status"] = {
+            "code": _ERROR,
+            "message": f"{record.outcome.value}: {record.reason}"[:TEXT_LENGTH_MAX],
+        }
     if link is not None:
         root["links"] = [{"traceId": link[0], "spanId": link[1]}]
     yield root
@@ -69,7 +80,8 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
 
 
 def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Iterator[Json]:
-    """Yields a span per voter. A peer's span starts at the coordinator's vote. It ends with the reply or with the phase."""
+    """Yields a span per voter. A peer's span starts at the coordinator's vote.
+    It ends with the reply or with the phase."""
     own_ms = next((vote.after_ms or 0.0 for vote in record.votes if vote.node == record.node), 0.0)
     for vote in record.votes:
         before_ms = 0.0 if vote.node == record.node else own_ms
@@ -82,14 +94,25 @@ def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Itera
             "gitquorum.after_decision": vote.after_decision,
         }
         ms = max(0.0, prepare_ms - before_ms) if vote.after_ms is None else vote.after_ms
-        span = _span(record, f"vote of {vote.node}", "prepare", _CLIENT, at_ms + before_ms, ms, about)
+        span = _span(
+            record, f"vote of {vote.node}", "prepare", _CLIENT, at_ms + before_ms, ms, about
+        )
         if vote.vote != "yes":
             span["status"] = {"code": _ERROR, "message": str(vote)[:TEXT_LENGTH_MAX]}
         yield span
 
 
-def _span(record: TransactionRecord, name: str, parent: str, kind: int, at_ms: float, ms: float, about: Json) -> Json:
-    """Builds a span that starts ``at_ms`` after submission. Its id is derived from its name, which is unique in the trace."""
+def _span(
+    record: TransactionRecord,
+    name: str,
+    parent: str,
+    kind: int,
+    at_ms: float,
+    ms: float,
+    about: Json,
+) -> Json:
+    """Builds a span that starts ``at_ms`` after submission.
+    Its id is derived from its name, which is unique in the trace."""
     start_ns = record.submitted_at_ms * 1_000_000 + round(at_ms * 1e6)
     return {
         "traceId": trace_id(record.txn),
@@ -104,7 +127,11 @@ def _span(record: TransactionRecord, name: str, parent: str, kind: int, at_ms: f
 
 
 def _attributes(values: Mapping[str, object]) -> list[Json]:
-    return [{"key": key, "value": _value(value)} for key, value in values.items() if value not in (None, "")]
+    return [
+        {"key": key, "value": _value(value)}
+        for key, value in values.items()
+        if value not in (None, "")
+    ]
 
 
 def _value(value: object) -> Json:

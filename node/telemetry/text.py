@@ -1,4 +1,5 @@
-"""Renders readings in Prometheus's text format. The code has no side effects, so it can run in a thread."""
+"""Renders readings in Prometheus's text format.
+The code has no side effects, so it can run in a thread."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, product
@@ -20,7 +21,8 @@ Series = dict[tuple[str, ...], float | Histogram]
 
 
 class Reading(NamedTuple):
-    """The value of one series. ``labels`` contains the label values, in the same order as in the metric's definition."""
+    """The value of one series.
+    ``labels`` contains the label values, in the same order as in the metric's definition."""
 
     name: str
     value: float | Histogram
@@ -39,7 +41,9 @@ class Text(Collector):
         return generate_latest(self)
 
     def collect(self) -> Iterator[Family]:
-        yield from (_family(METRICS[name], series) for name, series in self._series.items() if series)
+        yield from (
+            _family(METRICS[name], series) for name, series in self._series.items() if series
+        )
         yield from ProcessCollector(registry=None).collect()
 
 
@@ -57,9 +61,15 @@ def _family(metric: Metric, series: Series) -> Family:
         durations = HistogramMetricFamily(name, metric.help, labels=labels)
         for values, histogram in series.items():
             assert isinstance(histogram, Histogram)
-            durations.add_metric(values, list(zip(_BOUNDS, accumulate(histogram.counts), strict=True)), histogram.sum_s)
+            durations.add_metric(
+                values,
+                list(zip(_BOUNDS, accumulate(histogram.counts), strict=True)),
+                histogram.sum_s,
+            )
         return durations
-    numbers = (CounterMetricFamily if metric.kind == "counter" else GaugeMetricFamily)(name, metric.help, labels=labels)
+    numbers = (CounterMetricFamily if metric.kind == "counter" else GaugeMetricFamily)(
+        name, metric.help, labels=labels
+    )
     for values, number in series.items():
         assert not isinstance(number, Histogram)
         numbers.add_metric(values, number)

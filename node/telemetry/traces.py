@@ -1,7 +1,9 @@
-"""Sends transactions to ``otlp_url`` as spans: every failed or slow transaction, and a ``trace_share`` sample of the rest.
+"""Sends transactions to ``otlp_url`` as spans: every failed or slow transaction, and a
+``trace_share`` sample of the rest.
 
-No push waits for this (W4). A finished transaction is only queued. One task sends the queued traces, one request at a time.
-A trace is dropped and counted if the queue is full or the receiver refuses it. ``tx show`` can still show the transaction.
+No push waits for this (W4). A finished transaction is only queued. One task sends the queued
+traces, one request at a time. A trace is dropped and counted if the queue is full or the receiver
+refuses it. ``tx show`` can still show the transaction.
 """
 
 import asyncio
@@ -20,8 +22,9 @@ from node.telemetry.spans import Json, Link, export, link_of, spans_of
 WAITING_MAX = 256
 BATCH_MAX = 20
 PAUSE_S = 2.0
-"""The pause before each request. It limits the rate to 10 traces a second, and gives late votes and links time to arrive.
-A link arrives with the end of its request, which may wait a second for a silent voter after an abort (D4)."""
+"""The pause before each request. It limits the rate to 10 traces a second, and gives late votes and
+links time to arrive. A link arrives with the end of its request, which may wait a second for a
+silent voter after an abort (D4)."""
 TIMEOUT_S = 10.0
 SLOW_MS = 1000.0
 
@@ -48,7 +51,10 @@ class Traces:
 
     def add(self, record: TransactionRecord) -> None:
         """Queues a finished transaction, if it failed, was slow, or is sampled."""
-        notable = record.outcome in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN) or sum(record.phases_ms.values()) > SLOW_MS
+        notable = (
+            record.outcome in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN)
+            or sum(record.phases_ms.values()) > SLOW_MS
+        )
         if not notable and self._env.entropy.uniform(1.0) >= self._env.config.trace_share:
             return
         if len(self._waiting) >= WAITING_MAX:
@@ -58,25 +64,34 @@ class Traces:
         self._any.set()
 
     def link(self, txn: str, traceparent: str) -> None:
-        """Links a queued transaction to its client's ``traceparent`` header. The header never affects sampling."""
+        """Links a queued transaction to its client's ``traceparent`` header.
+        The header never affects sampling."""
         if (trace := self._waiting.get(txn)) is not None:
             trace.link = link_of(traceparent)
 
     async def run(self) -> None:
-        """Sends traces until cancelled. Follows no redirects, keeps no cookies, and ignores the environment's proxy."""
+        """Sends traces until cancelled.
+        Follows no redirects, keeps no cookies, and ignores the environment's proxy."""
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
-        async with aiohttp.ClientSession(timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()) as session:
+        async with aiohttp.ClientSession(
+            timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()
+        ) as session:
             while await self._any.wait():
                 txns = list(islice(self._waiting, BATCH_MAX))
                 await asyncio.sleep(PAUSE_S)
                 traces = [self._waiting.pop(txn) for txn in txns]
                 if not self._waiting:
                     self._any.clear()
-                spans = [span for trace in traces for span in spans_of(await self._latest(trace.record), trace.link)]
+                spans = [
+                    span
+                    for trace in traces
+                    for span in spans_of(await self._latest(trace.record), trace.link)
+                ]
                 self._note(await self._post(session, spans), len(traces))
 
     async def _latest(self, record: TransactionRecord) -> TransactionRecord:
-        """Returns the record with any late votes added. The outcome that was reported to the client is not changed."""
+        """Returns the record with any late votes added.
+        The outcome that was reported to the client is not changed."""
         if record.outcome is not OutcomeKind.COMMITTED:
             return record
         try:
@@ -86,7 +101,8 @@ class Traces:
         return kept if kept is not None and kept.outcome is record.outcome else record
 
     async def _post(self, session: aiohttp.ClientSession, spans: list[Json]) -> str:
-        """Sends the spans. Returns the reason for a failure, or an empty string on success. Ignores the response body."""
+        """Sends the spans. Returns the reason for a failure, or an empty string on success.
+        Ignores the response body."""
         config = self._env.config
         assert config.otlp_url
         try:

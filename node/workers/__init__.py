@@ -1,1 +1,2 @@
-"""Worker processes that read repository content, so that a malicious file cannot stop the node from voting."""
+"""Worker processes that read repository content, so that a malicious file cannot stop the node from
+voting."""

@@ -1,6 +1,7 @@
 """Decodes text of unknown encoding, using its byte order mark, UTF-8, or the guess of chardet.
 
-Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are never transcoded: links need their exact bytes.
+Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are never transcoded: links
+need their exact bytes.
 """
 
 import codecs
@@ -12,7 +13,9 @@ SNIFF_BYTES = 8000
 SAMPLE_BYTES = 64 * 1024
 UTF_8 = "UTF-8"
 
-INVISIBLE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+INVISIBLE = re.compile(
+    "[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
+)
 _WIDE = {
     codecs.BOM_UTF32_LE: "UTF-32LE",
     codecs.BOM_UTF32_BE: "UTF-32BE",
@@ -31,7 +34,8 @@ _CODECS = {
     "GBK": "gb18030",
     "Big5": "big5hkscs",
 }
-"""The legacy encodings that can be detected: the name that browsers use for each, and its Python codec."""
+"""The legacy encodings that can be detected: the name that browsers use for each, and its Python
+codec."""
 _NAMES = {codec: name for name, codec in _CODECS.items()}
 _CONTROLS = bytes([*range(0x09), *range(0x0E, 0x20)])
 """chardet takes a text with a few of these bytes, such as a colored log, for binary data."""
@@ -69,13 +73,15 @@ def _guess(raw: bytes) -> str:
 
 
 def sample(raw: bytes) -> bytes:
-    """Returns the start of a text, cut at a character boundary if possible. Half a character would mislead the detector."""
+    """Returns the start of a text, cut at a character boundary if possible.
+    Half a character would mislead the detector."""
     head = raw[:SAMPLE_BYTES]
     return head if len(head) < SAMPLE_BYTES else head[: max(map(head.rfind, b"\n ,")) + 1] or head
 
 
 def wide_charset(raw: bytes) -> str:
-    """Returns the name of the encoding if the text has a UTF-16 or UTF-32 byte order mark, and otherwise an empty string."""
+    """Returns the name of the encoding if the text has a UTF-16 or UTF-32 byte order mark, and
+    otherwise an empty string."""
     charset = next((name for mark, name in _WIDE.items() if raw.startswith(mark)), "")
     return charset if charset and "\0" not in raw[:SNIFF_BYTES].decode(charset, "replace") else ""
 
@@ -100,7 +106,8 @@ def _escaped(found: re.Match[str]) -> str:
 
 
 def _is_mostly_utf_8(raw: bytes) -> bool:
-    """Whether the text is UTF-8, apart from a few stray bytes. Other encodings rarely form valid UTF-8 by chance."""
+    """Whether the text is UTF-8, apart from a few stray bytes.
+    Other encodings rarely form valid UTF-8 by chance."""
     text = raw.decode(errors="ignore")
     invalid = len(raw) - len(text.encode())
     valid = len(text) - len(text.encode("ascii", "ignore"))

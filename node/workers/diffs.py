@@ -27,7 +27,8 @@ class ChangedFile:
 
     @classmethod
     def parse(cls, output: bytes) -> list[Self]:
-        """Parses the output of ``-z --raw --numstat``. With ``-w``, git may omit a file's line counts."""
+        """Parses the output of ``-z --raw --numstat``.
+        With ``-w``, git may omit a file's line counts."""
         fields = iter(text_of(output).split("\0")[:-1])
         files = dict[str, Self]()
         for head in fields:
@@ -45,7 +46,8 @@ class ChangedFile:
 
 
 def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
-    """Splits a patch into files, keyed by their old and new object ids. Names are not used, since their quoting varies."""
+    """Splits a patch into files, keyed by their old and new object ids.
+    Names are not used, since their quoting varies."""
     for part in f"\n{patch}".split("\ndiff --git ")[1:]:
         head, found, body = part.partition("\n@@ ")
         if found and (index := next(filter(None, map(_INDEX.match, head.split("\n"))), None)):

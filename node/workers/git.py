@@ -1,6 +1,8 @@
-"""Runs git for one job. Every process has limits on time and output, and exits before the call that started it returns.
+"""Runs git for one job. Every process has limits on time and output, and exits before the call that
+started it returns.
 
-Git receives object ids; user input is never passed as an option or a revision. Paths come after ``--``, and are literal.
+Git receives object ids; user input is never passed as an option or a revision. Paths come after
+``--``, and are literal.
 """
 
 import os
@@ -27,7 +29,8 @@ OUTPUT_BYTES_MAX = 8 * 1024**2
 GREP_BYTES_MAX = 2 * 1024**2
 READ_BYTES = 256 * 1024
 WORD_LENGTH_MAX = 16 * 1024
-"""The maximum length of an argument to git. A file name in a tree can exceed the system's limit for arguments."""
+"""The maximum length of an argument to git.
+A file name in a tree can exceed the system's limit for arguments."""
 
 COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
 COMMIT_FIELDS = 6
@@ -94,7 +97,8 @@ class ObjectReader:
         self._answers = answers
 
     def contents(self, *names: str) -> list[bytes | None]:
-        """Reads objects; a missing one is ``None``. Names must fit in a pipe buffer and lack newlines. Raises ``TooMuch``."""
+        """Reads objects; a missing one is ``None``.
+        Names must fit in a pipe buffer and lack newlines. Raises ``TooMuch``."""
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
         return [self._next() for _ in names]
@@ -115,7 +119,8 @@ class ObjectReader:
 
 
 class Git:
-    """Runs git in one repository. ``advice`` is a git command with which the user can view the same content in a clone."""
+    """Runs git in one repository.
+    ``advice`` is a git command with which the user can view the same content in a clone."""
 
     def __init__(self, folder: str) -> None:
         self.advice = "git log"
@@ -131,7 +136,9 @@ class Git:
         try:
             return ObjectFormat.in_config(Path(self._folder, "config").read_bytes())
         except OSError as error:
-            raise Unreadable(f"not a git repository: its configuration cannot be read: {error.strerror}") from error
+            raise Unreadable(
+                f"not a git repository: its configuration cannot be read: {error.strerror}"
+            ) from error
 
     @property
     def left_s(self) -> float:
@@ -146,10 +153,16 @@ class Git:
         self.advice = shlex.join(("git", *words))
 
     def output(
-        self, *words: str, bytes_max: int = OUTPUT_BYTES_MAX, stdin: bytes = b"", may_find_nothing: bool = False
+        self,
+        *words: str,
+        bytes_max: int = OUTPUT_BYTES_MAX,
+        stdin: bytes = b"",
+        may_find_nothing: bool = False,
     ) -> bytes:
         """Returns all of git's output. Raises ``TooMuch``, ``Unreadable``."""
-        output, complete = self.limited_output(*words, bytes_max=bytes_max, stdin=stdin, may_find_nothing=may_find_nothing)
+        output, complete = self.limited_output(
+            *words, bytes_max=bytes_max, stdin=stdin, may_find_nothing=may_find_nothing
+        )
         if not complete:
             raise TooMuch
         return output
@@ -163,11 +176,13 @@ class Git:
         enough: Callable[[bytes], bool] = lambda piece: False,
         may_find_nothing: bool = False,
     ) -> tuple[bytes, bool]:
-        """Returns the output up to the limit, and whether it is complete. ``enough`` is called with each chunk, and can stop
-        the read. ``stdin`` must fit in a pipe's buffer."""
+        """Returns the output up to the limit, and whether it is complete. ``enough`` is called with
+        each chunk, and can stop the read. ``stdin`` must fit in a pipe's buffer."""
         with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
             try:
-                output, complete = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
+                output, complete = _read(
+                    git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough
+                )
                 code = self.exit_code = git.wait() if complete else 0
             finally:
                 git.kill()
@@ -178,7 +193,10 @@ class Git:
     @contextmanager
     def reader(self) -> Iterator[ObjectReader]:
         """Raises ``TooMuch``, ``Unreadable``."""
-        with TemporaryFile() as errors, self._start(("cat-file", "--batch"), errors.fileno()) as git:
+        with (
+            TemporaryFile() as errors,
+            self._start(("cat-file", "--batch"), errors.fileno()) as git,
+        ):
             assert git.stdin is not None
             assert git.stdout is not None
             try:
@@ -193,18 +211,38 @@ class Git:
         if max(map(len, words)) > WORD_LENGTH_MAX:
             raise TooMuch
         pipe = subprocess.PIPE
-        return subprocess.Popen(("git", *words), stdin=pipe, stdout=pipe, stderr=errors, env=self._environment, bufsize=0)
+        return subprocess.Popen(
+            ("git", *words),
+            stdin=pipe,
+            stdout=pipe,
+            stderr=errors,
+            env=self._environment,
+            bufsize=0,
+        )
 
     # ------------------------------------------------------------ queries that many jobs share
 
     def object(self, oid: str, word: str) -> Entry:
-        """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree. Raises ``Absent``."""
-        found = self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
-        if len(found) != 3 and oid not in ("", word.lower()):  # a ref points to the object, so it should exist
+        """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree.
+        Raises ``Absent``."""
+        found = (
+            self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode())
+            .decode()
+            .split()
+            if oid
+            else []
+        )
+        # A ref points to the object, so it should exist.
+        if len(found) != 3 and oid not in ("", word.lower()):
             raise Unreadable(f"missing object {oid}")
         if len(found) != 3:
             raise Absent(f"There is no branch, tag or commit {visible(word)}.")
-        return Entry({"commit": SUBMODULE, "tree": FOLDER}.get(found[1], "100644"), found[0], int(found[2]), "")
+        return Entry(
+            {"commit": SUBMODULE, "tree": FOLDER}.get(found[1], "100644"),
+            found[0],
+            int(found[2]),
+            "",
+        )
 
     def commit_id(self, oid: str, word: str) -> str:
         """Raises ``Absent``."""
@@ -214,7 +252,8 @@ class Git:
         return found.oid
 
     def locate(self, job: Job[Any]) -> tuple[str, Entry]:
-        """Returns the commit (empty if the job names a tree or file by id) and the entry at the path. Raises ``Absent``."""
+        """Returns the commit (empty if the job names a tree or file by id) and the entry at the
+        path. Raises ``Absent``."""
         top = self.object(job.oid, job.rev)
         commit = top.oid if top.mode == SUBMODULE else ""
         if not job.path:
@@ -232,7 +271,11 @@ class Git:
 
     def with_authors(self, commits: list[Commit]) -> list[Commit]:
         """Reads the commit objects to fill in the authors and times that git could not parse."""
-        oids = [commit.oid for commit in commits if commit.author in _UNPARSED_AUTHORS or not commit.committed_at]
+        oids = [
+            commit.oid
+            for commit in commits
+            if commit.author in _UNPARSED_AUTHORS or not commit.committed_at
+        ]
         if not oids:
             return commits
         with self.reader() as reader:
@@ -240,13 +283,37 @@ class Git:
         return [replace(commit, **parsed.get(commit.oid, {})) for commit in commits]
 
     def grep(
-        self, query: str, top: str, path: str, for_s: float, *, regex: bool = False, ignore_case: bool = True
+        self,
+        query: str,
+        top: str,
+        path: str,
+        for_s: float,
+        *,
+        regex: bool = False,
+        ignore_case: bool = True,
     ) -> tuple[list[Match], bool]:
         """Returns the matching lines below ``path``, and whether the search was complete."""
-        how = ("-E" if regex else "-G" if "\\" in query else "-F", *(("-i",) if ignore_case else ()))
+        how = (
+            "-E" if regex else "-G" if "\\" in query else "-F",
+            *(("-i",) if ignore_case else ()),
+        )
         query = literal_pattern(query) if "-G" in how else query
-        words = ("grep", "--threads=1", "-I", "-n", "-z", *how, "-e", query, top, "--", *((path,) if path else ()))
-        output, complete = self.limited_output(*words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True)
+        words = (
+            "grep",
+            "--threads=1",
+            "-I",
+            "-n",
+            "-z",
+            *how,
+            "-e",
+            query,
+            top,
+            "--",
+            *((path,) if path else ()),
+        )
+        output, complete = self.limited_output(
+            *words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True
+        )
         return _MATCH.findall(output), complete
 
     def blob(self, oid: str, bytes_max: int) -> bytes:
@@ -258,12 +325,14 @@ class Git:
 
 
 def literal_pattern(text: str) -> str:
-    """Returns a basic regular expression that matches the text. Git's ``--fixed-strings`` misreads a backslash before E."""
+    """Returns a basic regular expression that matches the text.
+    Git's ``--fixed-strings`` misreads a backslash before E."""
     return re.sub(r"[\\.*\[^$]", r"\\\g<0>", text)
 
 
 def is_plain(path: str) -> bool:
-    """Whether the path is normalized, as all paths in a tree are. Git rejects other paths with errors that look like damage."""
+    """Whether the path is normalized, as all paths in a tree are.
+    Git rejects other paths with errors that look like damage."""
     return not {"", ".", ".."} & set(path.split("/"))
 
 
@@ -271,15 +340,29 @@ def entries_of(output: bytes) -> list[Entry]:
     """Parses the output of ``ls-tree -z -l``, and drops an incomplete last entry."""
     rows = (row.split(b"\t", 1) for row in output.split(b"\0")[:-1])
     parsed = ((facts.decode().split(), text_of(path)) for facts, path in rows)
-    return [Entry(mode, oid, int(size) if size.isdigit() else 0, path) for (mode, _, oid, size), path in parsed]
+    return [
+        Entry(mode, oid, int(size) if size.isdigit() else 0, path)
+        for (mode, _, oid, size), path in parsed
+    ]
 
 
 def commits_of(output: bytes) -> list[Commit]:
-    """Parses output in ``COMMIT_FORMAT``. Git truncates a message at its first NUL, so no field contains a NUL."""
+    """Parses output in ``COMMIT_FORMAT``.
+    Git truncates a message at its first NUL, so no field contains a NUL."""
     fields = [decode(field) for field in output.split(b"\0")]
-    rows = (fields[at : at + COMMIT_FIELDS] for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS))
+    rows = (
+        fields[at : at + COMMIT_FIELDS]
+        for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS)
+    )
     return [
-        Commit(oid.strip(), parents.split(), author[:200], seconds(written), seconds(committed), subject.rstrip()[:400])
+        Commit(
+            oid.strip(),
+            parents.split(),
+            author[:200],
+            seconds(written),
+            seconds(committed),
+            subject.rstrip()[:400],
+        )
         for oid, parents, author, written, committed, subject in rows
     ]
 
@@ -296,11 +379,19 @@ def seconds(text: str) -> int:
 def _failure(command: str, code: int, errors: IO[bytes]) -> Exception:
     errors.seek(0)
     said = errors.read(600).decode(errors="replace").strip()
-    return TooMuch() if code < 0 or BEYOND_GIT.search(said) else Unreadable(said or f"git {command} failed")
+    return (
+        TooMuch()
+        if code < 0 or BEYOND_GIT.search(said)
+        else Unreadable(said or f"git {command} failed")
+    )
 
 
 def _read(
-    git: "subprocess.Popen[bytes]", stdin: bytes, ends_at: float, bytes_max: int, enough: Callable[[bytes], bool]
+    git: "subprocess.Popen[bytes]",
+    stdin: bytes,
+    ends_at: float,
+    bytes_max: int,
+    enough: Callable[[bytes], bool],
 ) -> tuple[bytes, bool]:
     assert git.stdin is not None
     assert git.stdout is not None
@@ -308,7 +399,9 @@ def _read(
         git.stdin.write(stdin)
     git.stdin.close()
     output = bytearray()
-    while (left_s := ends_at - time.monotonic()) > 0 and select.select([git.stdout], [], [], left_s)[0]:
+    while (left_s := ends_at - time.monotonic()) > 0 and select.select(
+        [git.stdout], [], [], left_s
+    )[0]:
         piece = git.stdout.read(READ_BYTES)
         if not piece:
             return bytes(output), True

@@ -1,4 +1,5 @@
-"""Parses the author, committer and tagger lines of Git objects, including the malformed lines of old histories."""
+"""Parses the author, committer and tagger lines of Git objects, including the malformed lines of
+old histories."""
 
 import re
 from typing import NamedTuple
@@ -19,7 +20,8 @@ class Identity(NamedTuple):
 
 
 def identity_of(line: str) -> Identity:
-    """Parses ``NAME <EMAIL> SECONDS ZONE``. Unlike git, this still extracts the name if the line has no email."""
+    """Parses ``NAME <EMAIL> SECONDS ZONE``.
+    Unlike git, this still extracts the name if the line has no email."""
     name, _, rest = line.partition("<")
     email, closed, rest = rest.partition(">")
     if closed:
@@ -30,6 +32,7 @@ def identity_of(line: str) -> Identity:
 
 
 def identity_in(content: str, header: str) -> Identity:
-    """Parses the identity in a commit or tag object. ``header`` names the line to read, such as ``author``."""
+    """Parses the identity in a commit or tag object.
+    ``header`` names the line to read, such as ``author``."""
     found = re.search(f"^{header} (.*)", content.partition("\n\n")[0], re.MULTILINE)
     return identity_of(found[1] if found else "")

@@ -8,7 +8,8 @@ import msgspec
 
 HEAD_BYTES = 4
 RESULT_BYTES_MAX = 8 * 1024**2
-"""The maximum size of a page or JSON body. The largest pages are blames of long files with many commits."""
+"""The maximum size of a page or JSON body.
+The largest pages are blames of long files with many commits."""
 PARTIAL_CACHE_S = 60.0
 """How long to cache a result that is incomplete because time ran out."""
 
@@ -17,8 +18,11 @@ GIT_S = 4.5
 LIMITS = f"{GIT_S:g} s and {RESULT_BYTES_MAX >> 20} MiB"
 """The limits on one job, for refusals."""
 
-BEYOND_GIT = re.compile(r"[Tt]imestamp (too large|before)|path too long|tree depth|working-tree-encoding|memory")
-"""Matches git's errors about content that it can store but not show. Any pusher can cause them, so they do not mean damage."""
+BEYOND_GIT = re.compile(
+    r"[Tt]imestamp (too large|before)|path too long|tree depth|working-tree-encoding|memory"
+)
+"""Matches git's errors about content that it can store but not show.
+Any pusher can cause them, so they do not mean damage."""
 
 IMAGES = {
     ".png": "image/png",
@@ -47,12 +51,14 @@ R = TypeVar("R", bound=Result)
 
 
 class Job(msgspec.Struct, Generic[R], frozen=True, tag=True):
-    """A task on one revision of a repository. A job contains all of its inputs, so it also serves as the cache key."""
+    """A task on one revision of a repository.
+    A job contains all of its inputs, so it also serves as the cache key."""
 
     result_type: ClassVar[type[Result]]
     folder: str
     copy: tuple[int, ...]
-    """The value of ``Folder.copy``, which changes when the repository is deleted, repaired or garbage-collected."""
+    """The value of ``Folder.copy``, which changes when the repository is deleted, repaired or
+    garbage-collected."""
     rev: str
     oid: str
     """The object id for ``rev``, possibly abbreviated. It is empty if ``rev`` does not resolve."""

@@ -1,4 +1,5 @@
-"""The addresses of one repository's pages. ``REV:PATH`` is git's own notation; a ref cannot contain a colon."""
+"""The addresses of one repository's pages.
+``REV:PATH`` is git's own notation; a ref cannot contain a colon."""
 
 import re
 from dataclasses import dataclass
@@ -13,7 +14,8 @@ _NOT_IN_AN_ADDRESS = re.compile("[\\\\\x00-\x1f\x7f\ud800-\udfff]")
 
 @dataclass(frozen=True, slots=True)
 class Links:
-    """Builds the URLs of a repository's pages. ``rev`` is the branch, tag or commit that the user chose."""
+    """Builds the URLs of a repository's pages.
+    ``rev`` is the branch, tag or commit that the user chose."""
 
     repository: str
     rev: str = "HEAD"
@@ -27,7 +29,8 @@ class Links:
         return Links(self.repository, rev, self.root)
 
     def to(self, page: str, path: str = "", oid: str = "") -> str:
-        """Returns the URL of a path. A file whose name cannot appear in a URL is linked by its ``oid``."""
+        """Returns the URL of a path.
+        A file whose name cannot appear in a URL is linked by its ``oid``."""
         if not fits(path):
             return f"{self.root}/{self.repository}/{page}/{oid}"
         return f"{self.root}/{self.repository}/{page}/{quote(self.rev)}:{quote(path)}"
@@ -39,7 +42,11 @@ class Links:
         return f"{self.root}/{self.repository}/compare/{quote(base)}...{quote(topic)}"
 
     def release(self, tag: str, asset: str = "") -> str:
-        return self(f"releases/download/{quote(tag)}/{quote(asset)}" if asset else f"releases/tag/{quote(tag)}")
+        return self(
+            f"releases/download/{quote(tag)}/{quote(asset)}"
+            if asset
+            else f"releases/tag/{quote(tag)}"
+        )
 
     def archive(self, form: str = "tar.gz") -> str:
         return f"{self.root}/{self.repository}/archive/{quote(self.rev)}.{form}"

@@ -1,7 +1,9 @@
-"""Manages the worker processes: starts them on demand, limits and stops them, and caches their results.
+"""Manages the worker processes: starts them on demand, limits and stops them, and caches their
+results.
 
-Jobs run in separate processes because a blocked event loop would delay this node's votes. A large diff takes tens of
-milliseconds, and a malicious file can make a regular expression hold the interpreter lock indefinitely.
+Jobs run in separate processes because a blocked event loop would delay this node's votes. A large
+diff takes tens of milliseconds, and a malicious file can make a regular expression hold the
+interpreter lock indefinitely.
 """
 
 import asyncio
@@ -26,9 +28,11 @@ from node.protocol.model.ids import RepoId
 from node.workers.jobs import GIT_S, HEAD_BYTES, Job, R, Result, framed
 
 AT_ONCE = 2
-"""The number of concurrent jobs. Each client runs at most one job, and all anonymous users count as one client."""
+"""The number of concurrent jobs.
+Each client runs at most one job, and all anonymous users count as one client."""
 WAITING, WAIT_S = 64, 5.0
-"""The queue's length and timeout. One client may fill a quarter of the queue, since its abandoned requests count too."""
+"""The queue's length and timeout.
+One client may fill a quarter of the queue, since its abandoned requests count too."""
 NICE = 10
 START_S = 20.0
 JOB_S = GIT_S + 0.5
@@ -40,16 +44,23 @@ ENTRY_BYTES = 2048
 
 @dataclass(slots=True)
 class Spent:
-    """The time that the jobs of one request have taken so far. Together they get the limits of a single job."""
+    """The time that the jobs of one request have taken so far.
+    Together they get the limits of a single job."""
 
     waiting_s: float = 0.0
     running_s: float = 0.0
 
 
 class Workers:
-    """Runs jobs in worker processes until ``close``. The workers run with ``environment``, which contains no secrets."""
+    """Runs jobs in worker processes until ``close``.
+    The workers run with ``environment``, which contains no secrets."""
 
-    def __init__(self, environment: Mapping[str, str], nice: int = NICE, limiter: ConcurrencyLimiter | None = None) -> None:
+    def __init__(
+        self,
+        environment: Mapping[str, str],
+        nice: int = NICE,
+        limiter: ConcurrencyLimiter | None = None,
+    ) -> None:
         self._nice = nice
         self.limiter = limiter or ConcurrencyLimiter(
             "pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S, limit_s=WAIT_S
@@ -61,9 +72,14 @@ class Workers:
         """The cached results and their expiry times."""
 
     async def run(
-        self, job: Job[R], client: str | None, begins: Callable[[], object] = lambda: None, spent: Spent | None = None
+        self,
+        job: Job[R],
+        client: str | None,
+        begins: Callable[[], object] = lambda: None,
+        spent: Spent | None = None,
     ) -> R:
-        """Returns the job's result. ``client`` is ``None`` for anonymous users. Calls ``begins`` when the job leaves the queue.
+        """Returns the job's result. ``client`` is ``None`` for anonymous users. Calls ``begins``
+        when the job leaves the queue.
 
         The caller must have checked the access rights. Raises ``Busy``.
         """
@@ -78,7 +94,8 @@ class Workers:
         queued_at = now()
         waited_s = spent.waiting_s
         async with self.limiter.turn(RepoId(who), who, waited_s):
-            spent.waiting_s = max(spent.waiting_s, waited_s + now() - queued_at)  # concurrent waits count once
+            # Concurrent waits count once.
+            spent.waiting_s = max(spent.waiting_s, waited_s + now() - queued_at)
             begins()
             shortened = spent.running_s > 0
             result = self._cached(job) or await self._run_in_process(job, spent)
@@ -112,7 +129,9 @@ class Workers:
         try:
             process.stdin.write(framed(job))
             async with asyncio.timeout(JOB_S - spent.running_s):
-                result = cast(R, msgspec.msgpack.decode(await _read_frame(process), type=job.result_type))
+                result = cast(
+                    R, msgspec.msgpack.decode(await _read_frame(process), type=job.result_type)
+                )
         except TimeoutError:
             return None
         except asyncio.IncompleteReadError as error:
@@ -122,12 +141,15 @@ class Workers:
             if result is None:
                 self._end(process)
             else:
-                self._idle[process] = asyncio.get_running_loop().call_later(IDLE_S, self._end, process)
+                self._idle[process] = asyncio.get_running_loop().call_later(
+                    IDLE_S, self._end, process
+                )
         return result
 
     async def _acquire_process(self) -> Process:
         while self._idle:
-            process, timer = self._idle.popitem()  # reuse the newest worker, so that spare workers time out
+            # Reuse the newest worker, so that spare workers time out.
+            process, timer = self._idle.popitem()
             timer.cancel()
             if process.returncode is None:
                 return process
@@ -166,9 +188,15 @@ class Workers:
 
 
 def _weight(job: Job[Any], result: Result) -> int:
-    return ENTRY_BYTES + len(framed(job)) + sum(len(each) for each in astuple(result) if isinstance(each, str | bytes))
+    return (
+        ENTRY_BYTES
+        + len(framed(job))
+        + sum(len(each) for each in astuple(result) if isinstance(each, str | bytes))
+    )
 
 
 async def _read_frame(process: Process) -> bytes:
     assert process.stdout is not None
-    return await process.stdout.readexactly(int.from_bytes(await process.stdout.readexactly(HEAD_BYTES)))
+    return await process.stdout.readexactly(
+        int.from_bytes(await process.stdout.readexactly(HEAD_BYTES))
+    )

@@ -7,20 +7,49 @@ from node.workers.charsets import text_of
 from node.workers.git import LINK, Entry, Git, is_plain
 from node.workers.links import fits
 
-MARKDOWN = (".md", ".markdown", ".mdown", ".mdwn", ".mkd", ".mkdn", ".mkdown", ".mdx", ".rmd", ".qmd", ".livemd", ".litcoffee")
+MARKDOWN = (
+    ".md",
+    ".markdown",
+    ".mdown",
+    ".mdwn",
+    ".mkd",
+    ".mkdn",
+    ".mkdown",
+    ".mdx",
+    ".rmd",
+    ".qmd",
+    ".livemd",
+    ".litcoffee",
+)
 RST = (".rst", ".rest", ".rst.txt", ".rest.txt")
-PLAIN = (".adoc", ".asciidoc", ".creole", ".mediawiki", ".org", ".pod", ".rdoc", ".textile", ".wiki", ".asc", ".pod6", ".txt")
+PLAIN = (
+    ".adoc",
+    ".asciidoc",
+    ".creole",
+    ".mediawiki",
+    ".org",
+    ".pod",
+    ".rdoc",
+    ".textile",
+    ".wiki",
+    ".asc",
+    ".pod6",
+    ".txt",
+)
 """A README in these formats is shown as plain text, unless its converter is installed."""
 SYMLINKS_MAX = 4
 
 _SUFFIXES = (*MARKDOWN, *RST, *PLAIN, "")
 """The README suffixes, in order of preference."""
-_README = re.compile(rf"readme([._-][a-z]{{2}}(?:[_-][a-z]{{2,4}})?)??({'|'.join(map(re.escape, _SUFFIXES))})")
+_README = re.compile(
+    rf"readme([._-][a-z]{{2}}(?:[_-][a-z]{{2,4}})?)??({'|'.join(map(re.escape, _SUFFIXES))})"
+)
 """Matches a README's file name. The first group captures the language code of a translation."""
 
 
 def find_readme(git: Git, top: str, entries: list[Entry]) -> Entry | None:
-    """Searches the commit or tree ``top``. At the root, it uses GitHub's order: ``.github``, the root itself, then ``docs``."""
+    """Searches the commit or tree ``top``.
+    At the root, it uses GitHub's order: ``.github``, the root itself, then ``docs``."""
     folders = {entry.path for entry in entries if entry.is_folder}
     for folder in (".github", "", "docs"):
         if folder and folder not in folders:
@@ -40,7 +69,9 @@ def follow_symlinks(git: Git, top: str, entry: Entry) -> Entry | None:
     for _ in range(SYMLINKS_MAX):
         if entry.mode != LINK:
             return entry if entry.is_file else None
-        path = posixpath.normpath(posixpath.join(posixpath.dirname(entry.path), text_of(git.blob(entry.oid, 4096))))
+        path = posixpath.normpath(
+            posixpath.join(posixpath.dirname(entry.path), text_of(git.blob(entry.oid, 4096)))
+        )
         if not (is_plain(path) and fits(path) and (found := git.entries(top, "--", path))):
             break
         entry = found[0]

@@ -1,4 +1,5 @@
-"""Resolves short ref names in the order of gitrevisions(7): a tag takes precedence over a branch."""
+"""Resolves short ref names in the order of gitrevisions(7): a tag takes precedence over a
+branch."""
 
 import re
 from collections.abc import Container
@@ -7,7 +8,14 @@ from node.protocol.model.object_format import OID_PATTERN
 
 FULL_ID = re.compile(OID_PATTERN, re.IGNORECASE)
 
-_RULES = ("{}", "refs/{}", "refs/tags/{}", "refs/heads/{}", "refs/remotes/{}", "refs/remotes/{}/HEAD")
+_RULES = (
+    "{}",
+    "refs/{}",
+    "refs/tags/{}",
+    "refs/heads/{}",
+    "refs/remotes/{}",
+    "refs/remotes/{}/HEAD",
+)
 
 
 def candidates(name: str) -> list[str]:
@@ -25,6 +33,11 @@ def short_name(ref: str) -> str:
 
 
 def link_name(ref: str, refs: Container[str]) -> str:
-    """Returns the short name of ``ref``, or its full name if the short name would resolve to another ref."""
+    """Returns the short name of ``ref``, or its full name if the short name would resolve to
+    another ref."""
     name = short_name(ref)
-    return name if resolve(name, refs) in (ref, None) and name != "HEAD" and not FULL_ID.fullmatch(name) else ref
+    return (
+        name
+        if resolve(name, refs) in (ref, None) and name != "HEAD" and not FULL_ID.fullmatch(name)
+        else ref
+    )

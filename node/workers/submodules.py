@@ -1,4 +1,5 @@
-"""Reads ``.gitmodules``, and finds the web address of each submodule. The file is untrusted: any pusher can write it."""
+"""Reads ``.gitmodules``, and finds the web address of each submodule.
+The file is untrusted: any pusher can write it."""
 
 import posixpath
 import re
@@ -15,7 +16,10 @@ URL_LENGTH_MAX = 2000
 _HOST = r"(?P<host>[a-z0-9.-]+|\[[0-9a-f:.]+\])"
 _PATH = r"(?P<path>[\w.~%+@/-]*)"
 _FLAGS = re.ASCII | re.IGNORECASE
-_URL = re.compile(rf"(?P<scheme>https?|ssh|git)://(?:[^/\\?#@]*@)?{_HOST}(?::(?P<port>\d{{1,5}}))?(?:/{_PATH})?", _FLAGS)
+_URL = re.compile(
+    rf"(?P<scheme>https?|ssh|git)://(?:[^/\\?#@]*@)?{_HOST}(?::(?P<port>\d{{1,5}}))?(?:/{_PATH})?",
+    _FLAGS,
+)
 _SCP_LIKE = re.compile(rf"(?:[\w.-]+@)?{_HOST}:(?!//)/?{_PATH}", _FLAGS)
 _DEFAULT_PORTS = {"http": 80, "https": 443, "ssh": 22, "git": 9418}
 _CREDENTIALS = re.compile(r"^(https?://)[^/]*@", re.IGNORECASE)
@@ -40,12 +44,14 @@ class _Address(NamedTuple):
 
     @property
     def server(self) -> tuple[str, str, int]:
-        """The scheme, host and port. HTTPS counts as HTTP, because proxies commonly redirect HTTP to HTTPS."""
+        """The scheme, host and port.
+        HTTPS counts as HTTP, because proxies commonly redirect HTTP to HTTPS."""
         return self.scheme.replace("https", "http"), self.host, self.port
 
 
 def submodules_of(git: Git, top: str) -> dict[str, Submodule]:
-    """Maps paths to the submodules of a commit or tree. Returns ``{}`` if .gitmodules is absent, malformed or too large."""
+    """Maps paths to the submodules of a commit or tree.
+    Returns ``{}`` if .gitmodules is absent, malformed or too large."""
     try:
         output = git.output("config", "--no-includes", f"--blob={top}:.gitmodules", "--list", "-z")
     except (Unreadable, TooMuch):
@@ -59,7 +65,8 @@ def submodules_of(git: Git, top: str) -> dict[str, Submodule]:
 
 
 def repository_here(url: str, parent: str, own_urls: Sequence[str]) -> str:
-    """Returns the ``owner/name`` if the URL points to this server, otherwise an empty string. ``parent`` is the superproject.
+    """Returns the ``owner/name`` if the URL points to this server, otherwise an empty string.
+    ``parent`` is the superproject.
 
     The repository is not looked up, so the result reveals nothing about private repositories.
     """
@@ -77,7 +84,8 @@ def repository_here(url: str, parent: str, own_urls: Sequence[str]) -> str:
 
 
 def page_elsewhere(url: str) -> str:
-    """Returns the repository's HTTP or HTTPS address without credentials, or an empty string if none can be derived.
+    """Returns the repository's HTTP or HTTPS address without credentials, or an empty string if
+    none can be derived.
 
     On public hosts, a repository's web page has the same path as its SSH and ``git://`` URLs.
     """
@@ -86,7 +94,11 @@ def page_elsewhere(url: str) -> str:
         return ""
     if address.scheme.startswith("http"):
         return f"{address.scheme}://{address.host}{f':{address.port}' if address.port else ''}/{address.path}"
-    return f"https://{address.host}/{address.path.removesuffix('.git')}" if "." in address.host and not address.port else ""
+    return (
+        f"https://{address.host}/{address.path.removesuffix('.git')}"
+        if "." in address.host and not address.port
+        else ""
+    )
 
 
 def _parse(url: str) -> _Address | None:
@@ -95,4 +107,9 @@ def _parse(url: str) -> _Address | None:
     parts = found.groupdict("")
     scheme = parts.get("scheme", "ssh").lower()
     port = int(parts.get("port") or 0)
-    return _Address(scheme, parts["host"].lower(), 0 if port == _DEFAULT_PORTS[scheme] else port, parts["path"].strip("/"))
+    return _Address(
+        scheme,
+        parts["host"].lower(),
+        0 if port == _DEFAULT_PORTS[scheme] else port,
+        parts["path"].strip("/"),
+    )

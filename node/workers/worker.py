@@ -42,12 +42,15 @@ def main() -> None:
     answers = sys.stdout.buffer
     result = Result()
     while True:
-        answers.write(framed(result))  # the first, empty result tells the pool that this worker is ready
+        # The first, empty result tells the pool that this worker is ready.
+        answers.write(framed(result))
         answers.flush()
         head = jobs.read(HEAD_BYTES)
         if not head:
             return
-        result = run(msgspec.msgpack.decode(jobs.read(int.from_bytes(head)), type=PageJob | Call | Search))
+        result = run(
+            msgspec.msgpack.decode(jobs.read(int.from_bytes(head)), type=PageJob | Call | Search)
+        )
 
 
 if __name__ == "__main__":

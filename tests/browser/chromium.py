@@ -7,7 +7,10 @@ from typing import Any
 
 from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, sync_playwright
 
-CHROMIUM = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))), None)
+CHROMIUM = next(
+    filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))),
+    None,
+)
 """Prefers the headless shell, which is Chromium without windows and uses less CPU."""
 MISSING = "Chromium is not installed; run: tools/browser"
 WAIT_MS = 60_000
@@ -15,10 +18,13 @@ WAIT_MS = 60_000
 
 @contextmanager
 def chromium(environment: Mapping[str, str] | None = None) -> Iterator[Browser]:
-    """Launches the browser. While the browser is open, this thread cannot run another event loop."""
+    """Launches the browser.
+    While the browser is open, this thread cannot run another event loop."""
     assert CHROMIUM, MISSING
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu"], env=environment)
+        browser = playwright.chromium.launch(
+            executable_path=CHROMIUM, args=["--disable-gpu"], env=environment
+        )
         try:
             yield browser
         finally:
@@ -27,12 +33,16 @@ def chromium(environment: Mapping[str, str] | None = None) -> Iterator[Browser]:
 
 @contextmanager
 def tab(browser: Browser, url: str, cookie: str = "", **options: Any) -> Iterator[Page]:
-    """Yields a tab. Fails on exit if there was a console error, a script's alert, or a request outside ``url``."""
+    """Yields a tab.
+    Fails on exit if there was a console error, a script's alert, or a request outside ``url``."""
     wrong: list[str] = []
 
     def logged(message: ConsoleMessage) -> None:
-        own_status = message.location["url"] == page.url and message.text.startswith("Failed to load resource")
-        if message.type in ("error", "warning") and not own_status:  # the caller checks the page's HTTP status
+        own_status = message.location["url"] == page.url and message.text.startswith(
+            "Failed to load resource"
+        )
+        # The caller checks the page's HTTP status.
+        if message.type in ("error", "warning") and not own_status:
             wrong.append(f"{page.url}: the console says {message.text} ({message.location['url']})")
 
     def asked(request: Request) -> None:
@@ -43,7 +53,9 @@ def tab(browser: Browser, url: str, cookie: str = "", **options: Any) -> Iterato
         wrong.append(f"{page.url} runs a script that says {dialog.message}")
         dialog.dismiss()
 
-    with browser.new_context(base_url=url, **{"viewport": {"width": 1280, "height": 800}, **options}) as context:
+    with browser.new_context(
+        base_url=url, **{"viewport": {"width": 1280, "height": 800}, **options}
+    ) as context:
         context.set_default_timeout(WAIT_MS)
         context.add_cookies([{"name": "gitquorum", "value": cookie, "url": url}] if cookie else [])
         context.on("request", asked)

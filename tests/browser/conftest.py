@@ -1,4 +1,5 @@
-"""This folder's tests share one cluster, one browser and one process, so no test may change data that another test reads."""
+"""This folder's tests share one cluster, one browser and one process, so no test may change data
+that another test reads."""
 
 from collections.abc import Iterator
 
@@ -29,5 +30,7 @@ def browser(scene: Scene) -> Iterator[Browser]:
 @pytest.fixture
 def page(browser: Browser, scene: Scene) -> Iterator[Page]:
     """A tab in which an admin is signed in."""
-    with tab(browser, scene.url, scene.session, permissions=["clipboard-read", "clipboard-write"]) as made:
+    with tab(
+        browser, scene.url, scene.session, permissions=["clipboard-read", "clipboard-write"]
+    ) as made:
         yield made

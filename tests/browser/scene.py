@@ -1,4 +1,5 @@
-"""The test data for the browser: an ordinary repository, an empty one, and one with malicious content."""
+"""The test data for the browser: an ordinary repository, an empty one, and one with malicious
+content."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,7 +14,10 @@ LONG = "W" * 200
 HOSTILE = f"{'m' * 64}/{'W' * 64}"
 HOSTILE_BRANCH = f"<script>alert(3)</script>\u202e{'W' * 120}"
 
-CODE = "".join(f'def step_{number}(text):\n    # One step.\n    return text + "{number}"\n\n' for number in range(8))
+CODE = "".join(
+    f'def step_{number}(text):\n    # One step.\n    return text + "{number}"\n\n'
+    for number in range(8)
+)
 PICTURE = '<svg xmlns="http://www.w3.org/2000/svg" width="900" height="40"><script>alert(4)</script><rect width="900" height="40"/></svg>'  # noqa: E501
 
 README = f"""# Web
@@ -84,13 +88,25 @@ def arrange(cluster: Lab, folder: Path) -> Scene:
         cluster.create(name)
     assert request(cluster.node(1).url, "PATCH", "/-/trash", body={"days": 7}, timeout_s=60).ok
     assert request(cluster.node(1).url, "DELETE", "/repos/ada/old").ok
-    edit(cluster, {"ada/web": {"public": True, "about": "The shop's front end"}, HOSTILE.lower(): {"about": SCRIPT + "W" * 90}})
+    edit(
+        cluster,
+        {
+            "ada/web": {"public": True, "about": "The shop's front end"},
+            HOSTILE.lower(): {"about": SCRIPT + "W" * 90},
+        },
+    )
     edit(cluster, {"acme": {"kind": "group", "members": {"ada": "admin", mallory.name: "read"}}})
     edit(cluster, {"ada/web": {"grants": {"acme": "read"}, "topics": ["shop", "python"]}})
     edit(cluster, {HOSTILE.lower(): {"topics": [f"{number:w<50}" for number in range(3)]}})
     push = ada.push(_ordinary().write(folder / "web"), "ada/web").transaction
     _publish(cluster)
-    assert request(cluster.node(1).url, "POST", "/repos", body={"repo_id": "acme/shop", "from": "ada/web"}, timeout_s=60).ok
+    assert request(
+        cluster.node(1).url,
+        "POST",
+        "/repos",
+        body={"repo_id": "acme/shop", "from": "ada/web"},
+        timeout_s=60,
+    ).ok
     edit(cluster, {"acme/shop": {"internal": True, "archived": True}})
     hostile_push = mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction
     return Scene(cluster, ada, ada.cookie(), push, hostile_push)
@@ -100,23 +116,45 @@ def _publish(cluster: Lab) -> None:
     """Adds statuses, and a release with an asset, to ``ada/web``."""
 
     def post(path: str, body: dict[str, object]) -> dict[str, object]:
-        answer = request(cluster.node(1).url, "POST", f"/api/v3/repos/ada/web/{path}", body=body, timeout_s=60)
+        answer = request(
+            cluster.node(1).url, "POST", f"/api/v3/repos/ada/web/{path}", body=body, timeout_s=60
+        )
         assert answer.ok, answer
         return answer.body
 
-    post("statuses/main", {"state": "success", "context": "ci/test", "description": "412 tests passed"})
-    post("statuses/topic", {"state": "failure", "context": "ci/test", "description": "1 test failed"})
-    release = post("releases", {"tag_name": "v1.0", "name": "The first release", "body": "## Features\n- A shopping cart"})
+    post(
+        "statuses/main",
+        {"state": "success", "context": "ci/test", "description": "412 tests passed"},
+    )
+    post(
+        "statuses/topic", {"state": "failure", "context": "ci/test", "description": "1 test failed"}
+    )
+    release = post(
+        "releases",
+        {"tag_name": "v1.0", "name": "The first release", "body": "## Features\n- A shopping cart"},
+    )
     post(f"releases/{release['id']}/assets?name=web.tar.gz", {"any": "content"})
 
 
 def _ordinary() -> History:
     history = History()
-    history.commit("Begin", {"README.md": README, "src/pkt.py": CODE, "src/old.py": "pass\n", "logo.svg": PICTURE})
+    history.commit(
+        "Begin",
+        {"README.md": README, "src/pkt.py": CODE, "src/old.py": "pass\n", "logo.svg": PICTURE},
+    )
     history.tag("v1.0")
-    changed = {"src/pkt.py": CODE.replace("step_3", "third") + f"# {'long ' * 60}\n", "src/old.py": None, "data.bin": b"\0\1"}
+    changed = {
+        "src/pkt.py": CODE.replace("step_3", "third") + f"# {'long ' * 60}\n",
+        "src/old.py": None,
+        "data.bin": b"\0\1",
+    }
     last = history.commit("Name the third step\n\nA number said too little.", changed, by="Bob")
-    history.commit("Add a list", {"list.txt": "line\n" * 401, "src/new.py": "pass\n"}, branch="topic", onto=last)
+    history.commit(
+        "Add a list",
+        {"list.txt": "line\n" * 401, "src/new.py": "pass\n"},
+        branch="topic",
+        onto=last,
+    )
     return history
 
 
@@ -124,7 +162,11 @@ def _hostile() -> History:
     history = History()
     by = f"{BIDI}&amp;\"'{LONG}"
     names = (SCRIPT, BIDI, LONG, "line\nbreak", "not-utf-8-\udcff", f"{LONG}.d/{LONG}.py")
-    history.commit(SCRIPT + LONG, {"README.md": HOSTILE_README, "logo.svg": PICTURE, **dict.fromkeys(names, "WW\n")}, by=by)
+    history.commit(
+        SCRIPT + LONG,
+        {"README.md": HOSTILE_README, "logo.svg": PICTURE, **dict.fromkeys(names, "WW\n")},
+        by=by,
+    )
     history.tag(HOSTILE_BRANCH + "1")
     lines = f'"</pre></span>{SCRIPT}"\n# {BIDI}\n{LONG * 5}\n'
     last = history.commit(f"{BIDI}{LONG}\n\n{SCRIPT}{LONG}", dict.fromkeys(names, lines), by=by)

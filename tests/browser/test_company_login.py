@@ -1,4 +1,5 @@
-"""Tests company login with npm's oidc-provider. Chromium runs without JavaScript, and a load balancer adds a path prefix."""
+"""Tests company login with npm's oidc-provider.
+Chromium runs without JavaScript, and a load balancer adds a path prefix."""
 
 import json
 import os
@@ -13,21 +14,33 @@ from playwright.sync_api import Browser, Page, expect
 from tests.support.cluster.lab import lab
 from tests.support.cluster.people import Person
 
-pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.long, pytest.mark.xdist_group("browser")]
+pytestmark = [
+    pytest.mark.browser,
+    pytest.mark.slow,
+    pytest.mark.long,
+    pytest.mark.xdist_group("browser"),
+]
 
 PROVIDER = Path(os.environ.get("GITQUORUM_TEST_OIDC") or Path(sys.prefix, "oidc"))
 
 
 @pytest.fixture
 def site(monkeypatch: pytest.MonkeyPatch, browser: Browser) -> Iterator[str]:
-    """Yields the public URL of three nodes that trust the OIDC provider. The account "ada" exists, but has no company login."""
+    """Yields the public URL of three nodes that trust the OIDC provider.
+    The account "ada" exists, but has no company login."""
     if not (PROVIDER / "node_modules/oidc-provider").is_dir():
         pytest.skip("oidc-provider is not installed; run: tools/browser oidc")
     command = ["node", Path(__file__).with_name("company.mjs"), PROVIDER]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as company:
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as company:
         urls = json.loads(next(line for line in company.stdout if line.startswith("{")))
         corp = {"name": "corp", "url": urls["issuer"], "audience": "git", "client_id": "gitquorum"}
-        corp |= {"client_secret": "a secret: 100%", "create_accounts": True, "groups": {"Web team": {"acme": "write"}}}
+        corp |= {
+            "client_secret": "a secret: 100%",
+            "create_accounts": True,
+            "groups": {"Web team": {"acme": "write"}},
+        }
         monkeypatch.setenv("GITQUORUM_ISSUERS", json.dumps([corp]))
         with lab(access="tokens") as cluster:
             for number, node in enumerate(cluster.nodes, 1):

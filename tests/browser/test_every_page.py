@@ -1,4 +1,5 @@
-"""Checks that every page passes axe's accessibility rules, never scrolls sideways, and works by keyboard and without scripts.
+"""Checks that every page passes axe's accessibility rules, never scrolls sideways, and works by
+keyboard and without scripts.
 
 A console error, an alert, or a request to another server also fails a test (see ``chromium.py``).
 """
@@ -47,7 +48,9 @@ VISITS = {
     "blame": RequestLogEntry("/ada/web/blame/main:src/pkt.py", "Name the third step"),
     "cluster": RequestLogEntry("/-/cluster", "node-3"),
     "pushes": RequestLogEntry("/ada/web/pushes", "topic"),
-    "restore": RequestLogEntry(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
+    "restore": RequestLogEntry(
+        f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"
+    ),
     "push": RequestLogEntry("/-/push/{push}", "committed"),
     "new": RequestLogEntry("/-/new", "Default branch"),
     "trash": RequestLogEntry("/-/trash", "ada/old"),
@@ -60,13 +63,19 @@ VISITS = {
     "later members": RequestLogEntry("/-/admin/groups/acme?members_from=b", "First"),
     "webhooks": RequestLogEntry("/-/admin/webhooks", "New webhook"),
     "access log": RequestLogEntry("/-/admin/log", "grant acme: read"),
-    "filtered access log": RequestLogEntry("/-/admin/log?account=nobody&from=2020-01-01", "No change matches."),
+    "filtered access log": RequestLogEntry(
+        "/-/admin/log?account=nobody&from=2020-01-01", "No change matches."
+    ),
     "hostile pushes": RequestLogEntry(f"/{HOSTILE}/pushes", "<script>alert(3)"),
     "hostile push": RequestLogEntry("/-/push/{hostile_push}", "<script>alert(3)"),
     "hostile settings": RequestLogEntry(f"/{HOSTILE}/settings", "<script>alert(3)"),
     "hostile front": RequestLogEntry(f"/{HOSTILE}", SCRIPT),
-    "hostile file": RequestLogEntry(f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT),
-    "hostile compare": RequestLogEntry(f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"),
+    "hostile file": RequestLogEntry(
+        f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT
+    ),
+    "hostile compare": RequestLogEntry(
+        f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"
+    ),
     "hostile commit": RequestLogEntry(f"/{HOSTILE}/commit/main", SCRIPT),
     "hostile refs": RequestLogEntry(f"/{HOSTILE}/refs", "<script>alert(3)"),
     "hostile find": RequestLogEntry(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
@@ -77,14 +86,23 @@ MALICIOUS = [name for name in VISITS if name.startswith("hostile")]
 
 ALL_RULES = {"rules": {"target-size": {"enabled": True}}}
 COLOURS = {"runOnly": ["color-contrast", "link-in-text-block"]}
-VIEWS = ((1280, "light", ALL_RULES), (1280, "dark", COLOURS), (320, "dark", ALL_RULES), (320, "light", COLOURS))
-"""The themes differ only in colour, so at each width the second theme needs only the colour checks."""
+VIEWS = (
+    (1280, "light", ALL_RULES),
+    (1280, "dark", COLOURS),
+    (320, "dark", ALL_RULES),
+    (320, "light", COLOURS),
+)
+"""The themes differ only in colour, so at each width the second theme needs only the colour
+checks."""
 TWO_VIEWS = VIEWS[::2]
 """Both widths and both themes, but not every combination."""
 
 AXE = """async (options) => (await axe.run({...options, preload: false, resultTypes: ["violations"]})).violations.map(
     (rule) => `${rule.id}: ${rule.nodes[0].html.slice(0, 150)} ${rule.nodes[0].failureSummary}`)"""
-WAYS = "[...document.querySelectorAll('a, form:not([method=dialog])')].map((each) => each.href ?? each.action)"
+WAYS = (
+    "[...document.querySelectorAll('a, "
+    "form:not([method=dialog])')].map((each) => each.href ?? each.action)"
+)
 UNREACHED = """[...unreached].filter((each) => each.isConnected).map(
     (each) => `Tab does not reach or show ${each.outerHTML.slice(0, 150)}`)"""
 SIDEWAYS = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
@@ -95,7 +113,8 @@ SQUEEZED = """[...document.querySelectorAll("td")].filter((each) => {
     return width < 60 && height > 80;
 }).map((each) => `a few letters to a line: ${each.outerHTML.slice(0, 150)}`)"""
 
-# Line numbers are excluded, since a thousand tab stops would make other controls hard to reach. The "l" key selects lines.
+# Line numbers are excluded, since a thousand tab stops would make other controls hard to reach. The
+# "l" key selects lines.
 CONTROLS = """() => {
     const controls = [...document.querySelectorAll("a[href]:not([data-n]), button, input, select, textarea, summary")];
     window.unreached = new Set(controls.filter((each) => each.checkVisibility() && !each.disabled));
@@ -110,8 +129,12 @@ CONTROLS = """() => {
 
 @pytest.fixture(scope="module")
 def tabs(browser: Browser, scene: Scene) -> Iterator[tuple[Page, Page]]:
-    """Yields two tabs, one with JavaScript and one without. Teardown fails if any visited page had an error."""
-    with tab(browser, scene.url, reduced_motion="reduce") as one, tab(browser, scene.url, java_script_enabled=False) as other:
+    """Yields two tabs, one with JavaScript and one without.
+    Teardown fails if any visited page had an error."""
+    with (
+        tab(browser, scene.url, reduced_motion="reduce") as one,
+        tab(browser, scene.url, java_script_enabled=False) as other,
+    ):
         yield one, other
 
 
@@ -130,8 +153,12 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = TWO_VIEWS) ->
     for _ in range(page.evaluate(CONTROLS) + 2):
         page.keyboard.press("Tab")
     found = page.evaluate(UNREACHED)
-    page.evaluate("document.activeElement.blur(); scrollTo(0, 0); getSelection().selectAllChildren(document.body)")
-    page.evaluate(AXE_SCRIPT)  # the page does not refresh itself during the checks, because text is selected
+    page.evaluate(
+        "document.activeElement.blur(); scrollTo(0, 0); "
+        "getSelection().selectAllChildren(document.body)"
+    )
+    # The page does not refresh itself during the checks, because text is selected.
+    page.evaluate(AXE_SCRIPT)
     for width, scheme, options in views:
         page.set_viewport_size({"width": width, "height": 800})
         page.emulate_media(color_scheme=scheme)
@@ -145,25 +172,41 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = TWO_VIEWS) ->
 
 def test_the_tests_visit_every_page_route() -> None:
     files = {downloads.raw, downloads.patch, downloads.archive, releases.asset}
-    showing = {each for each in addresses.ADDRESSES if each.method == "GET" and each.answer not in files}
-    visited = {addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()}
-    need_an_issuer = {sign_in.go_to_issuer, sign_in.return_from_issuer}  # test_company_login.py visits these routes
-    assert {each.answer for each in showing - visited} - need_an_issuer == {contents.of_other_servers}  # a redirect, not a page
+    showing = {
+        each for each in addresses.ADDRESSES if each.method == "GET" and each.answer not in files
+    }
+    visited = {
+        addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()
+    }
+    # test_company_login.py visits these routes.
+    need_an_issuer = {sign_in.go_to_issuer, sign_in.return_from_issuer}
+    # A redirect, not a page.
+    assert {each.answer for each in showing - visited} - need_an_issuer == {
+        contents.of_other_servers
+    }
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", VISITS)
 def test_page_is_accessible(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
-    """The extra color checks are skipped for pages with malicious content, because that content adds no colors."""
+    """The extra color checks are skipped for pages with malicious content, because that content
+    adds no colors."""
     visit(tabs[0], scene, VISITS[name])
     examine(tabs[0], TWO_VIEWS if name in MALICIOUS else VIEWS)
 
 
-def test_state_column_of_the_settings_page_is_wide_enough(tabs: tuple[Page, Page], scene: Scene) -> None:
+def test_state_column_of_the_settings_page_is_wide_enough(
+    tabs: tuple[Page, Page], scene: Scene
+) -> None:
     """The test data has no webhook or outpost, so the test inserts a sample row into the page."""
-    row = '<td class="file">ci</td><td class="wide">ada/*</td><td class="reason"><span>no pending events</span></td>'
+    row = (
+        '<td class="file">ci</td><td class="wide">ada/*</td><td class="reason"><span>no pending '
+        "events</span></td>"
+    )
     visit(tabs[0], scene, VISITS["settings"])
-    tabs[0].evaluate("(html) => document.querySelector('.rows tbody').innerHTML = html", f"<tr>{row}</tr>")
+    tabs[0].evaluate(
+        "(html) => document.querySelector('.rows tbody').innerHTML = html", f"<tr>{row}</tr>"
+    )
     assert not tabs[0].evaluate(SQUEEZED)
 
 
@@ -192,14 +235,17 @@ def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) ->
 
 
 @pytest.mark.parametrize("name", MALICIOUS)
-def test_malicious_content_is_shown_as_text(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
+def test_malicious_content_is_shown_as_text(
+    tabs: tuple[Page, Page], scene: Scene, name: str
+) -> None:
     """The tab also records any script or external request that the content causes."""
     visit(tabs[0], scene, VISITS[name])
 
 
 @pytest.mark.parametrize("name", [name for name in VISITS if name not in MALICIOUS])
 def test_page_works_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
-    """Without JavaScript, the page has all its links and forms, and shows no button that would do nothing."""
+    """Without JavaScript, the page has all its links and forms, and shows no button that would do
+    nothing."""
     ways = []
     for page in tabs:
         visit(page, scene, VISITS[name])

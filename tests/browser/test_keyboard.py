@@ -1,4 +1,5 @@
-"""Tests the pages' JavaScript features, using the keyboard. ``test_every_page.py`` checks that Tab reaches everything."""
+"""Tests the pages' JavaScript features, using the keyboard.
+``test_every_page.py`` checks that Tab reaches everything."""
 
 import json
 import re
@@ -39,7 +40,8 @@ def test_the_tab_key_reaches_the_skip_link_first(page: Page) -> None:
 
 def test_the_slash_key_starts_a_repository_search(page: Page) -> None:
     page.goto(FILE)
-    page.keyboard.type("/empty\n")  # the letters "t" and "y" must not trigger their shortcuts in the search box
+    # The letters "t" and "y" must not trigger their shortcuts in the search box.
+    page.keyboard.type("/empty\n")
     expect(page).to_have_url("/?q=empty")
     expect(page.locator("main td a")).to_have_text(["ada/empty"])
 
@@ -50,7 +52,8 @@ def test_t_key_opens_a_file_finder_that_works_by_keyboard(page: Page) -> None:
         page.keyboard.press("t")
     expect(page.locator("main input")).to_be_focused()
     page.keyboard.type(".")
-    page.keyboard.insert_text("py")  # insert both letters at once: a second refresh of the results would steal the focus
+    # Insert both letters at once: a second refresh of the results would steal the focus.
+    page.keyboard.insert_text("py")
     expect(page.locator("#found a")).to_have_text(["src/new.py", "src/pkt.py"])
     for key in ("ArrowDown", "ArrowUp", "ArrowDown", "ArrowDown", "Enter"):
         page.keyboard.press(key)
@@ -72,8 +75,12 @@ def test_code_lines_can_be_highlighted_and_copied(page: Page) -> None:
     page.click("#L2 > a")
     page.click("#L1 > a", modifiers=["Shift"])
     assert marked(page) == ["L1", "L2"]
-    copied = page.evaluate("getSelection().selectAllChildren(document.querySelector('.code')); String(getSelection())")
-    assert copied.startswith('def step_0(text):\n    # One step.\n    return text + "0"\n\ndef step_1')
+    copied = page.evaluate(
+        "getSelection().selectAllChildren(document.querySelector('.code')); String(getSelection())"
+    )
+    assert copied.startswith(
+        'def step_0(text):\n    # One step.\n    return text + "0"\n\ndef step_1'
+    )
 
 
 def test_shortcuts_can_be_disabled_in_the_help_dialog(page: Page) -> None:
@@ -108,15 +115,29 @@ def test_the_branch_menu_works_by_keyboard(page: Page) -> None:
 def test_copy_button_copies_the_clone_command(page: Page, scene: Scene) -> None:
     page.goto("/ada/web")
     tab_to(page, page.get_by_title("Copy the HTTP command"))
-    page.evaluate("() => { window.setTimeout = () => 0; }")  # otherwise "Copied" may vanish before it is checked
+    # Otherwise "Copied" may vanish before it is checked.
+    page.evaluate("() => { window.setTimeout = () => 0; }")
     page.keyboard.press("Enter")
     page.get_by_role("button", name="Copied").wait_for()
     assert page.evaluate("navigator.clipboard.readText()") == f"git clone {scene.url}/ada/web.git"
 
 
-def test_gitquorum_open_keeps_the_sign_in_secret_out_of_the_browser_history(browser: Browser, scene: Scene) -> None:
+def test_gitquorum_open_keeps_the_sign_in_secret_out_of_the_browser_history(
+    browser: Browser, scene: Scene
+) -> None:
     home = scene.cluster.home.folder
-    command = [sys.executable, "-m", "node", "-C", str(home), "open", "ada/empty", "--node", "1", "--json"]
+    command = [
+        sys.executable,
+        "-m",
+        "node",
+        "-C",
+        str(home),
+        "open",
+        "ada/empty",
+        "--node",
+        "1",
+        "--json",
+    ]
     address = json.loads(run(command, git_environment(), home).out)["url"]
     with tab(browser, scene.url) as page:
         page.goto(address, wait_until="commit")
@@ -126,7 +147,9 @@ def test_gitquorum_open_keeps_the_sign_in_secret_out_of_the_browser_history(brow
         assert not [entry for entry in history if "gqo_" in entry["url"]]
 
 
-def test_signing_in_without_javascript_returns_to_the_requested_page(browser: Browser, scene: Scene) -> None:
+def test_signing_in_without_javascript_returns_to_the_requested_page(
+    browser: Browser, scene: Scene
+) -> None:
     with tab(browser, scene.url, java_script_enabled=False) as page:
         page.goto("/ada/empty")
         tab_to(page, page.locator("main").get_by_role("link", name="Sign in"))
@@ -136,7 +159,9 @@ def test_signing_in_without_javascript_returns_to_the_requested_page(browser: Br
         expect(page.locator("main")).to_contain_text("git push -u origin")
 
 
-def test_cluster_page_refreshes_itself_unless_an_element_is_focused(page: Page, scene: Scene) -> None:
+def test_cluster_page_refreshes_itself_unless_an_element_is_focused(
+    page: Page, scene: Scene
+) -> None:
     page.goto("/-/cluster")
     link = page.locator("#now a").first
     tab_to(page, link)

@@ -4,5 +4,6 @@ import pytest
 
 
 def over(*clusters: str) -> pytest.MarkDecorator:
-    """Runs a test once for each given cluster (``direct``, ``rabbitmq`` or ``ssh``), by parametrizing ``cluster``."""
+    """Runs a test once for each given cluster (``direct``, ``rabbitmq`` or ``ssh``), by
+    parametrizing ``cluster``."""
     return pytest.mark.parametrize("cluster", clusters, indirect=True)

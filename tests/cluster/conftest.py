@@ -1,4 +1,5 @@
-"""One shared cluster per transport, healed before each test that uses it. Each test has its own repositories.
+"""One shared cluster per transport, healed before each test that uses it. Each test has its own
+repositories.
 
 ``sources.py`` selects the RabbitMQ installation to use, and the test run prints the selection.
 """
@@ -36,23 +37,39 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     return report
 
 
-_GROUPS = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct", "ssh": "ssh", "brokers": "brokers"}
+_GROUPS = {
+    "rabbitmq": "rabbitmq",
+    "own_rabbitmq": "rabbitmq",
+    "direct": "direct",
+    "ssh": "ssh",
+    "brokers": "brokers",
+}
 """Maps each fixture to the name of the shared cluster or broker that it uses."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Groups the tests that share a cluster, so that each group runs sequentially in one worker process. Tests marked
-    ``alone`` form a separate group, because they wait for all other tests and would block the worker of a shared group."""
+    """Groups the tests that share a cluster, so that each group runs sequentially in one worker
+    process. Tests marked ``alone`` form a separate group, because they wait for all other tests and
+    would block the worker of a shared group."""
     for item in items:
         fixtures = set(getattr(item, "fixturenames", ()))
         if {"cluster", "clusters"} <= fixtures:  # some modules define a ``cluster`` of their own
-            fixtures.add(item.callspec.params.get("cluster", "direct") if hasattr(item, "callspec") else "direct")
-        for name in {"alone"} if item.get_closest_marker("alone") else {_GROUPS[name] for name in fixtures & _GROUPS.keys()}:
+            fixtures.add(
+                item.callspec.params.get("cluster", "direct")
+                if hasattr(item, "callspec")
+                else "direct"
+            )
+        for name in (
+            {"alone"}
+            if item.get_closest_marker("alone")
+            else {_GROUPS[name] for name in fixtures & _GROUPS.keys()}
+        ):
             item.add_marker(pytest.mark.xdist_group(name))
 
 
 class _AfterGroups:
-    """Closes a shared resource once the grouped tests have finished, so that the resource does not slow down later tests."""
+    """Closes a shared resource once the grouped tests have finished, so that the resource does not
+    slow down later tests."""
 
     def __init__(self, close: Callable[[], None]) -> None:
         self._close = close
@@ -75,8 +92,11 @@ class _AfterGroups:
 
 
 @pytest.fixture(scope="session")
-def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
-    """Starts clusters on demand. Their names are ``rabbitmq``, ``direct``, ``ssh`` and ``own`` (whose broker may be killed)."""
+def clusters(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Clusters]:
+    """Starts clusters on demand.
+    Their names are ``rabbitmq``, ``direct``, ``ssh`` and ``own`` (whose broker may be killed)."""
     started: dict[str, Cluster] = {}
 
     def get(name: str) -> Cluster:
@@ -86,11 +106,14 @@ def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         source = {"rabbitmq": found.first, "own": found.own}.get(name)
         if name not in ("direct", "ssh") and source is None:
             pytest.skip(found.missing())
-        if name in started and started[name].broken:  # a broken cluster would make every later test time out
+        # A broken cluster would make every later test time out.
+        if name in started and started[name].broken:
             started.pop(name).close()
         if name not in started:
             kind = SshCluster if name == "ssh" else Cluster
-            started[name] = kind(tmp_path_factory.mktemp(name), "direct" if source is None else "rabbitmq", source)
+            started[name] = kind(
+                tmp_path_factory.mktemp(name), "direct" if source is None else "rabbitmq", source
+            )
             started[name].up()
         return started[name]
 
@@ -103,7 +126,9 @@ def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 @pytest.fixture(scope="session")
-def brokers(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Brokers]:
+def brokers(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Brokers]:
     """The broker that all transport tests share, started on first use."""
     started: list[Broker] = []
 
@@ -158,7 +183,8 @@ def _healed(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Cluste
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest, clusters: Clusters) -> Cluster:
-    """Three healthy nodes without a broker. A test that depends on the transport selects other clusters with ``over``."""
+    """Three healthy nodes without a broker.
+    A test that depends on the transport selects other clusters with ``over``."""
     found: Cluster = request.getfixturevalue(getattr(request, "param", "direct"))
     return found
 
@@ -182,8 +208,11 @@ def direct(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Clust
 
 
 @pytest.fixture
-def ssh(request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """A cluster that has access control and uses SSH URLs. The ``ssh`` command signs in as the cluster's admin."""
+def ssh(
+    request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Cluster]:
+    """A cluster that has access control and uses SSH URLs.
+    The ``ssh`` command signs in as the cluster's admin."""
     need("ssh")
     cluster = clusters("ssh")
     monkeypatch.setenv("PATH", f"{cluster.folder / 'bin'}{os.pathsep}{os.environ['PATH']}")

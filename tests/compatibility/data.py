@@ -15,11 +15,13 @@ from tests.support.waiting import wait
 
 ARCHIVE_BYTES_MAX = 1_000_000
 LARGE_BYTES = 118_000
-"""A file of this size makes a pack of more than 64 KiB, which a page of history does not include."""
+"""A file of this size makes a pack of more than 64 KiB, which a page of history does not
+include."""
 MISSED_CHANGES = 270
 """A node that has missed more than 256 changes requests a snapshot."""
 TRASH_DAYS = 3650
-"""The maximum retention period. Deleted repositories in the fixtures are erased when this period ends."""
+"""The maximum retention period.
+Deleted repositories in the fixtures are erased when this period ends."""
 
 
 def record(cluster, target):
@@ -44,7 +46,9 @@ def record_grown(cluster, target):
     cluster.cli("backup", "backup")
     _describe(cluster)
     _stop(cluster)
-    cluster.expected["unsent"] = {"refs/heads/unsent": _push_while_home_is_down(cluster, work, "unsent")}
+    cluster.expected["unsent"] = {
+        "refs/heads/unsent": _push_while_home_is_down(cluster, work, "unsent")
+    }
     _archive(cluster, target / "grown.tar.xz", "backup")
 
 
@@ -59,7 +63,9 @@ def record_listed(cluster, target):
 
 def record_deferred(cluster, target):
     cluster.base_port = free_port_range(len(NODES))
-    cluster.cli("up", "--broker", "direct", "--base-port", str(cluster.base_port), "--admin", "alice")
+    cluster.cli(
+        "up", "--broker", "direct", "--base-port", str(cluster.base_port), "--admin", "alice"
+    )
     _make_token_permanent(cluster)
     cluster.wait_ready()
     cluster.expected |= {"base_port": cluster.base_port, "token": cluster.token}
@@ -76,7 +82,9 @@ def _found(cluster, base_port, founders):
     accounts = has_command(cluster, "user")
     cluster.base_port = base_port
     admin = ["--admin", "alice"] if accounts else []
-    cluster.cli("up", "--nodes", str(founders), "--broker", "direct", "--base-port", str(base_port), *admin)
+    cluster.cli(
+        "up", "--nodes", str(founders), "--broker", "direct", "--base-port", str(base_port), *admin
+    )
     if accounts:
         _make_token_permanent(cluster)
     if founders < len(NODES):
@@ -113,7 +121,9 @@ def _stop(cluster):
 
 def _make_token_permanent(cluster):
     cluster.cli("token", "revoke", "--all", "--user", "alice", "--yes")
-    cluster.token = cluster.cli("token", "create", "first", "--user", "alice", "--may", "all", "--days", "0").out.strip()
+    cluster.token = cluster.cli(
+        "token", "create", "first", "--user", "alice", "--may", "all", "--days", "0"
+    ).out.strip()
     credentials = cluster.home / "git-credentials"
     credentials.write_text(re.sub(r"gqt_[^@]+", cluster.token, credentials.read_text()))
 
@@ -140,7 +150,15 @@ def _repositories(cluster):
     work.git("tag", "-a", "-m", "The first release", "v1")
     work.git("notes", "add", "-m", "A note")
     work.commit("too large to travel with the history", size=LARGE_BYTES)
-    work.git("push", cluster.remote(2, "alice/project"), "main", "main:topic/größe", "v1", "refs/notes/commits", ":old")
+    work.git(
+        "push",
+        cluster.remote(2, "alice/project"),
+        "main",
+        "main:topic/größe",
+        "v1",
+        "refs/notes/commits",
+        ":old",
+    )
     work.git("push", "--force", cluster.remote(3, "alice/project"), "main~:topic/größe")
     _delete(cluster, "alice/gone")
     _delete(cluster, "alice/again")
@@ -153,9 +171,14 @@ def _repositories(cluster):
 
 
 def _accounts(cluster):
-    run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "laptop", "-f", "laptop"], os.environ, cluster.folder)
+    run(
+        ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "laptop", "-f", "laptop"],
+        os.environ,
+        cluster.folder,
+    )
     cluster.cli("user", "add", "bob")
-    cluster.cli("token", "revoke", "--all", "--user", "bob", "--yes")  # bob's initial token would expire
+    # Bob's initial token would expire.
+    cluster.cli("token", "revoke", "--all", "--user", "bob", "--yes")
     for line in (
         "group add acme",
         "group set acme bob write",
@@ -165,9 +188,13 @@ def _accounts(cluster):
         "key add laptop.pub --user bob",
     ):
         cluster.cli(*line.split())
-    hook = cluster.cli("hook", "add", "ci", f"{receiver.ORIGIN}/events", "--repos", "alice/*", "--json").json()
+    hook = cluster.cli(
+        "hook", "add", "ci", f"{receiver.ORIGIN}/events", "--repos", "alice/*", "--json"
+    ).json()
     cluster.expected |= {
-        "bob_token": cluster.cli("token", "create", "work", "--user", "bob", "--days", "0").out.strip(),
+        "bob_token": cluster.cli(
+            "token", "create", "work", "--user", "bob", "--days", "0"
+        ).out.strip(),
         "bob_key": (cluster.folder / "laptop").read_text(),
         "host_keys": re.findall(r"\S+ AAAA\S+", cluster.cli("ssh", "known-hosts").out),
         "hook_secret": hook["secret"],
@@ -180,7 +207,14 @@ def _large_files(cluster):
     content = random.randbytes(3000)
     (work.path / "logo.bin").write_bytes(content)
     work.git("remote", "add", "origin", cluster.remote(1, "alice/art"))
-    for line in ("lfs install --local", "lfs track *.bin", "add .", "commit -m logo", "push origin main", "lfs lock logo.bin"):
+    for line in (
+        "lfs install --local",
+        "lfs track *.bin",
+        "add .",
+        "commit -m logo",
+        "push origin main",
+        "lfs lock logo.bin",
+    ):
         work.git(*line.split())
     cluster.cli("repo", "fork", "alice/art", "bob/art")
     files = {"logo.bin": hashlib.sha256(content).hexdigest()}
@@ -190,13 +224,16 @@ def _large_files(cluster):
 
 def _swept(cluster, work):
     _create(cluster, "alice/swept")
-    work.git("push", cluster.remote(1, "alice/swept"), "main~:refs/heads/main", "refs/notes/commits")
+    work.git(
+        "push", cluster.remote(1, "alice/swept"), "main~:refs/heads/main", "refs/notes/commits"
+    )
     work.git("push", cluster.remote(1, "alice/swept"), ":refs/notes/commits")
     cluster.cli("repo", "sweep", "alice/swept", "--now", "--yes")
 
 
 def _level_2(cluster, work):
-    """Adds level 2 data: a transfer, trash, a reused name, quotas, a ref-restricted token, and webhooks in other formats."""
+    """Adds level 2 data: a transfer, trash, a reused name, quotas, a ref-restricted token, and
+    webhooks in other formats."""
     for name in ("alice/former", "alice/trashed", "alice/.github"):
         _create(cluster, name)
         work.git("push", cluster.remote(1, name), "main~:refs/heads/main", "main~:refs/bugs/1")
@@ -212,7 +249,9 @@ def _level_2(cluster, work):
         f"hook add slack {receiver.ORIGIN}/slack --repos alice/project --format slack",
     ):
         cluster.cli(*line.split())
-    job = cluster.cli("token", "create", "job", "--repo", "alice/project", "--refs", "bot/*", "--days", "0")
+    job = cluster.cli(
+        "token", "create", "job", "--repo", "alice/project", "--refs", "bot/*", "--days", "0"
+    )
     cluster.expected |= {
         "renamed": {"alice/former": "acme/renamed"},
         "trash": cluster.read(1, "/-/trash"),
@@ -224,12 +263,22 @@ def _level_2(cluster, work):
 
 
 def _grow(cluster, work):
-    """Adds and removes node-4, so that part of the history can be verified only with that node's retired key."""
+    """Adds and removes node-4, so that part of the history can be verified only with that node's
+    retired key."""
     cluster.cli("up", "--nodes", str(FAR_NODE))
     for line in ("home us", f"update node-{FAR_NODE} --region eu", "list --watch"):
         cluster.cli("node", *line.split())
-    names = ("alice/project", "alice/busy", "alice/again", "alice/early", "alice/.github", "alice/swept")
-    voted = next(name for name in names if "node-4" in cluster.read(1, f"/repos/{name}/voters")["voters"])
+    names = (
+        "alice/project",
+        "alice/busy",
+        "alice/again",
+        "alice/early",
+        "alice/.github",
+        "alice/swept",
+    )
+    voted = next(
+        name for name in names if "node-4" in cluster.read(1, f"/repos/{name}/voters")["voters"]
+    )
     work.git("push", cluster.remote(4, voted), "main~:refs/heads/through-node-4")
     for line in ("drain node-4 --watch", "remove node-4 --yes", "list --watch"):
         cluster.cli("node", *line.split())
@@ -247,7 +296,11 @@ def _outpost(cluster, work):
     work.git("push", cluster.remote(1, "alice/far"), "main~:refs/heads/main")
     cluster.cli("repo", "edit", "alice/far", "--outpost", "eu", "--writes", "always")
     wait(
-        lambda: "X-Gitquorum-Outpost" in cluster.http(FAR_NODE, "GET", "/repos/alice/far/refs").headers, TIMEOUT_S, "an outpost"
+        lambda: (
+            "X-Gitquorum-Outpost" in cluster.http(FAR_NODE, "GET", "/repos/alice/far/refs").headers
+        ),
+        TIMEOUT_S,
+        "an outpost",
     )
     cluster.cli("down")
     _push_while_home_is_down(cluster, work, "main")
@@ -259,7 +312,9 @@ def _outpost(cluster, work):
     work.git("push", cluster.remote(1, "alice/far"), "HEAD:refs/heads/main")
     cluster.cli("up")
     cluster.wait_ready()
-    wait(lambda: cluster.read(1, "/repos/alice/far/conflicts")["conflicts"], TIMEOUT_S, "a conflict")
+    wait(
+        lambda: cluster.read(1, "/repos/alice/far/conflicts")["conflicts"], TIMEOUT_S, "a conflict"
+    )
     cluster.expected["conflicts"] = cluster.read(1, "/repos/alice/far/conflicts")["conflicts"]
 
 
@@ -269,7 +324,12 @@ def _push_while_home_is_down(cluster, work, branch):
     commit = work.commit("pushed to the outpost")
     url = cluster.remote(FAR_NODE, "alice/far")
     pushed = wait(
-        lambda: not (ran := work.git("push", url, f"HEAD:refs/heads/{branch}", ok=False)).code and ran, 60, "a push", 1
+        lambda: (
+            not (ran := work.git("push", url, f"HEAD:refs/heads/{branch}", ok=False)).code and ran
+        ),
+        60,
+        "a push",
+        1,
     )
     assert "taken by the outpost eu" in pushed.err
     cluster.cli("down")
@@ -279,7 +339,11 @@ def _push_while_home_is_down(cluster, work, branch):
 def _leave_node_behind(cluster, work):
     cluster.kill(3)
     for number in range(MISSED_CHANGES):
-        work.git("push", cluster.remote(1, "alice/busy"), ":refs/tags/nightly" if number % 2 else "main~:refs/tags/nightly")
+        work.git(
+            "push",
+            cluster.remote(1, "alice/busy"),
+            ":refs/tags/nightly" if number % 2 else "main~:refs/tags/nightly",
+        )
     _create(cluster, "alice/late")
     work.git("push", cluster.remote(2, "alice/late"), "main~:refs/heads/main")
     if "metadata" in cluster.expected:
@@ -287,7 +351,8 @@ def _leave_node_behind(cluster, work):
 
 
 def _kill_in_a_push(cluster, work):
-    """Kills node-1 right after it decides the outcome of a push. node-2 has voted, but cannot determine the outcome alone."""
+    """Kills node-1 right after it decides the outcome of a push. node-2 has voted, but cannot
+    determine the outcome alone."""
     cluster.kill(1)
     cluster.cli("start", "1", env={"GITQUORUM_FAULT_POINTS": '["before-commit-sent"]'})
     for node in (1, 2):
@@ -329,7 +394,13 @@ def _archive(cluster, path, *more):
         member.gid = 0
         member.uname = ""
         member.gname = ""
-        return None if re.search(r"node-\d/(log|process\.json|data/\.quarantine/.*/alternates)$", member.name) else member
+        return (
+            None
+            if re.search(
+                r"node-\d/(log|process\.json|data/\.quarantine/.*/alternates)$", member.name
+            )
+            else member
+        )
 
     (cluster.folder / "expected.json").write_text(json.dumps(cluster.expected, indent=1))
     with tarfile.open(path, "w:xz", preset=8 | lzma.PRESET_EXTREME) as archive:
@@ -337,4 +408,6 @@ def _archive(cluster, path, *more):
             if (cluster.folder / name).exists():
                 archive.add(cluster.folder / name, name, filter=portable)
     assert path.stat().st_size < ARCHIVE_BYTES_MAX, f"{path} is too large"
-    assert bytes(cluster.folder) not in lzma.decompress(path.read_bytes()), f"{path} names a folder of this machine"
+    assert bytes(cluster.folder) not in lzma.decompress(path.read_bytes()), (
+        f"{path} names a folder of this machine"
+    )

@@ -1,4 +1,5 @@
-"""Prints the interface of the installed gitquorum, one fact per line: commands, flags, settings, and one function signature.
+"""Prints the interface of the installed gitquorum, one fact per line: commands, flags, settings,
+and one function signature.
 
 To describe a release, run this file by its path with that release's Python interpreter.
 """
@@ -49,11 +50,20 @@ def settings(schema, path, types):
 def function():
     name = "function broker.topology.definitions"
     for position, parameter in enumerate(inspect.signature(definitions).parameters.values()):
-        yield f"{name} takes {parameter.name}" + ("" if parameter.kind is parameter.KEYWORD_ONLY else f" at {position}")
-    yield from (f"{name} returns {key}" for key in definitions(["node-1"], {"node-1": "password"}, 100, queue_type="quorum"))
+        yield f"{name} takes {parameter.name}" + (
+            "" if parameter.kind is parameter.KEYWORD_ONLY else f" at {position}"
+        )
+    yield from (
+        f"{name} returns {key}"
+        for key in definitions(["node-1"], {"node-1": "password"}, 100, queue_type="quorum")
+    )
 
 
 if __name__ == "__main__":
     schema = Config.model_json_schema()
-    facts = (*commands(typer.main.get_command(app), "gitquorum"), *settings(schema, "", schema["$defs"]), *function())
+    facts = (
+        *commands(typer.main.get_command(app), "gitquorum"),
+        *settings(schema, "", schema["$defs"]),
+        *function(),
+    )
     sys.stdout.write("\n".join(facts))

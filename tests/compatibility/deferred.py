@@ -1,7 +1,7 @@
 """Makes the data of ``deferred.tar.xz``: acknowledged pushes that are durable only in the journals.
 
-A kill leaves unsynced files in place, and a power failure may not. The archive therefore also has one repository's folders as
-they were last synced.
+A kill leaves unsynced files in place, and a power failure may not. The archive therefore also has
+one repository's folders as they were last synced.
 """
 
 import shutil
@@ -18,7 +18,11 @@ KEPT = "alice/kept"
 LOST = "alice/lost"
 REPOSITORIES = (KEPT, LOST)
 SYNCED = "synced"
-PUSHES = (("main~2:refs/heads/main", "v1"), ("main~:refs/heads/main", ":old"), ("main", "main:topic"))
+PUSHES = (
+    ("main~2:refs/heads/main", "v1"),
+    ("main~:refs/heads/main", ":old"),
+    ("main", "main:topic"),
+)
 PAUSE_S = 3
 """A sync that is not deferred begins after one second."""
 
@@ -42,7 +46,8 @@ def push_and_kill(cluster):
     work.git("branch", "topic")
     cluster.expected["refs"] = work.refs()
     for refspecs in PUSHES:
-        time.sleep(PAUSE_S)  # if a node synced meanwhile, the next vote would record that in its journal
+        # If a node synced meanwhile, the next vote would record that in its journal.
+        time.sleep(PAUSE_S)
         for name in REPOSITORIES:
             work.git("push", cluster.remote(1, name), *refspecs)
     cluster.kill(*NODES)

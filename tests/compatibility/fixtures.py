@@ -1,15 +1,20 @@
 """Unpacks the cluster folders recorded from earlier releases, and runs gitquorum on them.
 
-    clean.tar.xz    Three nodes, stopped by ``gitquorum down``. Includes a backup if the release supported backups.
-    killed.tar.xz   The same cluster later. node-3 is hundreds of changes behind. The other nodes were killed during a push.
-    grown.tar.xz    Only for releases that can add nodes. The cluster began with node-1, and node-2 and node-3 joined. node-4
-                    joined and was removed. node-5 is in a second region, and its outpost has an unsent push.
-    listed.tar.xz   From level 3. Like clean.tar.xz, but with so many records that the list of repositories is on disk.
+    clean.tar.xz    Three nodes, stopped by ``gitquorum down``. Includes a backup if the release
+                    supported backups.
+    killed.tar.xz   The same cluster later. node-3 is hundreds of changes behind. The other nodes
+                    were killed during a push.
+    grown.tar.xz    Only for releases that can add nodes. The cluster began with node-1, and node-2
+                    and node-3 joined. node-4 joined and was removed. node-5 is in a second region,
+                    and its outpost has an unsent push.
+    listed.tar.xz   From level 3. Like clean.tar.xz, but with so many records that the list of
+                    repositories is on disk.
     deferred.tar.xz From 0.6.0. Three nodes that were killed before they synced some pushes; see ``deferred.py``.
-    setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py`` describes them.
+    setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py``
+                    describes them.
 
-Each other archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes its own data. The keys and
-tokens were generated for these archives and protect nothing.
+Each other archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes
+its own data. The keys and tokens were generated for these archives and protect nothing.
 """
 
 import json
@@ -37,7 +42,8 @@ STATES = ("clean", "killed")
 NODES = (1, 2, 3)
 FAR_NODE = 5
 GROWN_BASE_PORT = 10940
-"""The "grown" fixture has fixed ports, because its signed history contains them. Run it only within ``receiver.receiving``."""
+"""The "grown" fixture has fixed ports, because its signed history contains them.
+Run it only within ``receiver.receiving``."""
 TIMEOUT_S = 180
 
 Response = namedtuple("Response", "status headers body")
@@ -45,7 +51,8 @@ Response = namedtuple("Response", "status headers body")
 
 @dataclass
 class Installation(Cluster):
-    """A cluster that is configured only by its own files. ``python`` selects the gitquorum installation to run."""
+    """A cluster that is configured only by its own files.
+    ``python`` selects the gitquorum installation to run."""
 
     broker: str = "direct"
     python: str = sys.executable
@@ -65,29 +72,43 @@ class Installation(Cluster):
         return self.cli("token", "operator").out.split()[0]
 
     def cli(self, *arguments, ok=True, timeout_s=TIMEOUT_S, env=None):
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
-        inherited |= {"HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder / ".config")}  # ``login`` writes here
+        inherited = {
+            name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")
+        }
+        # ``login`` writes here.
+        inherited |= {"HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder / ".config")}
         inherited.pop("GIT_CONFIG_GLOBAL", None)
-        python = self.nodes_python if self.nodes_python and arguments[0] in ("up", "start") else self.python
+        python = (
+            self.nodes_python
+            if self.nodes_python and arguments[0] in ("up", "start")
+            else self.python
+        )
         arguments = ["-C", str(self.home), *arguments]
         environment = {**inherited, **self.settings, **(env or {})}
         if python == sys.executable:
             return run_gitquorum(arguments, environment, self.folder, timeout_s, ok)
-        return run([python, "-P", "-m", "node", *arguments], environment, self.folder, timeout_s, ok)
+        return run(
+            [python, "-P", "-m", "node", *arguments], environment, self.folder, timeout_s, ok
+        )
 
     def http(self, node, method, path, body=None, headers=None):
         sent = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         if isinstance(body, dict):
             sent["Content-Type"], body = "application/json", json.dumps(body)
-        with closing(HTTPConnection("127.0.0.1", self.base_port + node - 1, timeout=TIMEOUT_S)) as connection:
+        with closing(
+            HTTPConnection("127.0.0.1", self.base_port + node - 1, timeout=TIMEOUT_S)
+        ) as connection:
             connection.request(method, path, body, sent | (headers or {}))
             response = connection.getresponse()
             content = response.read()
         is_json = content and "json" in response.headers.get("Content-Type", "")
-        return Response(response.status, response.headers, json.loads(content) if is_json else content)
+        return Response(
+            response.status, response.headers, json.loads(content) if is_json else content
+        )
 
     def served(self, node, path, headers=None, method="GET", body=None):
-        """Repeats a request while the node answers 503, as it may while it catches up. Such a request has changed nothing."""
+        """Repeats a request while the node answers 503, as it may while it catches up.
+        Such a request has changed nothing."""
 
         def answered():
             response = self.http(node, method, path, body, headers)
@@ -120,7 +141,9 @@ class Installation(Cluster):
         page = self.read(node, "/access?limit=1000")
         found = page["records"]
         while page["next"]:
-            found |= (page := self.read(node, f"/access?limit=1000&cursor={page['next']}"))["records"]
+            found |= (page := self.read(node, f"/access?limit=1000&cursor={page['next']}"))[
+                "records"
+            ]
         return found
 
     def remote(self, node, name, token=None):
@@ -130,11 +153,15 @@ class Installation(Cluster):
 
     def ready(self):
         reports = [self.read(node, "/health") for node in self.nodes]
-        return all(each["write_ready"] and all(peer["state"] == "alive" for peer in each["peers"]) for each in reports)
+        return all(
+            each["write_ready"] and all(peer["state"] == "alive" for peer in each["peers"])
+            for each in reports
+        )
 
 
 def richest(release):
-    """Returns the name of the release's most complete fixture. It includes a backup if the release supported backups."""
+    """Returns the name of the release's most complete fixture.
+    It includes a backup if the release supported backups."""
     return "grown" if release in having("grown") else "clean"
 
 
@@ -144,11 +171,15 @@ def having(state):
 
 def long_unless_latest(releases):
     """Returns the releases as test parameters, so that CI always tests the latest one."""
-    return [pytest.param(release, marks=() if release == LATEST else pytest.mark.long) for release in releases]
+    return [
+        pytest.param(release, marks=() if release == LATEST else pytest.mark.long)
+        for release in releases
+    ]
 
 
 def unpack(release, state, folder):
-    """Unpacks a stopped cluster into ``folder/.gitquorum``. Assigns free ports, except for the "grown" fixture."""
+    """Unpacks a stopped cluster into ``folder/.gitquorum``.
+    Assigns free ports, except for the "grown" fixture."""
     expected = extract(release, state, folder)
     base_port = expected["base_port"] if state == "grown" else free_port_range(len(NODES))
     cluster = Installation(folder, base_port=base_port, token=expected["token"], expected=expected)
@@ -156,7 +187,9 @@ def unpack(release, state, folder):
     port = re.compile(r'(port = |"port": |127\.0\.0\.1(?::|%3a))(\d{5})')
     for pattern in ("cluster.json", "git-credentials", "prometheus.yml", "node-*/node.toml"):
         for path in cluster.home.glob(pattern):
-            path.write_text(port.sub(lambda found: f"{found[1]}{int(found[2]) + shift}", path.read_text()))
+            path.write_text(
+                port.sub(lambda found: f"{found[1]}{int(found[2]) + shift}", path.read_text())
+            )
     return cluster
 
 
@@ -171,7 +204,9 @@ def extract(release, state, folder):
 def restricted(found, expected):
     """Returns ``found`` without the fields that later releases have added."""
     if isinstance(found, dict) and isinstance(expected, dict):
-        return {key: restricted(value, expected[key]) for key, value in found.items() if key in expected}
+        return {
+            key: restricted(value, expected[key]) for key, value in found.items() if key in expected
+        }
     if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
         return list(map(restricted, found, expected))
     return found

@@ -1,7 +1,9 @@
-"""Describes the interface of a release as a set of facts. A later release may add facts, but must keep all earlier ones.
+"""Describes the interface of a release as a set of facts. A later release may add facts, but must
+keep all earlier ones.
 
-declared.txt lists commands, flags, settings, metrics, log events, chart values, and the signature of the documented function.
-observed.txt lists the OpenAPI document, and the exit codes, statuses, headers and typed fields that ``calls.txt`` produces.
+declared.txt lists commands, flags, settings, metrics, log events, chart values, and the signature
+of the documented function. observed.txt lists the OpenAPI document, and the exit codes, statuses,
+headers and typed fields that ``calls.txt`` produces.
 """
 
 import ast
@@ -20,10 +22,21 @@ from tests.compatibility.fixtures import FOLDER, TIMEOUT_S
 from tests.support.cluster.harness import Work, git, run
 
 HERE = Path(__file__).parent
-CALLS = [line for line in (HERE / "calls.txt").read_text().splitlines() if line and not line.startswith("#")]
+CALLS = [
+    line
+    for line in (HERE / "calls.txt").read_text().splitlines()
+    if line and not line.startswith("#")
+]
 DRILL_TOKEN = "a-drill-token-for-this-test"
 
-_TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "number", float: "number"}
+_TYPES = {
+    dict: "object",
+    list: "array",
+    str: "string",
+    bool: "boolean",
+    int: "number",
+    float: "number",
+}
 _HEADERS = re.compile(r"x-gitquorum-.*|x-request-id|location|link|etag|allow")
 _IF_MATCH = re.compile(r" If-Match:(\S+)")
 _FOR_OPERATORS = ("/-/nodes", "/-/invitations", "/-/recover")
@@ -36,28 +49,47 @@ def recorded(release, kind):
 
 
 def declared(python, checkout):
-    """Returns the declared facts. Metrics come from the manual's table, which is generated from the source."""
-    facts = set(run([python, "-P", str(HERE / "declared.py")], os.environ, checkout).out.splitlines())
-    for name, kind, labels in re.findall(r"^\| `(\w+)` \| (counter|gauge|histogram) \|(.*?)\|", _manual(checkout), re.M):
-        facts |= {f"metric {name} is a {kind}", *(f"metric {name} has {label}" for label in re.findall(r"`(\w+)`", labels))}
+    """Returns the declared facts.
+    Metrics come from the manual's table, which is generated from the source."""
+    facts = set(
+        run([python, "-P", str(HERE / "declared.py")], os.environ, checkout).out.splitlines()
+    )
+    for name, kind, labels in re.findall(
+        r"^\| `(\w+)` \| (counter|gauge|histogram) \|(.*?)\|", _manual(checkout), re.M
+    ):
+        facts |= {
+            f"metric {name} is a {kind}",
+            *(f"metric {name} has {label}" for label in re.findall(r"`(\w+)`", labels)),
+        }
     return facts | set(_chart_values(checkout / "chart"))
 
 
 def _chart_values(chart):
     if not chart.exists():
         return
-    yield from (f"chart value {field}" for field in fields_of(yaml.safe_load((chart / "values.yaml").read_text())))
+    yield from (
+        f"chart value {field}"
+        for field in fields_of(yaml.safe_load((chart / "values.yaml").read_text()))
+    )
     templates = "".join(path.read_text() for path in (chart / "templates").iterdir())
-    yield from (f"chart value ${path} is used" for path in re.findall(r"\.Values((?:\.\w+)+)", templates))
+    yield from (
+        f"chart value ${path} is used" for path in re.findall(r"\.Values((?:\.\w+)+)", templates)
+    )
     pending = [("$", json.loads((chart / "values.schema.json").read_text()))]
     for path, schema in pending:
         yield from (f"chart value {path} may be {value}" for value in schema.get("enum", ()))
-        pending += [(f"{path}.{name}", inner) for name, inner in schema.get("properties", {}).items()]
+        pending += [
+            (f"{path}.{name}", inner) for name, inner in schema.get("properties", {}).items()
+        ]
 
 
 def documented_events(checkout):
     table = _manual(checkout).partition("<!-- log events")[2].partition("<!-- end of log events")[0]
-    return {f"event {name}" for cell in re.findall(r"^\|(.*?)\|", table, re.M) for name in re.findall(r"`(.*?)`", cell)}
+    return {
+        f"event {name}"
+        for cell in re.findall(r"^\|(.*?)\|", table, re.M)
+        for name in re.findall(r"`(.*?)`", cell)
+    }
 
 
 def _manual(checkout):
@@ -65,9 +97,14 @@ def _manual(checkout):
 
 
 def observed(cluster, release, calls):
-    """Starts the release's fixture, runs ``calls``, and returns the observed facts. Unsupported calls produce no facts."""
+    """Starts the release's fixture, runs ``calls``, and returns the observed facts.
+    Unsupported calls produce no facts."""
     known = recorded(release, "declared")
-    drills = {"GITQUORUM_DRILLS": "true"} if "setting drills" in known else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
+    drills = (
+        {"GITQUORUM_DRILLS": "true"}
+        if "setting drills" in known
+        else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
+    )
     cluster.settings = receiver.SETTINGS | drills
     with receiver.receiving() as deliveries, closing(cluster):
         cluster.up()
@@ -85,12 +122,20 @@ def observed(cluster, release, calls):
             facts.update(_metrics(cluster))
         for call in calls:
             filled = re.sub(r"\$(\w+)", lambda found: values.get(found[1], found[0]), call)
-            results = _command(cluster, filled, known) if call.startswith("gitquorum") else _request(cluster, filled, values)
+            results = (
+                _command(cluster, filled, known)
+                if call.startswith("gitquorum")
+                else _request(cluster, filled, values)
+            )
             facts.update(f"{call} => {result}" for result in results)
     for hook, headers, body in deliveries:
         event = receiver.event_in(headers, body)
         kind = event.get("type") or f"{hook} {headers.get('x-github-event', 'message')}"
-        facts.update(f"webhook header {name}" for name in headers if name.startswith(("webhook-", "x-github-", "x-hub-")))
+        facts.update(
+            f"webhook header {name}"
+            for name in headers
+            if name.startswith(("webhook-", "x-github-", "x-hub-"))
+        )
         facts.update(f"webhook {kind} {field}" for field in fields_of(event))
     return facts
 
@@ -119,10 +164,14 @@ def _prepare(cluster):
 def _command(cluster, call, known):
     arguments = call.split()[1:]
     words = re.sub(r" -C \S+", "", call).split()
-    is_group = any(re.fullmatch(f"command gitquorum {words[1]} [a-z-]+", fact) and " -" not in fact for fact in known)
+    is_group = any(
+        re.fullmatch(f"command gitquorum {words[1]} [a-z-]+", fact) and " -" not in fact
+        for fact in known
+    )
     if f"command {' '.join(words[: 3 if is_group else 2])}" not in known:
         return
-    # `env` prints PATH only if gitquorum is not in it, so the result would depend on whether the .venv is activated.
+    # `env` prints PATH only if gitquorum is not in it, so the result would depend on whether the
+    # .venv is activated.
     settings = {"login": {"GITQUORUM_TOKEN": cluster.token}, "env": {"PATH": os.defpath}}
     ran = cluster.cli(*arguments, ok=False, env=settings.get(words[1]))
     (cluster.folder / "last-output").write_text(ran.out)
@@ -135,7 +184,8 @@ def _command(cluster, call, known):
 
 
 def _request(cluster, call, values):
-    """Yields the facts of one request. Adds the ID in the response to ``values``, as ``calls.txt`` describes."""
+    """Yields the facts of one request.
+    Adds the ID in the response to ``values``, as ``calls.txt`` describes."""
     condition = _IF_MATCH.search(call)
     method, path, *body = _IF_MATCH.sub("", call).split(maxsplit=2)
     headers = {"X-Gitquorum-Drill": DRILL_TOKEN} if "/drill/" in path and not cluster.token else {}
@@ -150,10 +200,17 @@ def _request(cluster, call, values):
         headers["If-Match"] = condition[1]
     response = cluster.http(1, method, path, json.loads(body[0]) if body else None, headers)
     problem = response.body.get("type") if isinstance(response.body, dict) else None
-    if problem in ("/problems/no-such-path", "/problems/method-not-allowed", "/problems/dumb-http", "/problems/not-acceptable"):
+    if problem in (
+        "/problems/no-such-path",
+        "/problems/method-not-allowed",
+        "/problems/dumb-http",
+        "/problems/not-acceptable",
+    ):
         return
     yield f"status {response.status} {response.headers.get_content_type()} {problem or ''}".strip()
-    yield from (f"header {name}" for name in map(str.lower, response.headers) if _HEADERS.fullmatch(name))
+    yield from (
+        f"header {name}" for name in map(str.lower, response.headers) if _HEADERS.fullmatch(name)
+    )
     if isinstance(response.body, dict) and "id" in response.body:
         values[f"{path.partition('?')[0].rpartition('/')[2].upper()}_ID"] = str(response.body["id"])
     if "dry_run=true" in path and "basis" in response.body:
@@ -163,7 +220,11 @@ def _request(cluster, call, values):
 
 
 def _sign_in(cluster):
-    headers = {"Accept": "text/html", "Origin": cluster.url(1), "Content-Type": "application/x-www-form-urlencoded"}
+    headers = {
+        "Accept": "text/html",
+        "Origin": cluster.url(1),
+        "Content-Type": "application/x-www-form-urlencoded",
+    }
     response = cluster.http(1, "POST", "/-/sign-in", f"token={cluster.token}", headers)
     return response.headers.get("Set-Cookie", "").partition(";")[0]
 
@@ -182,25 +243,42 @@ def fields_of(value, path="$"):
 
 
 def missing(earlier, present):
-    """Returns the earlier facts that are no longer true. A null field matches any type, since values vary between runs."""
+    """Returns the earlier facts that are no longer true.
+    A null field matches any type, since values vary between runs."""
     fields = {fact.rpartition(": ")[0] for fact in present}
 
     def holds(fact):
         command, requires, options = fact.partition(" requires ")
         if requires and command.startswith("command "):  # a required option may become optional
-            now = [each.removeprefix(command + requires) for each in present if each.startswith(command + requires)]
-            return any(set(ast.literal_eval(each)) <= set(ast.literal_eval(options)) for each in now)
+            now = [
+                each.removeprefix(command + requires)
+                for each in present
+                if each.startswith(command + requires)
+            ]
+            return any(
+                set(ast.literal_eval(each)) <= set(ast.literal_eval(options)) for each in now
+            )
         field, _, kind = fact.rpartition(": ")
-        return f"{field}: null" in earlier and field in fields and (kind == "null" or f"{field}: null" in present)
+        return (
+            f"{field}: null" in earlier
+            and field in fields
+            and (kind == "null" or f"{field}: null" in present)
+        )
 
     return sorted(fact for fact in earlier - present if not holds(fact))
 
 
 def _metrics(cluster):
-    with closing(HTTPConnection(cluster.metrics_url(1).removeprefix("http://"), timeout=TIMEOUT_S)) as connection:
+    with closing(
+        HTTPConnection(cluster.metrics_url(1).removeprefix("http://"), timeout=TIMEOUT_S)
+    ) as connection:
         connection.request("GET", "/metrics")
         text = connection.getresponse().read().decode()
-    return (f"scraped {line}" for line in re.findall(r"^# TYPE (gitquorum_.*)", text, re.M) if "_repositor" not in line)
+    return (
+        f"scraped {line}"
+        for line in re.findall(r"^# TYPE (gitquorum_.*)", text, re.M)
+        if "_repositor" not in line
+    )
 
 
 def _openapi(document):
@@ -223,6 +301,12 @@ def _openapi(document):
             yield f"{route} is called {operation['operationId']}"
             for parameter in operation.get("parameters", ()):
                 yield f"{route} takes {parameter['in']} {parameter['name']}"
-            for status, message in {"body": operation.get("requestBody", {}), **operation["responses"]}.items():
+            for status, message in {
+                "body": operation.get("requestBody", {}),
+                **operation["responses"],
+            }.items():
                 for content in message.get("content", {}).values():
-                    yield from schema(content.get("schema", {}), "problem $" if status[0] in "45" else f"{route} {status} $")
+                    yield from schema(
+                        content.get("schema", {}),
+                        "problem $" if status[0] in "45" else f"{route} {status} $",
+                    )

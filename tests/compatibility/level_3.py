@@ -1,4 +1,5 @@
-"""Adds the data of level 3 to a fixture: statuses, releases, SHA-256, teams, chosen secrets, logins and a long list."""
+"""Adds the data of level 3 to a fixture: statuses, releases, SHA-256, teams, chosen secrets, logins
+and a long list."""
 
 import os
 import random
@@ -13,7 +14,8 @@ from tests.support.waiting import wait
 CHAIN_WRITES = 36
 """A chain of 32 writes is compacted, so this many leave both a compacted commit and later ones."""
 IDLE_GROUPS, GROUPS_PER_EDIT = 5000, 500
-"""With this many more records in ``gitquorum/access``, the nodes keep the list of repositories on disk."""
+"""With this many more records in ``gitquorum/access``, the nodes keep the list of repositories on
+disk."""
 HOOK_SECRET = "a chosen sécret"
 
 
@@ -29,7 +31,8 @@ def fill(cluster):
 
 
 def describe(cluster):
-    """Every commit with statuses is the tip of a branch or tag, because the statuses of other commits expire."""
+    """Every commit with statuses is the tip of a branch or tag, because the statuses of other
+    commits expire."""
     for name in cluster.expected["metadata"]:
         cluster.expected["metadata"][name] = _stored(cluster, name)
 
@@ -37,15 +40,27 @@ def describe(cluster):
 def add_missed_writes(cluster):
     """Writes statuses and releases while node-3 is down."""
     _status(cluster, "acme/shipped", "green", "late", "success", node=2)
-    _upload(cluster, "acme/shipped", _release(cluster, "acme/shipped", "v3", make_latest="false"), "late.bin")
+    _upload(
+        cluster,
+        "acme/shipped",
+        _release(cluster, "acme/shipped", "v3", make_latest="false"),
+        "late.bin",
+    )
 
 
 def lengthen_list(cluster):
     for first in range(0, IDLE_GROUPS, GROUPS_PER_EDIT):
-        groups = {f"idle-{number:04}": {"kind": "group"} for number in range(first, first + GROUPS_PER_EDIT)}
+        groups = {
+            f"idle-{number:04}": {"kind": "group"}
+            for number in range(first, first + GROUPS_PER_EDIT)
+        }
         cluster.write(1, "PATCH", "/access", groups)
     for node in cluster.nodes:
-        wait(lambda node=node: '"list index built"' in cluster.log(node), TIMEOUT_S, f"node-{node} has its list on disk")
+        wait(
+            lambda node=node: '"list index built"' in cluster.log(node),
+            TIMEOUT_S,
+            f"node-{node} has its list on disk",
+        )
     cluster.cli("down")
     cluster.cli("up")
     cluster.wait_ready()
@@ -63,7 +78,13 @@ def _api(cluster, method, path, body=None, node=1):
 
 
 def _status(cluster, name, revision, context, state, node=1, **more):
-    _api(cluster, "POST", f"/repos/{name}/statuses/{revision}", {"state": state, "context": context, **more}, node)
+    _api(
+        cluster,
+        "POST",
+        f"/repos/{name}/statuses/{revision}",
+        {"state": state, "context": context, **more},
+        node,
+    )
 
 
 def _release(cluster, name, tag, /, **more):
@@ -85,8 +106,12 @@ def _shipped(cluster, name="acme/shipped"):
     for branch in ("green", "waiting", "untested", "red"):
         red = work.commit(branch)
         work.git("branch", branch)
-    candidates = (work.git("commit-tree", "-p", red, "-m", f"try {number}", "HEAD^{tree}").out.strip() for number in count())
-    work.git("branch", "neighbor", next(oid for oid in candidates if oid[:2] == red[:2]))  # shares the log of ``red``
+    candidates = (
+        work.git("commit-tree", "-p", red, "-m", f"try {number}", "HEAD^{tree}").out.strip()
+        for number in count()
+    )
+    # Shares the log of ``red``.
+    work.git("branch", "neighbor", next(oid for oid in candidates if oid[:2] == red[:2]))
     work.git("tag", "-a", "-m", "The first release", "v1", "green")
     work.git("push", cluster.remote(1, name), "refs/heads/*", "v1")
     cluster.expected["metadata"][name] = None
@@ -95,15 +120,41 @@ def _shipped(cluster, name="acme/shipped"):
 
 
 def _statuses(cluster, name):
-    _status(cluster, name, "red", "ci/test", "failure", description='3 "tests" failed\nin größe.py', target_url="https://ci/1")
+    _status(
+        cluster,
+        name,
+        "red",
+        "ci/test",
+        "failure",
+        description='3 "tests" failed\nin größe.py',
+        target_url="https://ci/1",
+    )
     _status(cluster, name, "neighbor", "ci/test", "error")
     for number in range(CHAIN_WRITES):
         state = "success" if number >= CHAIN_WRITES - 3 else "pending"
-        _status(cluster, name, "red", f"ci/shard-{number % 3}", state, node=number % 3 + 1, description=f"step {number}")
-    for context, state in (("CI/Test", "failure"), ("ci/test", "success"), ("検査", "success"), (None, "success")):
+        _status(
+            cluster,
+            name,
+            "red",
+            f"ci/shard-{number % 3}",
+            state,
+            node=number % 3 + 1,
+            description=f"step {number}",
+        )
+    for context, state in (
+        ("CI/Test", "failure"),
+        ("ci/test", "success"),
+        ("検査", "success"),
+        (None, "success"),
+    ):
         _status(cluster, name, "green", context, state)
     with ThreadPoolExecutor(8) as pool:  # concurrent writes share a change
-        list(pool.map(lambda number: _status(cluster, name, "waiting", f"ci/job-{number}", "pending"), range(8)))
+        list(
+            pool.map(
+                lambda number: _status(cluster, name, "waiting", f"ci/job-{number}", "pending"),
+                range(8),
+            )
+        )
 
 
 def _releases(cluster, name):
@@ -118,11 +169,21 @@ def _releases(cluster, name):
     _api(cluster, "DELETE", deleted, node=3)
     # A deletion compacts the log. The following writes remain separate lines.
     _api(cluster, "PATCH", published, {"draft": False})
-    _api(cluster, "PATCH", first, {"name": "Größe 1", "body": '# Notes\r\n\n- "quoted" \\ 🚀\n', "make_latest": "true"}, node=2)
+    _api(
+        cluster,
+        "PATCH",
+        first,
+        {"name": "Größe 1", "body": '# Notes\r\n\n- "quoted" \\ 🚀\n', "make_latest": "true"},
+        node=2,
+    )
     _upload(cluster, name, first, "gr%C3%B6%C3%9Fe%201.txt", b"text\n", "text/plain")
     _release(cluster, name, "v0.9", target_commitish="green", make_latest="false")
-    _upload(cluster, name, _release(cluster, name, "next/v2-rc1", prerelease=True), "app.tar.gz", shared)
-    _upload(cluster, name, _release(cluster, name, "v2", draft=True, body="Not yet public"), "draft.bin")
+    _upload(
+        cluster, name, _release(cluster, name, "next/v2-rc1", prerelease=True), "app.tar.gz", shared
+    )
+    _upload(
+        cluster, name, _release(cluster, name, "v2", draft=True, body="Not yet public"), "draft.bin"
+    )
     _api(cluster, "DELETE", f"/repos/{name}/git/refs/tags/v0.9")  # its release stays published
 
 
@@ -130,7 +191,12 @@ def _small(cluster, name, object_format):
     """Creates a repository with one status and one release, under a former name."""
     former = f"{name}-former"
     cluster.cli("repo", "create", former, "--object-format", object_format)
-    git("init", f"--object-format={object_format}", folder := name.partition("/")[2], cwd=cluster.folder)
+    git(
+        "init",
+        f"--object-format={object_format}",
+        folder := name.partition("/")[2],
+        cwd=cluster.folder,
+    )
     work = Work(cluster.folder / folder)
     work.commit()
     work.git("push", cluster.remote(1, former), "main")
@@ -144,7 +210,9 @@ def _retired(cluster, name="acme/retired"):
     _small(cluster, name, "sha1")
     del cluster.expected["metadata"][name]
     cluster.expected["trashed_metadata"] = {name: _stored(cluster, name)}
-    cluster.expected["trashed_refs"][name] = refs_of(git("ls-remote", cluster.remote(1, name), cwd=cluster.folder).out)
+    cluster.expected["trashed_refs"][name] = refs_of(
+        git("ls-remote", cluster.remote(1, name), cwd=cluster.folder).out
+    )
     cluster.cli("repo", "delete", name, "--yes")
     cluster.expected["trash"] = cluster.read(1, "/-/trash")
 
@@ -168,8 +236,25 @@ def _settings(cluster):
         ("POST", "/orgs/acme/teams", {"name": "Platform", "description": "Runs the servers"}),
         ("PUT", f"{team}/memberships/dora", {"role": "member"}),
         ("PUT", f"{team}{shipped}", {"permission": "push"}),
-        ("POST", hooks, {"config": {"url": f"{receiver.ORIGIN}/chosen", "secret": HOOK_SECRET, "content_type": "form"}}),
-        ("POST", hooks, {"config": {"url": f"{receiver.ORIGIN}/inactive", "content_type": "json"}, "active": False}),
+        (
+            "POST",
+            hooks,
+            {
+                "config": {
+                    "url": f"{receiver.ORIGIN}/chosen",
+                    "secret": HOOK_SECRET,
+                    "content_type": "form",
+                }
+            },
+        ),
+        (
+            "POST",
+            hooks,
+            {
+                "config": {"url": f"{receiver.ORIGIN}/inactive", "content_type": "json"},
+                "active": False,
+            },
+        ),
     ):
         _api(cluster, *request)
     cluster.cli("hook", "rotate", "--yes")  # the chosen secret stays encrypted with the former key
@@ -184,14 +269,27 @@ def _settings(cluster):
 
 def _logins(cluster):
     cluster.cli("user", "link", "dora", receiver.ISSUER, "00u-dora")
-    cluster.cli("repo", "job", "acme/shipped", "deploy", receiver.ISSUER, "job:deploy", "--claim", "stage=live")
-    cluster.expected["logins"] = {"acme/shipped": [{"sub": "00u-dora"}, {"sub": "job:deploy", "stage": "live"}]}
+    cluster.cli(
+        "repo",
+        "job",
+        "acme/shipped",
+        "deploy",
+        receiver.ISSUER,
+        "job:deploy",
+        "--claim",
+        "stage=live",
+    )
+    cluster.expected["logins"] = {
+        "acme/shipped": [{"sub": "00u-dora"}, {"sub": "job:deploy", "stage": "live"}]
+    }
 
 
 def _lost_file(cluster, name="alice/pointers"):
     cluster.cli("repo", "create", name)
     work = Work.init(cluster.folder / "pointers")
-    (work.path / "lost.bin").write_text(f"version https://git-lfs.github.com/spec/v1\noid sha256:{'5' * 64}\nsize 5\n")
+    (work.path / "lost.bin").write_text(
+        f"version https://git-lfs.github.com/spec/v1\noid sha256:{'5' * 64}\nsize 5\n"
+    )
     work.git("add", "lost.bin")
     work.commit()
     work.git("push", cluster.remote(1, name), "main")

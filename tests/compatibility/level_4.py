@@ -1,5 +1,6 @@
-"""Adds the data of level 4 to a fixture: parts, an owner's rules, an internal repository, a repository's hook, imported
-releases, further logins and the last use of a token. Their owners are renamed afterwards."""
+"""Adds the data of level 4 to a fixture: parts, an owner's rules, an internal repository, a
+repository's hook, imported releases, further logins and the last use of a token. Their owners are
+renamed afterwards."""
 
 import os
 import random
@@ -18,7 +19,12 @@ LAST_USE = "/-/last-use?for=erika&limit=1"
 
 
 def fill(cluster):
-    for line in ("user add erin", "token revoke --all --user erin --yes", "group add firm", "group set firm erin admin"):
+    for line in (
+        "user add erin",
+        "token revoke --all --user erin --yes",
+        "group add firm",
+        "group set firm erin admin",
+    ):
         cluster.cli(*line.split())
     _imported(cluster)
     work = Work.init(cluster.folder / "site")
@@ -28,9 +34,23 @@ def fill(cluster):
         work.git("push", cluster.remote(1, name), "main")
     tokens = _parts(cluster)
     git("ls-remote", cluster.remote(2, "firm/site", tokens.pop("used")), cwd=cluster.folder)
-    hook = {"name": "site", "url": f"{receiver.ORIGIN}/site", "repos": ["firm/site"], "refs": ["refs/heads/main"]}
-    secret = cluster.write(1, "POST", "/hooks", hook, {"Authorization": f"Bearer {tokens['owner']}"})["secret"]
-    cluster.cli("repo", "edit", "erin/handbook", "--internal", "--about", "A long description. " * 15 + "Größe")
+    hook = {
+        "name": "site",
+        "url": f"{receiver.ORIGIN}/site",
+        "repos": ["firm/site"],
+        "refs": ["refs/heads/main"],
+    }
+    secret = cluster.write(
+        1, "POST", "/hooks", hook, {"Authorization": f"Bearer {tokens['owner']}"}
+    )["secret"]
+    cluster.cli(
+        "repo",
+        "edit",
+        "erin/handbook",
+        "--internal",
+        "--about",
+        "A long description. " * 15 + "Größe",
+    )
     for line in (
         "repo protect firm HEAD --status ci/build --strict --bypass alice",
         "group edit firm --writers-create",
@@ -55,13 +75,18 @@ def _parts(cluster):
     """Returns a token of the last member, one of the last grantee, and the last two of erin."""
 
     def token(account, name, may):
-        return cluster.write(1, "POST", "/tokens", {"for": account, "name": name, "may": may, "days": None})["token"]
+        return cluster.write(
+            1, "POST", "/tokens", {"for": account, "name": name, "may": may, "days": None}
+        )["token"]
 
     *members, grantee = (f"person-{number:03}" for number in range(ENTRIES + 1))
     cluster.write(1, "PATCH", "/access", {name: {"kind": "user"} for name in (*members, grantee)})
     grants = dict.fromkeys((*members[1:], grantee), "read")
     cluster.write(
-        1, "PATCH", "/access", {"firm": {"members": dict.fromkeys(members, "write")}, "firm/site": {"grants": grants}}
+        1,
+        "PATCH",
+        "/access",
+        {"firm": {"members": dict.fromkeys(members, "write")}, "firm/site": {"grants": grants}},
     )
     for number in range(ENTRIES):
         token("erin", f"idle-{number:03}", "read")
@@ -80,13 +105,43 @@ def _imported(cluster):
     with answering(Server()) as host:
         source = Migration(host, None, None, sources, "github")
         source.add("imported", topics=["moved"]).git("tag", "v1")
-        asset = {"id": 7, "name": "größe.bin", "size": 300, "created_at": CREATED, "uploader": {"login": "ci"}}
+        asset = {
+            "id": 7,
+            "name": "größe.bin",
+            "size": 300,
+            "created_at": CREATED,
+            "uploader": {"login": "ci"},
+        }
         both = {"body": "Notes", "author": {"login": "mona"}, "created_at": CREATED}
-        published = {"id": 1, "tag_name": "v1", "published_at": PUBLISHED, "assets": [asset], **both}
-        draft = {"id": 2, "tag_name": "v2", "published_at": None, "assets": [], "draft": True, **both}
+        published = {
+            "id": 1,
+            "tag_name": "v1",
+            "published_at": PUBLISHED,
+            "assets": [asset],
+            **both,
+        }
+        draft = {
+            "id": 2,
+            "tag_name": "v2",
+            "published_at": None,
+            "assets": [],
+            "draft": True,
+            **both,
+        }
         source.answer("imported", "/releases", [draft, published])
         source.answer("imported", "/releases/latest", published)
         source.answer("imported", "/releases/assets/7", random.randbytes(300))
-        variables = settings_environment([(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ)
-        cluster.cli("repo", "import", "--all", f"{host.url}/acme", "firm", env=variables | {"GITQUORUM_SOURCE_TOKEN": "secret"})
-    assert cluster.read(1, "/api/v3/repos/firm/imported/releases/latest")["published_at"] == PUBLISHED
+        variables = settings_environment(
+            [(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ
+        )
+        cluster.cli(
+            "repo",
+            "import",
+            "--all",
+            f"{host.url}/acme",
+            "firm",
+            env=variables | {"GITQUORUM_SOURCE_TOKEN": "secret"},
+        )
+    assert (
+        cluster.read(1, "/api/v3/repos/firm/imported/releases/latest")["published_at"] == PUBLISHED
+    )

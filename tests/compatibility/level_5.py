@@ -22,7 +22,8 @@ REPORTS = {
     "unlisted": {"walt": "success", "other": "success", "leah": "success"},
     "failed": {"tess": "failure", "gus": "error", "ci": "pending", "walt": "success"},
 }
-"""The statuses of each branch, oldest first. Gus is a tester, Leah was one, and Walt is only a writer."""
+"""The statuses of each branch, oldest first.
+Gus is a tester, Leah was one, and Walt is only a writer."""
 ACCEPTED = {"by-account/account", "by-group/group", "by-token/token"}
 
 
@@ -38,7 +39,16 @@ def fill(cluster):
     cluster.expected["reporters"] = tokens
     for folder, reporter in RULES.items():
         target = "lab" if folder == "by-group" else FORMER
-        options = ("--push", "write", "--force", "admin", "--status", CONTEXT, "--reporter", reporter)
+        options = (
+            "--push",
+            "write",
+            "--force",
+            "admin",
+            "--status",
+            CONTEXT,
+            "--reporter",
+            reporter,
+        )
         cluster.cli("repo", "protect", target, f"{folder}/*", *options)
     for branch, reports in REPORTS.items():
         for reporter, state in reports.items():
@@ -58,7 +68,11 @@ def check_reporters(cluster, node, branches=tuple(REPORTS), accepted=ACCEPTED):
     work = Work(Path(tempfile.mkdtemp(dir=cluster.folder)))
     url = cluster.remote(node, GATED, cluster.expected["reporters"]["walt"])
     git("clone", "--bare", url, ".", cwd=work.path)
-    refspecs = {f"{folder}/{branch}": f"{branch}:{folder}/{branch}" for folder in RULES for branch in branches}
+    refspecs = {
+        f"{folder}/{branch}": f"{branch}:{folder}/{branch}"
+        for folder in RULES
+        for branch in branches
+    }
     refused = [refspec for ref, refspec in refspecs.items() if ref not in accepted]
     if refused:
         pushed = work.git("push", "--porcelain", url, *refused, ok=False)
@@ -85,7 +99,9 @@ def _repositories(cluster):
     for name in (FORMER, f"{FORMER}.wiki", TRASHED, f"{TRASHED}.wiki"):
         cluster.write(1, "POST", "/repos", {"repo_id": name})
         work.git("push", cluster.remote(1, name), "main")
-    cluster.write(1, "PATCH", "/access", {name: {"public": True} for name in (FORMER, f"{FORMER}.wiki")})
+    cluster.write(
+        1, "PATCH", "/access", {name: {"public": True} for name in (FORMER, f"{FORMER}.wiki")}
+    )
     for branch in REPORTS:
         work.commit(branch, size=2)
         work.git("branch", branch)

@@ -1,7 +1,9 @@
-"""Records and unpacks ``setup.tar.xz``: the files that ``gitquorum setup`` and ``gitquorum login`` write.
+"""Records and unpacks ``setup.tar.xz``: the files that ``gitquorum setup`` and ``gitquorum login``
+write.
 
-It holds three machines, whose nodes were killed after a push, and the laptop that made the push. Each is a folder with the
-paths of a real machine. The signed history contains the URLs, so the ports are fixed.
+It holds three machines, whose nodes were killed after a push, and the laptop that made the push.
+Each is a folder with the paths of a real machine. The signed history contains the URLs, so the
+ports are fixed.
 
 From 0.6.0, the first machine has a public URL, and a scheduled backup with the shared keys.
 """
@@ -23,7 +25,11 @@ from tests.support.waiting import wait
 
 PORT = 10965
 SSH_PORT = 10966
-URLS = {"git1": f"https://127.0.0.1:{PORT}", "git2": f"https://127.0.0.2:{PORT}", "git3": f"https://127.0.0.3:{PORT}"}
+URLS = {
+    "git1": f"https://127.0.0.1:{PORT}",
+    "git2": f"https://127.0.0.2:{PORT}",
+    "git3": f"https://127.0.0.3:{PORT}",
+}
 REPOSITORY = "ada/web"
 PUBLIC_URL = f"https://localhost:{PORT}"
 BACKUP = "srv/backup"
@@ -41,7 +47,8 @@ CALLS = (
     "uninstall --json",
     "uninstall --purge --force --yes --json",
 )
-"""Commands that need a machine, and so cannot be in ``calls.txt``. They run on the first one, while the last one is down."""
+"""Commands that need a machine, and so cannot be in ``calls.txt``.
+They run on the first one, while the last one is down."""
 _KEPT = ("srv", "etc", "root")
 _ROOT = b"@ROOT@"
 """Stands for the machine's temporary root in the archived files."""
@@ -50,14 +57,23 @@ _ROOT = b"@ROOT@"
 def record(python, target, scratch):
     with _machines(python) as machines:
         first, *others, laptop = machines.values()
-        founded = first.run("setup", "--url", first.url, "--admin", "ada", "--ssh-port", str(SSH_PORT))
+        founded = first.run(
+            "setup", "--url", first.url, "--admin", "ada", "--ssh-port", str(SSH_PORT)
+        )
         assert founded.code == 0, founded.err
         for number, machine in enumerate(others, 2):
-            invitation = first.run("node", "add", f"node-{number}", "--url", machine.url, "--json").json["invitation"]
+            invitation = first.run(
+                "node", "add", f"node-{number}", "--url", machine.url, "--json"
+            ).json["invitation"]
             assert machine.run("setup", "--join", invitation, "--json").json["nodes"] == number
-        token = first.run("token", "create", "lasting", "--user", "ada", "--may", "all", "--days", "0").out.strip()
+        token = first.run(
+            "token", "create", "lasting", "--user", "ada", "--may", "all", "--days", "0"
+        ).out.strip()
         fingerprint = re.search(r"--ca-fingerprint (\S+)", founded.out)[1]
-        assert laptop.run("login", *URLS.values(), "--ca-fingerprint", fingerprint, stdin=token).code == 0
+        assert (
+            laptop.run("login", *URLS.values(), "--ca-fingerprint", fingerprint, stdin=token).code
+            == 0
+        )
         assert laptop.run("repo", "create", REPOSITORY).code == 0
         scratch.mkdir()
         work = Work.init(scratch / "work")
@@ -87,7 +103,11 @@ def unpacked(release, folder):
         for name, machine in machines.items():
             _copy(folder / name, machine.root, _ROOT, bytes(machine.root))
             if name in URLS:
-                run(["chown", "-R", f"{UID}:{GID}", *map(str, machine.root.glob("srv/*"))], os.environ, folder)
+                run(
+                    ["chown", "-R", f"{UID}:{GID}", *map(str, machine.root.glob("srv/*"))],
+                    os.environ,
+                    folder,
+                )
         *servers, laptop = machines.values()
         yield servers, laptop, expected
 
@@ -146,14 +166,24 @@ def _schedule_backup(machine):
 @contextmanager
 def _machines(*python):
     with ExitStack() as stack:
-        yield {name: stack.enter_context(closing(ServiceMachine(URLS.get(name, ""), *python))) for name in (*URLS, "laptop")}
+        yield {
+            name: stack.enter_context(closing(ServiceMachine(URLS.get(name, ""), *python)))
+            for name in (*URLS, "laptop")
+        }
 
 
 def _copy(source, target, old, new):
-    """Copies a machine's files. Outside the node's data, which names no folder, ``new`` replaces ``old``."""
+    """Copies a machine's files.
+    Outside the node's data, which names no folder, ``new`` replaces ``old``."""
     for name in _KEPT:
         if (source / name).exists():
-            shutil.copytree(source / name, target / name, symlinks=True, dirs_exist_ok=True, ignore=_without_alternates)
+            shutil.copytree(
+                source / name,
+                target / name,
+                symlinks=True,
+                dirs_exist_ok=True,
+                ignore=_without_alternates,
+            )
             for path in (target / name).rglob("*"):
                 if path.is_file() and old in (content := path.read_bytes()):
                     assert "data" not in path.relative_to(target).parts, path

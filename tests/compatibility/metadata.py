@@ -1,4 +1,5 @@
-"""Reads everything that GitHub's API shows of a repository's statuses and releases, in a form that can be compared."""
+"""Reads everything that GitHub's API shows of a repository's statuses and releases, in a form that
+can be compared."""
 
 import hashlib
 import json
@@ -13,32 +14,48 @@ PAGE = 100
 
 
 def stored(cluster, node, name, commits):
-    """Returns the statuses of ``commits``, the releases and the digests of the downloaded assets. URLs in the result contain
-    neither the node's address nor the repository's name, because both may change."""
+    """Returns the statuses of ``commits``, the releases and the digests of the downloaded assets.
+    URLs in the result contain neither the node's address nor the repository's name, because both
+    may change."""
     api = f"/api/v3/repos/{name}"
     releases = _pages(cluster, node, f"{api}/releases")
     latest = cluster.served(node, f"{api}/releases/latest")
     assert latest.status in (200, 404), latest
     found = {
-        "statuses": {commit: _pages(cluster, node, f"{api}/commits/{commit}/statuses") for commit in commits},
-        "combined": {commit: _combined(cluster, node, f"{api}/commits/{commit}/status") for commit in commits},
+        "statuses": {
+            commit: _pages(cluster, node, f"{api}/commits/{commit}/statuses") for commit in commits
+        },
+        "combined": {
+            commit: _combined(cluster, node, f"{api}/commits/{commit}/status") for commit in commits
+        },
         "releases": releases,
         "latest": latest.body.get("id"),
-        "assets": {str(asset["id"]): _digest(cluster, node, api, asset) for each in releases for asset in each["assets"]},
+        "assets": {
+            str(asset["id"]): _digest(cluster, node, api, asset)
+            for each in releases
+            for asset in each["assets"]
+        },
     }
     return portable(found, name)
 
 
 def check(cluster, node, name, expected):
-    """Checks that the node shows what ``stored`` has returned earlier. Later releases may add fields."""
+    """Checks that the node shows what ``stored`` has returned earlier.
+    Later releases may add fields."""
     found = restricted(stored(cluster, node, name, expected["statuses"]), expected)
     for part in expected:
-        assert found[part] == expected[part], f"{part} of {name} on node-{node}:\n{difference(expected[part], found[part])}"
+        assert found[part] == expected[part], (
+            f"{part} of {name} on node-{node}:\n{difference(expected[part], found[part])}"
+        )
 
 
 def portable(answer, name="OWNER/REPO"):
     """Removes the node's address and the repository's name from the URLs in an answer."""
-    return json.loads(re.sub(r"http://127\.0\.0\.1:\d+", "", json.dumps(answer)).replace(f"/{name}/", "/OWNER/REPO/"))
+    return json.loads(
+        re.sub(r"http://127\.0\.0\.1:\d+", "", json.dumps(answer)).replace(
+            f"/{name}/", "/OWNER/REPO/"
+        )
+    )
 
 
 def digest(content):
@@ -47,7 +64,13 @@ def digest(content):
 
 def difference(*values):
     return "\n".join(
-        islice(unified_diff(*(json.dumps(each, indent=1, sort_keys=True).splitlines() for each in values), lineterm=""), 100)
+        islice(
+            unified_diff(
+                *(json.dumps(each, indent=1, sort_keys=True).splitlines() for each in values),
+                lineterm="",
+            ),
+            100,
+        )
     )
 
 
@@ -61,10 +84,19 @@ def _pages(cluster, node, path):
 
 
 def _combined(cluster, node, path):
-    """Omits the summary of the repository, which changes with every write. The order of the contexts is unspecified."""
-    found = {key: value for key, value in cluster.read(node, f"{path}?per_page={PAGE}").items() if key != "repository"}
+    """Omits the summary of the repository, which changes with every write.
+    The order of the contexts is unspecified."""
+    found = {
+        key: value
+        for key, value in cluster.read(node, f"{path}?per_page={PAGE}").items()
+        if key != "repository"
+    }
     return found | {"statuses": sorted(found["statuses"], key=itemgetter("id"))}
 
 
 def _digest(cluster, node, api, asset):
-    return digest(cluster.read(node, f"{api}/releases/assets/{asset['id']}", {"Accept": "application/octet-stream"}))
+    return digest(
+        cluster.read(
+            node, f"{api}/releases/assets/{asset['id']}", {"Accept": "application/octet-stream"}
+        )
+    )

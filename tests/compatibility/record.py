@@ -2,8 +2,9 @@
 
     python -m tests.compatibility.record NAME CHECKOUT
 
-CHECKOUT must contain the release's source, and a .venv created by `make setup`. The script needs git-lfs and ssh-keygen.
-Data that is already recorded is kept, so the command can be repeated after adding calls to calls.txt.
+CHECKOUT must contain the release's source, and a .venv created by `make setup`. The script needs
+git-lfs and ssh-keygen. Data that is already recorded is kept, so the command can be repeated after
+adding calls to calls.txt.
 """
 
 import argparse
@@ -13,7 +14,15 @@ from pathlib import Path
 
 from tests.compatibility import data, interface, machines, receiver
 from tests.compatibility.checkout import check_runs_own_source
-from tests.compatibility.fixtures import FOLDER, RELEASES, STATES, Installation, having, richest, unpack
+from tests.compatibility.fixtures import (
+    FOLDER,
+    RELEASES,
+    STATES,
+    Installation,
+    having,
+    richest,
+    unpack,
+)
 
 LATER_STATES = (
     ("grown", "node", data.record_grown),
@@ -30,7 +39,10 @@ def record(release, checkout, scratch):
     check_runs_own_source(checkout)
     target.mkdir(parents=True, exist_ok=True)
     if not all((target / f"{state}.tar.xz").exists() for state in STATES):
-        with receiver.receiving(), closing(Installation(scratch, python=python, settings=receiver.SETTINGS)) as cluster:
+        with (
+            receiver.receiving(),
+            closing(Installation(scratch, python=python, settings=receiver.SETTINGS)) as cluster,
+        ):
             data.record(cluster, target)
     for state, command, record_state in LATER_STATES:
         (scratch / state).mkdir()
@@ -40,7 +52,10 @@ def record(release, checkout, scratch):
                 record_state(cluster, target)
     if data.has_command(cluster, "setup") and release not in having("setup"):
         machines.record(python, target, scratch / "setup")
-    _write(target / "declared.txt", interface.declared(python, checkout) | interface.documented_events(checkout))
+    _write(
+        target / "declared.txt",
+        interface.declared(python, checkout) | interface.documented_events(checkout),
+    )
     cluster = unpack(release, richest(release), scratch / "interface")
     cluster.python = python
     _write(target / "observed.txt", interface.observed(cluster, release, interface.CALLS))
@@ -51,7 +66,9 @@ def _write(path, facts):
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("name")
     parser.add_argument("checkout", type=Path)
     arguments = parser.parse_args()

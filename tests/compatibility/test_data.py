@@ -33,7 +33,11 @@ from tests.support.cluster.harness import Work, free_port_range, git, refs_of
 from tests.support.values.ssh import need
 from tests.support.waiting import wait
 
-WITH_BACKUPS = [release for release in RELEASES if "command gitquorum backup" in interface.recorded(release, "declared")]
+WITH_BACKUPS = [
+    release
+    for release in RELEASES
+    if "command gitquorum backup" in interface.recorded(release, "declared")
+]
 
 pytestmark = pytest.mark.cluster
 
@@ -86,7 +90,11 @@ def test_pushes_whose_sync_was_deferred_survive_with_and_without_their_files(rel
         cluster.cli("down")
         for node, name in replicas:
             assert not deferred.unsynced_packs(cluster, node, name)
-            git("fsck", cluster.expected["refs"]["refs/heads/main"], cwd=cluster.folder_of(node, name))
+            git(
+                "fsck",
+                cluster.expected["refs"]["refs/heads/main"],
+                cwd=cluster.folder_of(node, name),
+            )
 
 
 @pytest.mark.long
@@ -104,25 +112,38 @@ def test_the_machines_of_setup_start_are_finalized_and_accept_the_old_login(rele
         summary = machines.summary_of(servers[-1])
         assert summary.keys() >= expected["summary"].keys()
         assert all(
-            summary[key] == expected["summary"][key] for key in ("config", "nodes", "ca_fingerprint", "ssh_url", "token")
+            summary[key] == expected["summary"][key]
+            for key in ("config", "nodes", "ca_fingerprint", "ssh_url", "token")
         )
         work = machines.clone(laptop, servers[1], tmp_path / "work")
         assert work.tip() == expected["main"]
 
-        wait(lambda: servers[0].run("upgrade", "finalize").code == 0, TIMEOUT_S, "the cluster is finalized", 1)
+        wait(
+            lambda: servers[0].run("upgrade", "finalize").code == 0,
+            TIMEOUT_S,
+            "the cluster is finalized",
+            1,
+        )
         commit = work.commit()
         work.git("push", **machines.login_of(laptop))
         assert machines.clone(laptop, servers[2], tmp_path / "copy").tip() == commit
-        assert [node["health"]["incarnation"] for node in run(laptop, "status", "--json").json["nodes"]] == [1, 2, 2]
+        assert [
+            node["health"]["incarnation"] for node in run(laptop, "status", "--json").json["nodes"]
+        ] == [1, 2, 2]
         for command in ("renew-certificate", "audit", "verify"):
             run(servers[2], command)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("release", having("listed"))
-def test_a_list_on_disk_is_read_and_edited_before_and_after_the_cluster_is_finalized(release, tmp_path):
+def test_a_list_on_disk_is_read_and_edited_before_and_after_the_cluster_is_finalized(
+    release, tmp_path
+):
     with closing(unpack(release, "listed", tmp_path)) as cluster:
-        assert all(any((cluster.home / f"node-{node}/data/.list").glob("*.sqlite")) for node in cluster.nodes)
+        assert all(
+            any((cluster.home / f"node-{node}/data/.list").glob("*.sqlite"))
+            for node in cluster.nodes
+        )
         start(cluster)
         cluster.cli("repo", "create", "alice/before")
         assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
@@ -216,10 +237,17 @@ def test_every_recorded_release_is_tested():
 def check_restore(old, folder):
     old.expected.pop("nodes", None)
     for each in old.expected["repositories"].values():
-        each["refs"] = {ref.replace("refs/conflicts/", "refs/recovered/"): oid for ref, oid in each["refs"].items()}
+        each["refs"] = {
+            ref.replace("refs/conflicts/", "refs/recovered/"): oid
+            for ref, oid in each["refs"].items()
+        }
     folder.mkdir()
     cluster = Installation(
-        folder, base_port=free_port_range(len(NODES)), token=old.token, expected=old.expected, settings=receiver.SETTINGS
+        folder,
+        base_port=free_port_range(len(NODES)),
+        token=old.token,
+        expected=old.expected,
+        settings=receiver.SETTINGS,
     )
     with receiver.receiving() as deliveries, closing(cluster):
         cluster.cli("init", "--base-port", str(cluster.base_port))
@@ -252,10 +280,13 @@ def start(cluster):
 
 
 def check_no_data_was_given_up(cluster):
-    """Checks that no node has discarded its data and rejoined. The first incarnation is 1, or 2 for a node added later."""
+    """Checks that no node has discarded its data and rejoined.
+    The first incarnation is 1, or 2 for a node added later."""
     for node in cluster.nodes:
         incarnation = 2 if "node_list" in cluster.expected and node != 1 else 1
-        assert cluster.read(node, "/health")["incarnation"] == incarnation, f"node-{node} gave up its data and rejoined"
+        assert cluster.read(node, "/health")["incarnation"] == incarnation, (
+            f"node-{node} gave up its data and rejoined"
+        )
         assert '"damage found"' not in cluster.log(node)
 
 
@@ -264,22 +295,45 @@ def push(cluster):
     commit = work.commit()
     work.git("push")
     for node in cluster.nodes:
-        assert refs_of(work.git("ls-remote", cluster.remote(node, "alice/project")).out)["refs/heads/main"] == commit
+        assert (
+            refs_of(work.git("ls-remote", cluster.remote(node, "alice/project")).out)[
+                "refs/heads/main"
+            ]
+            == commit
+        )
     return commit
 
 
 def clone(cluster, node, name, *options):
     path = Path(tempfile.mkdtemp(dir=cluster.folder))
-    git("-c", "transfer.fsckObjects=true", "clone", *options, cluster.remote(node, name), ".", cwd=path)
+    git(
+        "-c",
+        "transfer.fsckObjects=true",
+        "clone",
+        *options,
+        cluster.remote(node, name),
+        ".",
+        cwd=path,
+    )
     return Work(path)
 
 
 def check_node(cluster, node):
     check_repositories(cluster, node)
-    wait(lambda: cluster.read(node, "/health")["history_whole"], TIMEOUT_S, f"node-{node} has all history")
+    wait(
+        lambda: cluster.read(node, "/health")["history_whole"],
+        TIMEOUT_S,
+        f"node-{node} has all history",
+    )
     for name, expected in cluster.expected["repositories"].items():
-        history = [{key: value for key, value in each.items() if key != "committed_at"} for each in expected["history"]]
-        assert restricted(cluster.changes(node, name)[: len(history)], history) == history, (node, name)
+        history = [
+            {key: value for key, value in each.items() if key != "committed_at"}
+            for each in expected["history"]
+        ]
+        assert restricted(cluster.changes(node, name)[: len(history)], history) == history, (
+            node,
+            name,
+        )
     if cluster.token:
         check_large_files(cluster, node)
         check_rights(cluster, node)
@@ -296,7 +350,10 @@ def check_node(cluster, node):
         check_owners(cluster, node)
         for former, name in cluster.expected["renamed_with_owner"].items():
             assert cluster.read(node, f"/repos/{former}")["repo_id"] == name
-        assert cluster.read(node, level_4.LAST_USE)["credentials"][0]["last_used"] == cluster.expected["last_use"]
+        assert (
+            cluster.read(node, level_4.LAST_USE)["credentials"][0]["last_used"]
+            == cluster.expected["last_use"]
+        )
     for former, name in cluster.expected.get("renamed_wikis", {}).items():
         assert cluster.read(node, f"/repos/{former}")["repo_id"] == name
     check_reporters(cluster, node)
@@ -307,7 +364,10 @@ def check_records(cluster, node):
     access = cluster.expected["access"]
     assert restricted(cluster.records(node), access) == access
     for path, expected in cluster.expected.get("settings", {}).items():
-        assert restricted(metadata.portable(cluster.read(node, f"/api/v3{path}")), expected) == expected, path
+        assert (
+            restricted(metadata.portable(cluster.read(node, f"/api/v3{path}")), expected)
+            == expected
+        ), path
 
 
 def check_owners(cluster, node):
@@ -322,7 +382,12 @@ def check_owners(cluster, node):
             assert (response.status == 200) == (holder in allowed), (name, holder, response.body)
     work = clone(cluster, node, "works/site")
     work.commit()
-    assert "ci/build" in work.git("push", cluster.remote(node, "works/site", tokens["member"]), "main", ok=False).err
+    assert (
+        "ci/build"
+        in work.git(
+            "push", cluster.remote(node, "works/site", tokens["member"]), "main", ok=False
+        ).err
+    )
 
 
 def check_reporters(cluster, node):
@@ -331,7 +396,8 @@ def check_reporters(cluster, node):
 
 
 def check_new_reports(cluster):
-    """Checks that the old rules and tokens work with new statuses, which replace only their own reporters' failures."""
+    """Checks that the old rules and tokens work with new statuses, which replace only their own
+    reporters' failures."""
     if "reporters" not in cluster.expected:
         return
     for reporter in ("gus", "ci"):
@@ -353,10 +419,16 @@ def check_wiki_follows(cluster):
 
 
 def check_logins(cluster, node):
-    """Checks that linked logins and CI jobs can still fetch, and that other subjects of their issuer cannot."""
+    """Checks that linked logins and CI jobs can still fetch, and that other subjects of their
+    issuer cannot."""
     for name, logins in cluster.expected.get("logins", {}).items():
         for claims in (*logins, {"sub": "a stranger"}):
-            listed = git("ls-remote", cluster.remote(node, name, receiver.login(claims)), cwd=cluster.folder, ok=False)
+            listed = git(
+                "ls-remote",
+                cluster.remote(node, name, receiver.login(claims)),
+                cwd=cluster.folder,
+                ok=False,
+            )
             assert (listed.code == 0) == (claims in logins), listed.said
 
 
@@ -366,12 +438,15 @@ def check_metadata(cluster, node):
 
 
 def write_metadata(cluster, word):
-    """Adds to the old statuses, and edits the old releases. Nothing else may change, and later checks expect the result."""
+    """Adds to the old statuses, and edits the old releases.
+    Nothing else may change, and later checks expect the result."""
     for name, expected in cluster.expected.get("metadata", {}).items():
         api = f"/api/v3/repos/{name}"
 
         def write(node, method, path, body=None, headers=None, api=api, name=name):
-            return metadata.portable(cluster.write(node, method, api + path, body, headers) or None, name)
+            return metadata.portable(
+                cluster.write(node, method, api + path, body, headers) or None, name
+            )
 
         for commit, statuses in expected["statuses"].items():
             added = write(2, "POST", f"/statuses/{commit}", {"state": "success", "context": word})
@@ -379,7 +454,9 @@ def write_metadata(cluster, word):
             combined = expected["combined"][commit]
             combined["state"] = combined["state"] if statuses else "success"
             combined["total_count"] += 1
-            combined["statuses"] = sorted([*combined["statuses"], {"id": added["id"]}], key=itemgetter("id"))
+            combined["statuses"] = sorted(
+                [*combined["statuses"], {"id": added["id"]}], key=itemgetter("id")
+            )
             statuses.insert(0, added)
 
         old = next(each for each in expected["releases"] if each["id"] == expected["latest"])
@@ -387,19 +464,34 @@ def write_metadata(cluster, word):
         content = f"written {word}".encode()
         write(3, "DELETE", f"/releases/assets/{gone['id']}")
         del expected["assets"][str(gone["id"])]
-        added = write(1, "POST", f"/releases/{old['id']}/assets?name={word}.txt", content, {"Content-Type": "text/plain"})
+        added = write(
+            1,
+            "POST",
+            f"/releases/{old['id']}/assets?name={word}.txt",
+            content,
+            {"Content-Type": "text/plain"},
+        )
         old["assets"].append(added)
         expected["assets"][str(added["id"])] = metadata.digest(content)
-        old |= {"name": word, "updated_at": write(2, "PATCH", f"/releases/{old['id']}", {"name": word})["updated_at"]}
+        old |= {
+            "name": word,
+            "updated_at": write(2, "PATCH", f"/releases/{old['id']}", {"name": word})["updated_at"],
+        }
         draft = write(3, "POST", "/releases", {"tag_name": word, "draft": True})
         assert all(draft["id"] > each["id"] for each in expected["releases"])
         write(1, "DELETE", f"/releases/{draft['id']}")
 
 
 def check_names(cluster, node):
-    assert restricted(cluster.read(node, "/-/trash"), cluster.expected["trash"]) == cluster.expected["trash"]
+    assert (
+        restricted(cluster.read(node, "/-/trash"), cluster.expected["trash"])
+        == cluster.expected["trash"]
+    )
     for former, name in cluster.expected["renamed"].items():
-        assert clone(cluster, node, former, "--mirror").refs() == cluster.expected["repositories"][name]["refs"]
+        assert (
+            clone(cluster, node, former, "--mirror").refs()
+            == cluster.expected["repositories"][name]["refs"]
+        )
 
 
 def check_undelete(cluster):
@@ -432,15 +524,22 @@ def check_job_token(cluster, node):
 
 
 def check_regions(cluster, branch):
-    """Checks that the node list and the outpost's conflict ref are unchanged, and that the outpost forwards a new push."""
+    """Checks that the node list and the outpost's conflict ref are unchanged, and that the outpost
+    forwards a new push."""
     check_no_data_was_given_up(cluster)
     listed = cluster.read(2, "/-/nodes")
     expected = cluster.expected["node_list"]
     assert all(listed[key] == expected[key] for key in ("home", "replicas", "read_replicas"))
-    kept = [{key: each[key] for key in ("node_id", "url", "public_keys", "state", "region")} for each in expected["nodes"]]
+    kept = [
+        {key: each[key] for key in ("node_id", "url", "public_keys", "state", "region")}
+        for each in expected["nodes"]
+    ]
     assert restricted(listed["nodes"], kept) == kept
     conflicts = cluster.expected["conflicts"]
-    assert restricted(cluster.read(2, "/repos/alice/far/conflicts")["conflicts"], conflicts) == conflicts
+    assert (
+        restricted(cluster.read(2, "/repos/alice/far/conflicts")["conflicts"], conflicts)
+        == conflicts
+    )
     work = clone(cluster, FAR_NODE, "alice/far")
     refs = cluster.expected["repositories"]["alice/far"]["refs"]
     refs[f"refs/heads/{branch}"] = work.commit()
@@ -450,7 +549,12 @@ def check_regions(cluster, branch):
 
 def wait_until_home_has(cluster, refs):
     url = cluster.remote(1, "alice/far")
-    wait(lambda: refs_of(git("ls-remote", url, cwd=cluster.folder).out) == refs, TIMEOUT_S, "the outpost's push is home", 0.2)
+    wait(
+        lambda: refs_of(git("ls-remote", url, cwd=cluster.folder).out) == refs,
+        TIMEOUT_S,
+        "the outpost's push is home",
+        0.2,
+    )
 
 
 def check_webhooks(cluster, deliveries, commit):
@@ -459,7 +563,10 @@ def check_webhooks(cluster, deliveries, commit):
         assert Webhook(secret).verify(body, headers)["data"]["repository"] == "alice/project"
     if "hook_formats" in cluster.expected:
         assert json.loads(receiver.announcement(deliveries, "github", commit)[1])["after"] == commit
-        assert "alice/project" in json.loads(receiver.announcement(deliveries, "slack", commit)[1])["text"]
+        assert (
+            "alice/project"
+            in json.loads(receiver.announcement(deliveries, "slack", commit)[1])["text"]
+        )
     if secret := cluster.expected.get("site_secret"):
         work = clone(cluster, 1, "works/site")
         bypassing = work.commit()
@@ -472,7 +579,10 @@ def check_webhooks(cluster, deliveries, commit):
 def check_chosen_secret(cluster, deliveries, commit):
     if secret := cluster.expected.get("chosen_secret"):
         headers, body = receiver.announcement(deliveries, "chosen", commit)
-        assert headers["x-hub-signature-256"] == f"sha256={hmac.digest(secret.encode(), body, 'sha256').hex()}"
+        assert (
+            headers["x-hub-signature-256"]
+            == f"sha256={hmac.digest(secret.encode(), body, 'sha256').hex()}"
+        )
         assert receiver.event_in(headers, body)["after"] == commit
         assert "inactive" not in {hook for hook, _, _ in deliveries}
 
@@ -490,11 +600,14 @@ def check_large_files(cluster, node):
         work = clone(cluster, node, name)
         work.git("lfs", "install", "--local")
         work.git("lfs", "pull")
-        assert {path: hashlib.sha256((work.path / path).read_bytes()).hexdigest() for path in files} == files
+        assert {
+            path: hashlib.sha256((work.path / path).read_bytes()).hexdigest() for path in files
+        } == files
 
 
 def check_rights(cluster, node):
-    """Checks that Bob's group can write to unprotected branches of alice/project, and that only alice/again is public."""
+    """Checks that Bob's group can write to unprotected branches of alice/project, and that only
+    alice/again is public."""
     bob = cluster.expected["bob_token"]
     work = clone(cluster, node, "alice/project")
     for token, readable in ((bob, {"project", "again"}), ("", {"again"})):
@@ -502,7 +615,10 @@ def check_rights(cluster, node):
             listed = work.git("ls-remote", cluster.remote(node, f"alice/{name}", token), ok=False)
             assert (listed.code == 0) == (name in readable)
     work.commit()
-    assert "[remote rejected]" in work.git("push", cluster.remote(node, "alice/project", bob), "main", ok=False).err
+    assert (
+        "[remote rejected]"
+        in work.git("push", cluster.remote(node, "alice/project", bob), "main", ok=False).err
+    )
 
 
 def check_ssh(cluster, node):
@@ -510,8 +626,18 @@ def check_ssh(cluster, node):
     port = tomllib.loads((cluster.home / f"node-{node}" / "node.toml").read_text())["ssh_port"]
     (cluster.folder / "key").touch(0o600)
     (cluster.folder / "key").write_text(cluster.expected["bob_key"])
-    (cluster.folder / "hosts").write_text("".join(f"[127.0.0.1]:{port} {key}\n" for key in cluster.expected["host_keys"]))
+    (cluster.folder / "hosts").write_text(
+        "".join(f"[127.0.0.1]:{port} {key}\n" for key in cluster.expected["host_keys"])
+    )
     wait(lambda: cluster.read(node, "/health")["ssh"] == "open", TIMEOUT_S, "the SSH port opens")
-    ssh = "ssh -F none -i key -o UserKnownHostsFile=hosts -o StrictHostKeyChecking=yes -o BatchMode=yes"
-    listed = git("ls-remote", f"ssh://git@127.0.0.1:{port}/alice/project.git", cwd=cluster.folder, GIT_SSH_COMMAND=ssh)
+    ssh = (
+        "ssh -F none -i key -o UserKnownHostsFile=hosts -o StrictHostKeyChecking=yes "
+        "-o BatchMode=yes"
+    )
+    listed = git(
+        "ls-remote",
+        f"ssh://git@127.0.0.1:{port}/alice/project.git",
+        cwd=cluster.folder,
+        GIT_SSH_COMMAND=ssh,
+    )
     assert refs_of(listed.out) == cluster.expected["repositories"]["alice/project"]["refs"]

@@ -26,7 +26,11 @@ OBSOLETE_EVENTS = {
 
 
 def declared_by(release, kind):
-    found = {fact.removeprefix(f"{kind} ") for fact in interface.recorded(release, "declared") if fact.startswith(f"{kind} ")}
+    found = {
+        fact.removeprefix(f"{kind} ")
+        for fact in interface.recorded(release, "declared")
+        if fact.startswith(f"{kind} ")
+    }
     assert found
     return found
 
@@ -35,7 +39,11 @@ def declared_by(release, kind):
 def test_every_declared_interface_of_earlier_releases_still_exists():
     present = interface.declared(sys.executable, ROOT)
     for release in RELEASES:
-        earlier = {fact for fact in interface.recorded(release, "declared") if not fact.startswith(("event ", "value "))}
+        earlier = {
+            fact
+            for fact in interface.recorded(release, "declared")
+            if not fact.startswith(("event ", "value "))
+        }
         gone = interface.missing(earlier, present)
         assert not gone, "\n".join([release, *gone])
 
@@ -54,7 +62,8 @@ def test_all_old_defaults_are_accepted_as_explicit_settings(release, tmp_path):
 
 @pytest.mark.slow
 def test_the_name_of_every_log_event_is_still_in_the_source():
-    """Most events need a rare fault, so this test searches the source instead of triggering them."""
+    """Most events need a rare fault, so this test searches the source instead of triggering
+    them."""
     strings = {
         re.sub(r"%(\.\d+)?[a-z]", "…", node.value)
         for package in PACKAGES
@@ -62,7 +71,14 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     }
-    assert sorted({event for release in RELEASES for event in declared_by(release, "event")} - strings - OBSOLETE_EVENTS) == []
+    assert (
+        sorted(
+            {event for release in RELEASES for event in declared_by(release, "event")}
+            - strings
+            - OBSOLETE_EVENTS
+        )
+        == []
+    )
 
 
 @pytest.mark.slow
@@ -81,7 +97,9 @@ def test_the_command_works_with_nodes_of_the_latest_release(tmp_path):
     reason = checkout.why_unavailable(LATEST)
     if reason:
         pytest.skip(reason)
-    assert_unchanged(LATEST, str(checkout.extract(LATEST, tmp_path / "release") / ".venv/bin/python"))
+    assert_unchanged(
+        LATEST, str(checkout.extract(LATEST, tmp_path / "release") / ".venv/bin/python")
+    )
 
 
 def assert_unchanged(release, nodes_python=""):
@@ -89,7 +107,10 @@ def assert_unchanged(release, nodes_python=""):
     earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
-    with tempfile.TemporaryDirectory() as folder:  # avoids tmpfs, where a node cannot tell whether the disk is encrypted
-        cluster = replace(unpack(release, richest(release), Path(folder)), nodes_python=nodes_python)
+    # Avoids tmpfs, where a node cannot tell whether the disk is encrypted.
+    with tempfile.TemporaryDirectory() as folder:
+        cluster = replace(
+            unpack(release, richest(release), Path(folder)), nodes_python=nodes_python
+        )
         gone = interface.missing(earlier, interface.observed(cluster, release, calls))
     assert not gone, "\n".join(gone)

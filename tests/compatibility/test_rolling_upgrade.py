@@ -14,4 +14,6 @@ def test_a_cluster_is_upgraded_downgraded_and_finalized_under_load_without_losin
         pytest.skip(reason)
     results = list(upgrade_from(checkout.extract(LATEST, tmp_path / "release"), tmp_path, SHORT))
     assert [each["stage"] for each in results] == ["before", *SHORT.stages]
-    assert all(each["acknowledged"] and each["statuses_and_releases"]["acknowledged"] for each in results), results
+    assert all(
+        each["acknowledged"] and each["statuses_and_releases"]["acknowledged"] for each in results
+    ), results

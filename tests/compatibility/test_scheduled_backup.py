@@ -14,7 +14,9 @@ from tests.support.cluster.harness import run
 from tests.support.waiting import wait
 
 COMMAND = "command gitquorum schedule-backup"
-WITH_SCHEDULE = [release for release in RELEASES if COMMAND in interface.recorded(release, "declared")]
+WITH_SCHEDULE = [
+    release for release in RELEASES if COMMAND in interface.recorded(release, "declared")
+]
 
 pytestmark = [
     pytest.mark.cluster,
@@ -24,7 +26,9 @@ pytestmark = [
 ]
 
 
-def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_finalized(release, tmp_path):
+def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_finalized(
+    release, tmp_path
+):
     with machines.unpacked(release, tmp_path) as (servers, _, _):
         first = servers[0]
         backup = first.root / machines.BACKUP
@@ -35,7 +39,12 @@ def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_fin
 
         run_unit(first)
         assert Folder(backup).numbers() == [1, 2]
-        wait(lambda: first.run("upgrade", "finalize").code == 0, TIMEOUT_S, "the cluster is finalized", 1)
+        wait(
+            lambda: first.run("upgrade", "finalize").code == 0,
+            TIMEOUT_S,
+            "the cluster is finalized",
+            1,
+        )
         run_unit(first)
         assert Folder(backup).numbers() == [2, 3]
         assert read_schedule(first.folder).good_at_s != recorded.good_at_s
@@ -55,7 +64,9 @@ def test_an_empty_machine_gets_the_data_keys_and_settings_from_the_old_folder(re
             unit.unlink()
 
         backup = str(first.root / machines.BACKUP)
-        restored = first.run("setup", "--url", first.url, "--restore", backup, "--ssh-port", str(machines.SSH_PORT))
+        restored = first.run(
+            "setup", "--url", first.url, "--restore", backup, "--ssh-port", str(machines.SSH_PORT)
+        )
         assert restored.code == 0, restored.err
         assert shared_keys(first) == keys
         settings = tomllib.loads((first.folder / "node.toml").read_text())
@@ -72,9 +83,13 @@ def test_the_commands_of_a_machine_answer_as_in_earlier_releases(release, tmp_pa
 
 
 def run_unit(machine):
-    started = run(["systemctl", "start", "gitquorum-backup"], machine.environment, machine.root, ok=False)
+    started = run(
+        ["systemctl", "start", "gitquorum-backup"], machine.environment, machine.root, ok=False
+    )
     assert started.code == 0, (machine.root / "log").read_text()
 
 
 def shared_keys(machine):
-    return {name: (machine.folder / name).read_bytes() for name in ("ssh.key", "hook.key", "ca.key")}
+    return {
+        name: (machine.folder / name).read_bytes() for name in ("ssh.key", "hook.key", "ca.key")
+    }

@@ -1,4 +1,5 @@
-"""Runs the real ``compose.yaml`` in its own folder and project, with Compose v2 or docker-compose 1."""
+"""Runs the real ``compose.yaml`` in its own folder and project, with Compose v2 or docker-compose
+1."""
 
 import json
 import os
@@ -17,9 +18,12 @@ UP_TIMEOUT_S = 240.0
 
 
 class Composed:
-    """A Compose project whose nodes are addressed by number. The project and its volumes are removed on exit."""
+    """A Compose project whose nodes are addressed by number.
+    The project and its volumes are removed on exit."""
 
-    def __init__(self, engine: Engine, image: str, command: str, folder: Path, *options: str) -> None:
+    def __init__(
+        self, engine: Engine, image: str, command: str, folder: Path, *options: str
+    ) -> None:
         self._command = shlex.split(command)
         self.folder = folder
         self.project = f"{engine.token}{folder.name.replace('_', '')[:20].lower()}"
@@ -36,7 +40,12 @@ class Composed:
         self._acting.__enter__()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
         if error is not None:
             print(self("logs", "--tail", "25", "--no-color", ok=False).said)  # noqa: T201  # pytest shows it with the failure
         self._acting.__exit__(None, None, None)
@@ -47,20 +56,33 @@ class Composed:
         return run([*self._command, *arguments], self._environment(), self.folder, timeout_s, ok)
 
     def _environment(self) -> Mapping[str, str]:
-        kept = {name: value for name, value in os.environ.items() if not name.startswith(("GITQUORUM_", "COMPOSE_"))}
+        kept = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(("GITQUORUM_", "COMPOSE_"))
+        }
         return {**kept, "COMPOSE_PROJECT_NAME": self.project, "GITQUORUM_IMAGE": self._image}
 
     def up(self) -> None:
         """Runs ``up -d`` and waits until every container is healthy."""
         self("up", "--detach", timeout_s=UP_TIMEOUT_S)
-        wait(lambda: set(self.health().values()) == {"healthy"}, UP_TIMEOUT_S, "every container is healthy", 1.0)
+        wait(
+            lambda: set(self.health().values()) == {"healthy"},
+            UP_TIMEOUT_S,
+            "every container is healthy",
+            1.0,
+        )
 
     def wait_writable(self) -> None:
-        """Waits until all nodes report "ok". A healthy container can serve reads, but may still be connecting to the broker."""
+        """Waits until all nodes report "ok". A healthy container can serve reads, but may still be
+        connecting to the broker."""
 
         def writable() -> bool:
             try:
-                return all(request(self.url(node), "GET", "/health", timeout_s=15).body["status"] == "ok" for node in NODES)
+                return all(
+                    request(self.url(node), "GET", "/health", timeout_s=15).body["status"] == "ok"
+                    for node in NODES
+                )
             except NodeSilent:
                 return False
 
@@ -68,7 +90,11 @@ class Composed:
 
     def container(self, service: str) -> str:
         """Returns the ID of a service's container. Compose v2 and 1 name containers differently."""
-        return self("ps", "--all", "--quiet", service).out.strip() if "compose" in self._command[1:] else self._old(service)
+        return (
+            self("ps", "--all", "--quiet", service).out.strip()
+            if "compose" in self._command[1:]
+            else self._old(service)
+        )
 
     def _old(self, service: str) -> str:
         return self("ps", "--quiet", service).out.strip()
@@ -77,7 +103,13 @@ class Composed:
         """Returns the health status of every container in the project."""
         label = f"label=com.docker.compose.project={self.project}"
         ids = docker("ps", "--all", "--quiet", "--filter", label).out.split()
-        shown = docker("inspect", "--format", "{{.Name}} {{.State.Health.Status}}", *ids).out.splitlines() if ids else []
+        shown = (
+            docker(
+                "inspect", "--format", "{{.Name}} {{.State.Health.Status}}", *ids
+            ).out.splitlines()
+            if ids
+            else []
+        )
         return dict(line.lstrip("/").split(" ") for line in shown)
 
     def names(self) -> set[str]:
@@ -90,13 +122,19 @@ class Composed:
         found = set()
         for name in self.health():
             bindings = inspect(name)["HostConfig"]["PortBindings"] or {}  # type: ignore[index]
-            found |= {f"{each['HostIp']}:{each['HostPort']}" for every in bindings.values() for each in every}
+            found |= {
+                f"{each['HostIp']}:{each['HostPort']}"
+                for every in bindings.values()
+                for each in every
+            }
         return found
 
     def left(self) -> str:
         """Lists the project's remaining containers, networks and volumes."""
         label = f"label=com.docker.compose.project={self.project}"
-        return "".join(docker(kind, "ls", "--quiet", *all_, "--filter", label).out for kind, all_ in _KINDS)
+        return "".join(
+            docker(kind, "ls", "--quiet", *all_, "--filter", label).out for kind, all_ in _KINDS
+        )
 
     # ------------------------------------------------------------ a client
 
@@ -121,7 +159,9 @@ class Composed:
 
     def operator(self) -> str:
         """Returns the password of the broker's operator account."""
-        found: dict[str, str] = json.loads((self.folder / ".gitquorum-compose" / "passwords.json").read_text())
+        found: dict[str, str] = json.loads(
+            (self.folder / ".gitquorum-compose" / "passwords.json").read_text()
+        )
         return found["gitquorum-operator"]
 
 

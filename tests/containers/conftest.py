@@ -1,4 +1,5 @@
-"""Provides one engine, one image and one container cluster for the whole run, and cleans up afterwards."""
+"""Provides one engine, one image and one container cluster for the whole run, and cleans up
+afterwards."""
 
 import os
 from collections.abc import Iterator
@@ -25,7 +26,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 @pytest.fixture(scope="session")
 def engine() -> Iterator[Engine]:
-    """Yields the Docker engine. If there is none, the test is skipped with the reason, or fails if CI requires Docker."""
+    """Yields the Docker engine.
+    If there is none, the test is skipped with the reason, or fails if CI requires Docker."""
     found = engines.find()
     if isinstance(found, str):
         if os.environ.get("GITQUORUM_TEST_REQUIRE_DOCKER"):
@@ -62,7 +64,9 @@ def installed_image(engine: Engine, systemd_image: str, sources: bytes) -> Itera
 
 
 @pytest.fixture(scope="session")
-def _containers(engine: Engine, image: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Containers]:
+def _containers(
+    engine: Engine, image: str, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Containers]:
     with Containers(engine, tmp_path_factory.mktemp("containers")) as started:
         yield started
 

@@ -1,7 +1,9 @@
-"""Runs three nodes and RabbitMQ on one network with testcontainers. Stock git reaches them through published ports.
+"""Runs three nodes and RabbitMQ on one network with testcontainers. Stock git reaches them through
+published ports.
 
-The secrets come from ``gitquorum init --compose``, so the tests use the same files that ``compose.yaml`` mounts. Published
-ports are on 127.0.0.1, and the engine chooses new ones whenever a container starts.
+The secrets come from ``gitquorum init --compose``, so the tests use the same files that
+``compose.yaml`` mounts. Published ports are on 127.0.0.1, and the engine chooses new ones whenever
+a container starts.
 """
 
 import json
@@ -24,7 +26,9 @@ from tests.support.waiting import wait
 
 with warnings.catch_warnings():
     # testcontainers warns about a decorator that its own RabbitMqContainer uses.
-    warnings.filterwarnings("ignore", "The @wait_container_is_ready decorator is deprecated", DeprecationWarning)
+    warnings.filterwarnings(
+        "ignore", "The @wait_container_is_ready decorator is deprecated", DeprecationWarning
+    )
     from testcontainers.community.rabbitmq import RabbitMqContainer
     from testcontainers.core.container import DockerContainer
     from testcontainers.core.network import Network
@@ -51,7 +55,8 @@ def settings(folder: Path) -> dict[str, str]:
 
 
 class Operator:
-    """Operator credentials that grant all rights (see ``client.acting_with``). They are derived from a node's key."""
+    """Operator credentials that grant all rights (see ``client.acting_with``).
+    They are derived from a node's key."""
 
     def __init__(self, folder: Path) -> None:
         self._wallet = CredentialStore(Home(folder / ".gitquorum-compose" / "node-1"))
@@ -88,7 +93,8 @@ class Containers:
             stack.enter_context(acting_with(self.operator))
             network = Network()
             network.name = f"{self._engine.token}-network"
-            stack.callback(network._docker.client.close)  # testcontainers leaves its client's sockets open
+            # Testcontainers leaves its client's sockets open.
+            stack.callback(network._docker.client.close)
             stack.enter_context(network)
             secrets = self._folder / ".gitquorum-compose"
             self._rabbitmq = stack.enter_context(self._make_rabbitmq(secrets, network))
@@ -98,24 +104,40 @@ class Containers:
             self._stack = stack.pop_all()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
         self._stack.close()
 
     def _make_rabbitmq(self, secrets: Path, network: Network) -> RabbitMqContainer:
-        """Creates the broker's container with its user definitions. testcontainers waits until it can log in as ``node-1``."""
+        """Creates the broker's container with its user definitions. testcontainers waits until it
+        can log in as ``node-1``."""
         password = read_passwords(secrets)["node-1"]
-        made = RabbitMqContainer(self._engine.rabbitmq_image, username="node-1", password=password, vhost="gitquorum")
+        made = RabbitMqContainer(
+            self._engine.rabbitmq_image, username="node-1", password=password, vhost="gitquorum"
+        )
         made.ports["5672"] = ("127.0.0.1", None)  # type: ignore[assignment]
-        made.with_name(f"{self._engine.token}-rabbitmq").with_network(network).with_network_aliases("rabbitmq")
-        made.with_volume_mapping(str(secrets / "broker" / "definitions.json"), "/etc/rabbitmq/gitquorum.json")
-        made.with_volume_mapping(str(secrets / "broker" / "rabbitmq.conf"), "/etc/rabbitmq/conf.d/90-gitquorum.conf")
+        made.with_name(f"{self._engine.token}-rabbitmq").with_network(network).with_network_aliases(
+            "rabbitmq"
+        )
+        made.with_volume_mapping(
+            str(secrets / "broker" / "definitions.json"), "/etc/rabbitmq/gitquorum.json"
+        )
+        made.with_volume_mapping(
+            str(secrets / "broker" / "rabbitmq.conf"), "/etc/rabbitmq/conf.d/90-gitquorum.conf"
+        )
         return made.with_kwargs(hostname="rabbitmq")
 
     def _make_node(self, node: int, secrets: Path, network: Network) -> DockerContainer:
         name = f"node-{node}"
         made = DockerContainer(self._engine.image)
         made.ports["3001"] = ("127.0.0.1", None)  # type: ignore[assignment]
-        made.with_name(f"{self._engine.token}-{name}").with_network(network).with_network_aliases(name)
+        made.with_name(f"{self._engine.token}-{name}").with_network(network).with_network_aliases(
+            name
+        )
         made.with_volume_mapping(str(secrets / name), "/etc/gitquorum").with_tmpfs_mount("/tmp")
         user = settings(self._folder)["GITQUORUM_UID"]
         return made.with_kwargs(hostname=name, user=f"{user}:0", read_only=True, cap_drop=["ALL"])
@@ -130,7 +152,11 @@ class Containers:
                 health = request(self.url(node), "GET", "/health", timeout_s=5).body
             except (NodeSilent, ConnectionError):
                 return False
-            if not ready.ok or health["broker"]["fallback"] or any(peer["state"] != "alive" for peer in health["peers"]):
+            if (
+                not ready.ok
+                or health["broker"]["fallback"]
+                or any(peer["state"] != "alive" for peer in health["peers"])
+            ):
                 return False
         return True
 
@@ -138,14 +164,16 @@ class Containers:
         def healed() -> bool:
             for container in (self.rabbitmq, *map(self.node, NODES)):
                 container.reload()
-                if container.status != "running":  # a failed test may have left a container that is still stopping
+                # A failed test may have left a container that is still stopping.
+                if container.status != "running":
                     container.start()
             return self.ready()
 
         wait(healed, HEALTHY_TIMEOUT_S, "the containers are ready again")
 
     def node(self, node: int) -> Any:
-        """Returns the Docker SDK's container object, which has kill, start, stop, exec_run and so on."""
+        """Returns the Docker SDK's container object, which has kill, start, stop, exec_run and so
+        on."""
         return self._nodes[node].get_wrapped_container()
 
     @property
@@ -155,7 +183,10 @@ class Containers:
 
     def logs(self, lines_max: int = 40) -> str:
         named = {"rabbitmq": self.rabbitmq, **{f"node-{node}": self.node(node) for node in NODES}}
-        return "\n".join(f"---- {name} ----\n{each.logs(tail=lines_max).decode()}" for name, each in named.items())
+        return "\n".join(
+            f"---- {name} ----\n{each.logs(tail=lines_max).decode()}"
+            for name, each in named.items()
+        )
 
     # ------------------------------------------------------------ a client
 

@@ -1,7 +1,9 @@
-"""Reads commands from the pages in ``docs/run``, and runs them on hosts exactly as the page prints them.
+"""Reads commands from the pages in ``docs/run``, and runs them on hosts exactly as the page prints
+them.
 
-The first line of a block names its machines. Like a reader, ``Reader`` pastes in the invitations and the CA's fingerprint, and
-answers the prompt of ``login`` with the token. Nothing else passes from one host to another.
+The first line of a block names its machines. Like a reader, ``Reader`` pastes in the invitations
+and the CA's fingerprint, and answers the prompt of ``login`` with the token. Nothing else passes
+from one host to another.
 """
 
 import re
@@ -28,18 +30,23 @@ class Block:
 
     @property
     def commands(self) -> list[str]:
-        """The script's commands. Continued lines are joined, and the text of a here-document counts as commands too."""
+        """The script's commands.
+        Continued lines are joined, and the text of a here-document counts as commands too."""
         lines = self.script.replace("\\\n", " ").splitlines()[1:]
         return [command.strip() for line in lines for command in re.split(r"&&|\|\||[;|]", line)]
 
 
 def blocks(heading: str, page: str = "deploy") -> list[Block]:
     """Returns the section's blocks that name their machines."""
-    section = (ROOT / f"docs/run/{page}.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = (
+        (ROOT / f"docs/run/{page}.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    )
     found = re.findall(r"^```sh\n(# On ([^\n]+)\n.*?)^```$", section, re.MULTILINE | re.DOTALL)
     assert found, f"{heading} has no block that names its machines"
     return [
-        Block((LAPTOP,) if where == "your own machine" else tuple(re.split(", | and ", where)), script)
+        Block(
+            (LAPTOP,) if where == "your own machine" else tuple(re.split(", | and ", where)), script
+        )
         for script, where in found
     ]
 
@@ -58,9 +65,12 @@ class Reader:
     printed: list[str] = field(default_factory=list)
 
     def follow(self, block: Block) -> Ran:
-        """Runs the block on all its machines at once, as in several terminals. Returns the result on the last machine."""
+        """Runs the block on all its machines at once, as in several terminals.
+        Returns the result on the last machine."""
         with ThreadPoolExecutor() as pool:
-            results = list(pool.map(lambda name: self._run(block.script, self.hosts[name]), block.machines))
+            results = list(
+                pool.map(lambda name: self._run(block.script, self.hosts[name]), block.machines)
+            )
         self.printed += [each.out for each in results]
         return results[-1]
 

@@ -1,6 +1,7 @@
 """Finds the Docker engine and its base images, and provides names that are unique to this test run.
 
-Every resource has this run's token in its name, and is removed by the code that created it. ``left`` finds leaks.
+Every resource has this run's token in its name, and is removed by the code that created it.
+``left`` finds leaks.
 """
 
 import json
@@ -18,13 +19,15 @@ PULL_TIMEOUT_S = 300.0
 BUILD_TIMEOUT_S = 600.0
 PYTHON_IMAGES = ("python:3.13-slim", "local/python:3.11-slim")
 RABBITMQ_IMAGES = ("rabbitmq:4-management", "local/rabbitmq:3-management")
-"""Candidate images in order of preference: the public image, then a local substitute for machines without a registry."""
+"""Candidate images in order of preference: the public image, then a local substitute for machines
+without a registry."""
 
 os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
 """Ryuk's image cannot be pulled on machines without a registry. The fixtures clean up instead."""
 os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
 os.environ.setdefault("TESTCONTAINERS_HOST_OVERRIDE", "127.0.0.1")
-"""Published ports are on loopback. In a sandbox, testcontainers would otherwise wrongly use the gateway's address."""
+"""Published ports are on loopback.
+In a sandbox, testcontainers would otherwise wrongly use the gateway's address."""
 
 
 @dataclass(frozen=True)
@@ -42,13 +45,25 @@ class Engine:
 
     @property
     def stage(self) -> str:
-        """The tag of the build stage. Without a tag its image would be left behind as ``<none>``."""
+        """The tag of the build stage.
+        Without a tag its image would be left behind as ``<none>``."""
         return f"{self.token}:application"
 
     def build(self) -> Ran:
         arguments = ("--build-arg", f"BASE_IMAGE={self.python_image}", str(ROOT))
-        docker("build", "--quiet", "--target", "application", "--tag", self.stage, *arguments, timeout_s=BUILD_TIMEOUT_S)
-        return docker("build", "--quiet", "--tag", self.image, *arguments, timeout_s=BUILD_TIMEOUT_S)
+        docker(
+            "build",
+            "--quiet",
+            "--target",
+            "application",
+            "--tag",
+            self.stage,
+            *arguments,
+            timeout_s=BUILD_TIMEOUT_S,
+        )
+        return docker(
+            "build", "--quiet", "--tag", self.image, *arguments, timeout_s=BUILD_TIMEOUT_S
+        )
 
     def forget(self) -> None:
         """Removes the image and its build stage, except for layers that other images use."""
@@ -60,9 +75,18 @@ class Engine:
         found = []
         for kind, name in kinds.items():
             every = ("--all",) if kind == "container" else ()
-            listed = docker(kind, "ls", *every, "--filter", f"name={self.token}", "--format", name).out.split()
+            listed = docker(
+                kind, "ls", *every, "--filter", f"name={self.token}", "--format", name
+            ).out.split()
             found += [f"{kind} {each}" for each in listed]
-        images = docker("image", "ls", "--filter", f"reference={self.token}*", "--format", "{{.Repository}}:{{.Tag}}")
+        images = docker(
+            "image",
+            "ls",
+            "--filter",
+            f"reference={self.token}*",
+            "--format",
+            "{{.Repository}}:{{.Tag}}",
+        )
         return found + [f"image {each}" for each in images.out.split()]
 
 
@@ -75,7 +99,10 @@ def find() -> Engine | str:
     except subprocess.TimeoutExpired:
         return "the Docker engine does not answer within 20 s"
     if answered.code != 0 or answered.out.strip() not in ("null", "[]"):
-        return f"no Docker engine answers: {(answered.said.strip().splitlines() or ['no reason given'])[-1]}"
+        return (
+            "no Docker engine answers: "
+            f"{(answered.said.strip().splitlines() or ['no reason given'])[-1]}"
+        )
     python = _image("GITQUORUM_TEST_PYTHON_IMAGE", PYTHON_IMAGES)
     rabbitmq = _image("GITQUORUM_TEST_RABBITMQ_IMAGE", RABBITMQ_IMAGES)
     if python is None or rabbitmq is None:
@@ -85,13 +112,18 @@ def find() -> Engine | str:
 
 
 def _image(variable: str, usual: tuple[str, ...]) -> str | None:
-    """Returns the image named by the environment variable, or else a local image. If neither exists, pulls the public image."""
+    """Returns the image named by the environment variable, or else a local image.
+    If neither exists, pulls the public image."""
     if named := os.environ.get(variable):
         return named
     for name in usual:
         if docker("image", "inspect", "--format", "{{.Id}}", name, ok=False).code == 0:
             return name
-    return usual[0] if docker("pull", "--quiet", usual[0], ok=False, timeout_s=PULL_TIMEOUT_S).code == 0 else None
+    return (
+        usual[0]
+        if docker("pull", "--quiet", usual[0], ok=False, timeout_s=PULL_TIMEOUT_S).code == 0
+        else None
+    )
 
 
 def docker(*arguments: str, ok: bool = True, timeout_s: float = 60.0) -> Ran:

@@ -1,6 +1,8 @@
-"""Runs containers that behave like rented machines: each boots systemd, has a DNS name, and shares no file with another.
+"""Runs containers that behave like rented machines: each boots systemd, has a DNS name, and shares
+no file with another.
 
-To save time, their image already has the system packages of ``make install``, and pip finds the locked wheels on disk.
+To save time, their image already has the system packages of ``make install``, and pip finds the
+locked wheels on disk.
 """
 
 import io
@@ -24,13 +26,18 @@ COMMAND_TIMEOUT_S = 600.0
 LABEL = "org.gitquorum.tests=hosts"
 LOCKS = ("requirements-runtime.lock", "requirements-build.lock")
 
-_ENVIRONMENT = ("HOME=/root", "LANG=C.UTF-8", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+_ENVIRONMENT = (
+    "HOME=/root",
+    "LANG=C.UTF-8",
+    "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+)
 _OPTIONS = (
     *("--cap-add", "SYS_ADMIN", "--security-opt", "apparmor=unconfined", "--cgroupns", "private"),
     *("--tmpfs", "/run", "--tmpfs", "/run/lock"),
     *("--sysctl", "net.ipv4.ip_unprivileged_port_start=1024"),
 )
-"""systemd mounts file systems, for itself and for a unit's sandbox. Docker would let every user listen on port 443."""
+"""systemd mounts file systems, for itself and for a unit's sandbox.
+Docker would let every user listen on port 443."""
 
 _RECIPE = r"""
 FROM {base}
@@ -45,7 +52,8 @@ RUN cd /var/cache/wheels && ls *.lock | xargs -n 1 python3 -m pip download --qui
 ENV container=docker
 CMD ["sh", "-c", "umount -R /sys/fs/cgroup && exec /sbin/init"]
 """
-"""Docker mounts the container's control groups read-only. If they are not mounted, systemd mounts them itself."""
+"""Docker mounts the container's control groups read-only.
+If they are not mounted, systemd mounts them itself."""
 
 
 @dataclass(frozen=True)
@@ -62,7 +70,8 @@ class Host:
         return f"https://{self.name}.{DOMAIN}"
 
     def run(self, script: str, *, ok: bool = True, cwd: str = "/root", stdin: bytes = b"") -> Ran:
-        """Runs a script with nothing but a login's environment. The script ends at the first command that fails."""
+        """Runs a script with nothing but a login's environment.
+        The script ends at the first command that fails."""
         shell = ["env", "-i", *_ENVIRONMENT, "bash", "-e", "-o", "pipefail", "-c", script]
         command = ["docker", "exec", "--interactive", "--workdir", cwd, self.container, *shell]
         return run(command, os.environ, ROOT, COMMAND_TIMEOUT_S, ok, stdin)
@@ -72,15 +81,25 @@ class Host:
 
     def copy_to(self, other: "Host", *paths: str) -> None:
         command = ["docker", "exec", self.container, "tar", "-c", "-C", "/", *paths]
-        other.unpack(subprocess.run(command, capture_output=True, check=True, timeout=COMMAND_TIMEOUT_S).stdout, "/")
+        other.unpack(
+            subprocess.run(
+                command, capture_output=True, check=True, timeout=COMMAND_TIMEOUT_S
+            ).stdout,
+            "/",
+        )
 
     def boot(self) -> None:
         docker("start", self.container)
         booting = "systemctl is-system-running --wait"
-        wait(lambda: self.run(booting, ok=False).code == 0, BOOT_TIMEOUT_S, f"{self.name} boots without a failed unit")
+        wait(
+            lambda: self.run(booting, ok=False).code == 0,
+            BOOT_TIMEOUT_S,
+            f"{self.name} boots without a failed unit",
+        )
 
     def kill(self) -> None:
-        """Ends all processes at once. The name still resolves, but nothing answers at the address."""
+        """Ends all processes at once.
+        The name still resolves, but nothing answers at the address."""
         docker("kill", self.container)
 
     def create(self) -> None:
@@ -93,7 +112,9 @@ class Host:
         self.boot()
 
     def logs(self) -> str:
-        return f"---- {self.name} ----\n{self.run('journalctl --no-pager --lines 40', ok=False).said}"
+        return (
+            f"---- {self.name} ----\n{self.run('journalctl --no-pager --lines 40', ok=False).said}"
+        )
 
 
 @contextmanager
@@ -112,7 +133,8 @@ def host_image(engine: Engine, folder: Path) -> Iterator[str]:
 
 @contextmanager
 def after_make_install(engine: Engine, image: str, sources: bytes) -> Iterator[str]:
-    """Yields the image of a host on which ``make install`` has run, so that each test need not build the program."""
+    """Yields the image of a host on which ``make install`` has run, so that each test need not
+    build the program."""
     tag = f"{engine.token}:installed"
     with booted(engine.token, image, ["model"]) as hosts:
         hosts["model"].unpack(sources)
@@ -126,7 +148,8 @@ def after_make_install(engine: Engine, image: str, sources: bytes) -> Iterator[s
 
 @contextmanager
 def booted(prefix: str, image: str, names: list[str]) -> Iterator[dict[str, Host]]:
-    """Boots hosts on a network of their own. Their names are in ``/etc/hosts``, because Docker's DNS forgets a stopped host."""
+    """Boots hosts on a network of their own.
+    Their names are in ``/etc/hosts``, because Docker's DNS forgets a stopped host."""
     with ExitStack() as stack:
         network = f"{prefix}-hosts"
         addresses = dict(zip(names, _create_network(network), strict=False))
@@ -134,7 +157,16 @@ def booted(prefix: str, image: str, names: list[str]) -> Iterator[dict[str, Host
         known = [f"--add-host={name}.{DOMAIN}:{address}" for name, address in addresses.items()]
         hosts = {}
         for name in names:
-            place = ("--network", network, "--ip", addresses[name], "--network-alias", f"{name}.{DOMAIN}", "--hostname", name)
+            place = (
+                "--network",
+                network,
+                "--ip",
+                addresses[name],
+                "--network-alias",
+                f"{name}.{DOMAIN}",
+                "--hostname",
+                name,
+            )
             host = hosts[name] = Host(name, f"{prefix}-{name}", (*place, *known, *_OPTIONS, image))
             host.create()
             stack.callback(docker, "rm", "--force", "--volumes", host.container)
@@ -143,9 +175,12 @@ def booted(prefix: str, image: str, names: list[str]) -> Iterator[dict[str, Host
 
 
 def _create_network(name: str) -> Iterator[str]:
-    """Returns the network's free addresses. Fixed addresses need a stated subnet, so Docker first chooses an unused one."""
+    """Returns the network's free addresses.
+    Fixed addresses need a stated subnet, so Docker first chooses an unused one."""
     docker("network", "create", name)
-    subnet = docker("network", "inspect", "--format", "{{(index .IPAM.Config 0).Subnet}}", name).out.strip()
+    subnet = docker(
+        "network", "inspect", "--format", "{{(index .IPAM.Config 0).Subnet}}", name
+    ).out.strip()
     docker("network", "rm", name)
     docker("network", "create", "--label", LABEL, "--subnet", subnet, name)
     addresses = map(str, ipaddress.ip_network(subnet).hosts())
@@ -155,7 +190,9 @@ def _create_network(name: str) -> Iterator[str]:
 
 def checkout() -> bytes:
     """Returns a tar archive of this checkout as it is now, without the tests."""
-    listed = git("ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", ":!tests", cwd=ROOT).out
+    listed = git(
+        "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", ":!tests", cwd=ROOT
+    ).out
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for name in listed.split("\0"):

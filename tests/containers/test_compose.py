@@ -17,10 +17,17 @@ from tests.support.cluster.harness import Work, git, run
 from tests.support.values.ssh import new_key, ssh_command
 from tests.support.waiting import wait
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers"), pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.container,
+    pytest.mark.slow,
+    pytest.mark.xdist_group("containers"),
+    pytest.mark.timeout(900),
+]
 
 COMMANDS = compose_commands()
-VARIANTS = [pytest.param(command, marks=pytest.mark.long) for command in COMMANDS or ["docker compose"]]
+VARIANTS = [
+    pytest.param(command, marks=pytest.mark.long) for command in COMMANDS or ["docker compose"]
+]
 DOUBT_ATTEMPTS = 4
 
 
@@ -35,7 +42,9 @@ def compose(request: pytest.FixtureRequest, engine: Engine) -> str:
     return str(request.param)
 
 
-def test_the_error_for_missing_secrets_suggests_the_init_command(compose: str, tmp_path: Path) -> None:
+def test_the_error_for_missing_secrets_suggests_the_init_command(
+    compose: str, tmp_path: Path
+) -> None:
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
     refused = run([*shlex.split(compose), "up", "--detach"], kept, tmp_path, ok=False)
@@ -45,17 +54,24 @@ def test_the_error_for_missing_secrets_suggests_the_init_command(compose: str, t
 
 
 @pytest.mark.parametrize("options", [(), ("--broker-cluster",)])
-def test_the_compose_file_is_valid(compose: str, engine: Engine, tmp_path: Path, options: tuple[str, ...]) -> None:
+def test_the_compose_file_is_valid(
+    compose: str, engine: Engine, tmp_path: Path, options: tuple[str, ...]
+) -> None:
     with Composed(engine, engine.image, compose, tmp_path, *options) as project:
         assert project("config", "--quiet").said == ""
         services = set(project("config", "--services").out.split())
         brokers = {"rabbitmq", "rabbitmq-2", "rabbitmq-3"} if options else {"rabbitmq"}
-        assert {name for name in services if name.startswith("node")} == {"node-1", "node-2", "node-3"}
+        assert {name for name in services if name.startswith("node")} == {
+            "node-1",
+            "node-2",
+            "node-3",
+        }
         assert brokers <= services
 
 
 def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) -> None:
-    """The test does not start the profiles' services, because it cannot pull their images from a registry."""
+    """The test does not start the profiles' services, because it cannot pull their images from a
+    registry."""
     profiles = {
         "observability": {"prometheus", "alertmanager", "grafana"},
         "traces": {"jaeger"},
@@ -70,8 +86,11 @@ def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) ->
 
 @pytest.mark.long
 @pytest.mark.parametrize("command", [("build",), ("up", "--no-start")])
-def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_path: Path, command: tuple[str, ...]) -> None:
-    """One service builds the image for all three nodes. The build reuses the cache from the other tests."""
+def test_a_missing_image_is_built(
+    compose: str, engine: Engine, image: str, tmp_path: Path, command: tuple[str, ...]
+) -> None:
+    """One service builds the image for all three nodes.
+    The build reuses the cache from the other tests."""
     copy_build_context(tmp_path)
     built = f"{engine.token}-{command[0]}:latest"
     with Composed(engine, built, compose, tmp_path) as project:
@@ -79,14 +98,21 @@ def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_
             project(*command, timeout_s=BUILD_TIMEOUT_S)
             assert docker("image", "inspect", built, ok=False).code == 0
             project("up", "--no-start")
-            assert {name.split("node-")[1][0] for name in project.names() if "node-" in name} == {"1", "2", "3"}
+            assert {name.split("node-")[1][0] for name in project.names() if "node-" in name} == {
+                "1",
+                "2",
+                "3",
+            }
         finally:
             project("down", "--volumes", ok=False)
             docker("rmi", built, ok=False)
 
 
-@pytest.mark.parametrize("compose", [*VARIANTS[:-1], *VARIANTS[-1].values], indirect=True)  # CI runs only the last one
-def test_a_compose_cluster_works_from_start_to_removal(compose: str, engine: Engine, image: str, tmp_path: Path) -> None:
+# CI runs only the last one.
+@pytest.mark.parametrize("compose", [*VARIANTS[:-1], *VARIANTS[-1].values], indirect=True)
+def test_a_compose_cluster_works_from_start_to_removal(
+    compose: str, engine: Engine, image: str, tmp_path: Path
+) -> None:
     with Composed(engine, image, compose, tmp_path) as project:
         project.up()
         (tmp_path / "clients").mkdir()
@@ -95,8 +121,18 @@ def test_a_compose_cluster_works_from_start_to_removal(compose: str, engine: Eng
         name = project.create("compose/story")
         tip = work.commit("first")
         assert "committed on" in work.git("push", project.url(1, name), "HEAD:main").err
-        wait(lambda: project.states(1, name) == ["current"] * 3, 30, "all three replicas are current")
-        git("clone", "--quiet", "--branch", "main", project.url(3, name), "copy", cwd=tmp_path / "clients")
+        wait(
+            lambda: project.states(1, name) == ["current"] * 3, 30, "all three replicas are current"
+        )
+        git(
+            "clone",
+            "--quiet",
+            "--branch",
+            "main",
+            project.url(3, name),
+            "copy",
+            cwd=tmp_path / "clients",
+        )
         assert Work(tmp_path / "clients" / "copy").tip() == tip
         check_ssh(project, name, tip, tmp_path / "clients")
 
@@ -104,14 +140,24 @@ def test_a_compose_cluster_works_from_start_to_removal(compose: str, engine: Eng
         docker("kill", killed)
         tip = work.commit("without node-2")
         assert "committed on 2/3" in work.git("push", project.url(1, name), "HEAD:main").err
-        assert docker("inspect", "--format", "{{.State.Running}}", killed).out.strip() == "false", "a killed node stays away"
+        assert docker("inspect", "--format", "{{.State.Running}}", killed).out.strip() == "false", (
+            "a killed node stays away"
+        )
         docker("start", killed)
-        wait(lambda: project.states(1, name) == ["current"] * 3, 60, "all three replicas are current again")
+        wait(
+            lambda: project.states(1, name) == ["current"] * 3,
+            60,
+            "all three replicas are current again",
+        )
         assert project.refs(2, name)["refs/heads/main"] == tip
 
         check_doubt(project, work, name)
 
-        ports = [project.settings[f"GITQUORUM_{kind}_{node}"] for kind in ("PORT", "SSH") for node in (1, 2, 3)]
+        ports = [
+            project.settings[f"GITQUORUM_{kind}_{node}"]
+            for kind in ("PORT", "SSH")
+            for node in (1, 2, 3)
+        ]
         management = project.settings["GITQUORUM_MANAGEMENT_PORT"]
         assert project.published() == {f"127.0.0.1:{port}" for port in (*ports, management)}
         check_users(management, project.operator())
@@ -126,7 +172,15 @@ def check_ssh(project: Composed, name: str, tip: str, folder: Path) -> None:
     assert request(project.url(1), "PATCH", "/access", body={"over-ssh": record}, timeout_s=15).ok
     told = request(project.url(2), "GET", "/-/ssh", timeout_s=15).body
     (folder / "known_hosts").write_text("\n".join(told["known_hosts"]) + "\n")
-    assert tip in git("ls-remote", f"{told['url']}/{name}.git", cwd=folder, GIT_SSH_COMMAND=ssh_command(folder)).out
+    assert (
+        tip
+        in git(
+            "ls-remote",
+            f"{told['url']}/{name}.git",
+            cwd=folder,
+            GIT_SSH_COMMAND=ssh_command(folder),
+        ).out
+    )
 
 
 def test_a_broker_cluster_survives_a_broker_failure_and_a_restart(
@@ -140,7 +194,12 @@ def test_a_broker_cluster_survives_a_broker_failure_and_a_restart(
         name = project.create("compose/brokers")
         work.commit("first")
         assert "committed on" in work.git("push", project.url(1, name), "HEAD:main").err
-        wait(lambda: replicated(project), 60, "every queue is a quorum queue on three brokers", pause_s=1.0)
+        wait(
+            lambda: replicated(project),
+            60,
+            "every queue is a quorum queue on three brokers",
+            pause_s=1.0,
+        )
         docker("kill", project.container("rabbitmq"))
         tip = work.commit("without the first broker")
         work.git("push", project.url(1, name), "HEAD:main")
@@ -166,9 +225,15 @@ def test_a_second_init_keeps_existing_files_and_recreates_missing_ones(tmp_path:
 
 def copy_build_context(folder: Path) -> None:
     """Copies the files that ``.dockerignore`` allows into the build context."""
-    for name in (line[1:].strip("/") for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")):
+    for name in (
+        line[1:].strip("/")
+        for line in (ROOT / ".dockerignore").read_text().splitlines()
+        if line.startswith("!")
+    ):
         if (ROOT / name).is_dir():
-            shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
+            shutil.copytree(
+                ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__")
+            )
         else:
             (folder / name).parent.mkdir(exist_ok=True)
             shutil.copy2(ROOT / name, folder / name)
@@ -179,19 +244,33 @@ def copy_build_context(folder: Path) -> None:
 def replicated(project: Composed) -> bool:
     """Whether all eight queues are quorum queues with a member on every broker."""
     listed = docker(
-        *("exec", project.container("rabbitmq"), "rabbitmqctl", "-q", "list_queues", "-p", "gitquorum"),
+        *(
+            "exec",
+            project.container("rabbitmq"),
+            "rabbitmqctl",
+            "-q",
+            "list_queues",
+            "-p",
+            "gitquorum",
+        ),
         *("name", "type", "members", "online"),
     ).out
     rows = [line.split("\t") for line in listed.splitlines() if line.startswith("gitquorum.")]
     kinds = {row[1] for row in rows}
-    return len(rows) == 8 and kinds == {"quorum"} and all(row[at].count("rabbit@") == 3 for row in rows for at in (2, 3))
+    return (
+        len(rows) == 8
+        and kinds == {"quorum"}
+        and all(row[at].count("rabbit@") == 3 for row in rows for at in (2, 3))
+    )
 
 
 def check_doubt(project: Composed, work: Work, name: str) -> None:
-    """Checks that the error for a push with an unknown outcome shows the published URL, not a container's internal name.
+    """Checks that the error for a push with an unknown outcome shows the published URL, not a
+    container's internal name.
 
-    The other nodes are paused after the client has read the refs. If node-1 suspects them (after 1.5 s) before the push
-    arrives, it refuses the push without sending anything. That is a different case, so the check tries again.
+    The other nodes are paused after the client has read the refs. If node-1 suspects them (after
+    1.5 s) before the push arrives, it refuses the push without sending anything. That is a
+    different case, so the check tries again.
     """
     others = [project.container("node-2"), project.container("node-3")]
     work.hook("pre-push", f"docker pause {' '.join(others)} >&2")
@@ -204,20 +283,31 @@ def check_doubt(project: Composed, work: Work, name: str) -> None:
         assert doubtful.code != 0
         if "quorum not reachable" not in doubtful.err:
             break
-        wait(lambda: project.states(1, name) == ["current"] * 3, 60, "all three replicas are current after the pause")
+        wait(
+            lambda: project.states(1, name) == ["current"] * 3,
+            60,
+            "all three replicas are current after the pause",
+        )
     assert "outcome unknown" in doubtful.err, doubtful.err
     assert project.url(1) in doubtful.err
     assert "http://node-1" not in doubtful.err
 
 
 def check_users(management_port: str, password: str) -> None:
-    """Checks that the operator can sign in to the management UI, and that there is no guest account."""
+    """Checks that the operator can sign in to the management UI, and that there is no guest
+    account."""
     base = f"http://127.0.0.1:{management_port}"
 
     def status(user: str, word: str) -> int:
         token = base64.b64encode(f"{user}:{word}".encode()).decode()
         try:
-            return request(base, "GET", "/api/overview", headers={"Authorization": f"Basic {token}"}, timeout_s=15).status
+            return request(
+                base,
+                "GET",
+                "/api/overview",
+                headers={"Authorization": f"Basic {token}"},
+                timeout_s=15,
+            ).status
         except NodeSilent:
             return 0
 

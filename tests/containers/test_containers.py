@@ -1,4 +1,5 @@
-"""Tests the image in a cluster: pushes go through published ports, and containers are killed, stopped and restarted."""
+"""Tests the image in a cluster: pushes go through published ports, and containers are killed,
+stopped and restarted."""
 
 import http.client
 import re
@@ -15,7 +16,12 @@ from tests.support.cluster.harness import NODES, Work, git
 from tests.support.waiting import wait
 from tests.support.wire import PUSH_TYPE, ZERO, push_body, report_of
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.mark.xdist_group("containers")]
+pytestmark = [
+    pytest.mark.container,
+    pytest.mark.slow,
+    pytest.mark.long,
+    pytest.mark.xdist_group("containers"),
+]
 
 MAIN = "refs/heads/main"
 DRAIN_S = 10.0
@@ -28,13 +34,24 @@ def test_a_push_to_one_container_is_cloned_from_another(containers: Containers, 
     pushed = work.git("push", containers.url(1, name), "HEAD:main")
     # Only two copies are guaranteed, because the response waits just 0.1 s for the slowest node.
     assert re.search("committed on [23]/3", pushed.err), pushed.err
-    wait(lambda: containers.states(1, name) == ["current"] * 3, 30, "all three replicas are current")
-    git("clone", "--quiet", "--branch", "main", containers.url(3, name), "copy", cwd=work.path.parent)
+    wait(
+        lambda: containers.states(1, name) == ["current"] * 3, 30, "all three replicas are current"
+    )
+    git(
+        "clone",
+        "--quiet",
+        "--branch",
+        "main",
+        containers.url(3, name),
+        "copy",
+        cwd=work.path.parent,
+    )
     assert Work(work.path.parent / "copy").tip() == tip
 
 
 def test_a_container_serves_the_page(containers: Containers, work: Work) -> None:
-    """The image must contain the templates and static files, and must be able to start the page renderer."""
+    """The image must contain the templates and static files, and must be able to start the page
+    renderer."""
     name = containers.create()
     work.commit("seen in a browser")
     work.git("push", containers.url(1, name), "HEAD:main")
@@ -61,11 +78,15 @@ def test_a_killed_container_catches_up_after_a_restart(containers: Containers, w
     assert "committed on 2/3" in work.git("push", containers.url(1, name), "HEAD:main").err
     containers.node(2).start()
     wait(lambda: containers.ready(), 60, "node-2 is back")
-    wait(lambda: containers.states(1, name) == ["current"] * 3, 30, "all three replicas are current")
+    wait(
+        lambda: containers.states(1, name) == ["current"] * 3, 30, "all three replicas are current"
+    )
     assert containers.refs(2, name)[MAIN] == tip
 
 
-def test_pushes_succeed_after_the_rabbitmq_container_restarts(containers: Containers, work: Work) -> None:
+def test_pushes_succeed_after_the_rabbitmq_container_restarts(
+    containers: Containers, work: Work
+) -> None:
     name = containers.create()
     work.commit("before")
     work.git("push", containers.url(1, name), "HEAD:main")
@@ -81,7 +102,8 @@ def test_pushes_succeed_after_the_rabbitmq_container_restarts(containers: Contai
 
 
 def test_a_push_in_progress_completes_despite_sigterm(containers: Containers, work: Work) -> None:
-    """SIGTERM arrives when half of the request has been sent. The other half follows, and the node answers."""
+    """SIGTERM arrives when half of the request has been sent.
+    The other half follows, and the node answers."""
     name = containers.create()
     first = work.commit("first")
     work.git("push", containers.url(2, name), "HEAD:main")
@@ -117,7 +139,9 @@ def test_a_push_in_progress_completes_despite_sigterm(containers: Containers, wo
     assert containers.refs(3, name)[MAIN] == tip
 
 
-def test_a_stalled_push_does_not_delay_shutdown_beyond_the_deadline(containers: Containers, work: Work) -> None:
+def test_a_stalled_push_does_not_delay_shutdown_beyond_the_deadline(
+    containers: Containers, work: Work
+) -> None:
     name = containers.create()
     tip = work.commit("never sent whole", size=20_000)
     body = push_body([(ZERO, tip, MAIN)], b"PACK")
@@ -139,8 +163,11 @@ def test_a_stalled_push_does_not_delay_shutdown_beyond_the_deadline(containers: 
     assert containers.refs(2, name) == {}
 
 
-def test_pushes_to_a_stopping_node_are_either_stored_or_refused(containers: Containers, work: Work) -> None:
-    """Pushes repeatedly to the node that gets SIGTERM. Every acknowledged push must be in the other nodes' history."""
+def test_pushes_to_a_stopping_node_are_either_stored_or_refused(
+    containers: Containers, work: Work
+) -> None:
+    """Pushes repeatedly to the node that gets SIGTERM. Every acknowledged push must be in the other
+    nodes' history."""
     name = containers.create()
     url = containers.url(1, name)
     node = containers.node(1)
@@ -148,7 +175,9 @@ def test_pushes_to_a_stopping_node_are_either_stored_or_refused(containers: Cont
     stopping = threading.Timer(1.0, node.stop, kwargs={"timeout": STOP_TIMEOUT_S})
     give_up_at = time.monotonic() + 60
     while True:
-        assert time.monotonic() < give_up_at, "pushes to a node that was told to stop are still taken"
+        assert time.monotonic() < give_up_at, (
+            "pushes to a node that was told to stop are still taken"
+        )
         tip = work.commit(f"push {len(acknowledged)}")
         pushed = work.git("push", url, "HEAD:main", ok=False)
         if pushed.code != 0:
@@ -160,7 +189,9 @@ def test_pushes_to_a_stopping_node_are_either_stored_or_refused(containers: Cont
     stopping.join(STOP_TIMEOUT_S + 5)
     assert exit_code(node) == 0
     there = containers.refs(2, name)[MAIN]
-    assert there in (acknowledged[-1], tip), "what was acknowledged last is the tip, or the one after it, told unknown"
+    assert there in (acknowledged[-1], tip), (
+        "what was acknowledged last is the tip, or the one after it, told unknown"
+    )
     assert there == acknowledged[-1] or "unknown" in pushed.err
 
 
@@ -170,7 +201,8 @@ def test_pid_1_reaps_orphaned_processes(containers: Containers) -> None:
     rows: list[str] = []
 
     def reaped() -> bool:
-        """Poll this check. An exiting child is briefly a zombie, and a new child looks like a second node until it execs."""
+        """Poll this check. An exiting child is briefly a zombie, and a new child looks like a
+        second node until it execs."""
         rows[:] = [" ".join(row) for row in node.top()["Processes"]]
         nodes = sum("gitquorum serve" in row and "tini" not in row for row in rows)
         return nodes == 1 and not any("sleep" in row or "defunct" in row for row in rows)
@@ -183,7 +215,8 @@ def test_pid_1_reaps_orphaned_processes(containers: Containers) -> None:
 
 
 def wait_until_read(address: str) -> None:
-    """Waits until the node has begun to read an earlier request. The proof is that the node answers newer requests."""
+    """Waits until the node has begun to read an earlier request.
+    The proof is that the node answers newer requests."""
     for _ in range(3):
         assert request(f"http://{address}", "GET", "/livez", timeout_s=30).ok
         time.sleep(0.15)

@@ -10,11 +10,18 @@ from tests.containers.containers import settings
 from tests.containers.engine import ROOT, Engine, docker, inspect
 from tests.support.waiting import wait
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers"), pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.container,
+    pytest.mark.slow,
+    pytest.mark.xdist_group("containers"),
+    pytest.mark.timeout(900),
+]
 
 
 def sh(image: str, script: str) -> str:
-    return docker("run", "--rm", "--network", "none", "--entrypoint", "/bin/sh", image, "-c", script).out.strip()
+    return docker(
+        "run", "--rm", "--network", "none", "--entrypoint", "/bin/sh", image, "-c", script
+    ).out.strip()
 
 
 def test_the_image_declares_its_user_signal_health_check_volume_and_ports(image: str) -> None:
@@ -25,14 +32,31 @@ def test_the_image_declares_its_user_signal_health_check_volume_and_ports(image:
     assert config["Healthcheck"]["Test"] == ["CMD", "gitquorum-healthcheck"]
     assert list(config["Volumes"]) == ["/data"]
     assert list(config["ExposedPorts"]) == ["3001/tcp", "3021/tcp"]
-    assert docker("run", "--rm", "--network", "none", image, "--version").out.startswith("gitquorum ")
+    assert docker("run", "--rm", "--network", "none", image, "--version").out.startswith(
+        "gitquorum "
+    )
 
 
 def test_a_node_can_write_only_to_its_data_folder(image: str) -> None:
     """The test runs as the image's default user, and then as another user in group 0."""
-    script = "touch /data/x && echo data; touch /opt/gitquorum/x 2>&1; touch /usr/local/bin/x 2>&1; id -u"
+    script = (
+        "touch /data/x && echo data; touch /opt/gitquorum/x 2>&1; touch /usr/local/bin/x 2>&1; "
+        "id -u"
+    )
     for user in ("10001:0", "4711:0"):
-        said = docker("run", "--rm", "--network", "none", "--user", user, "--entrypoint", "sh", image, "-c", script).out
+        said = docker(
+            "run",
+            "--rm",
+            "--network",
+            "none",
+            "--user",
+            user,
+            "--entrypoint",
+            "sh",
+            image,
+            "-c",
+            script,
+        ).out
         assert said.splitlines()[0] == "data"
         assert said.count("ermission denied") == 2
         assert said.split()[-1] == user.split(":")[0]
@@ -41,18 +65,37 @@ def test_a_node_can_write_only_to_its_data_folder(image: str) -> None:
 def test_the_image_contains_no_build_or_test_tools(image: str) -> None:
     found = sh(
         image,
-        "cd /opt/gitquorum/lib/python3*/site-packages && ls -d pytest mypy hatchling pip node broker api 2>/dev/null || true",
+        "cd /opt/gitquorum/lib/python3*/site-packages && ls -d pytest mypy hatchling pip node "
+        "broker api 2>/dev/null || true",
     )
     assert found.split() == ["api", "broker", "node"]
     assert sh(image, "command -v gcc cc g++ make || echo none") == "none"
-    names = "-name .git -o -name key.pem -o -name '.env*' -o -name 'requirements*.lock' -o -name '*.whl'"
+    names = (
+        "-name .git -o -name key.pem -o -name '.env*' -o -name 'requirements*.lock' "
+        "-o -name '*.whl'"
+    )
     assert sh(image, f"find / -xdev \\( {names} \\) -not -path '/usr/*' 2>/dev/null || true") == ""
 
 
 def test_modules_are_precompiled_so_that_a_read_only_container_starts_fast(image: str) -> None:
-    done = docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-v", "-c", "import node.config")
+    done = docker(
+        "run",
+        "--rm",
+        "--network",
+        "none",
+        "--entrypoint",
+        "python",
+        image,
+        "-v",
+        "-c",
+        "import node.config",
+    )
     assert "import 'node.config'" in done.err, "it says what it does"
-    compiled = [line for line in done.err.splitlines() if re.search(r"code object from .*site-packages.*\.py'?$", line)]
+    compiled = [
+        line
+        for line in done.err.splitlines()
+        if re.search(r"code object from .*site-packages.*\.py'?$", line)
+    ]
     assert compiled == []
 
 
@@ -60,20 +103,29 @@ def test_s3_request_signing_works_although_the_image_omits_botocores_data_files(
     script = (
         "from node.storage.lfs.bucket import AWSRequest, SigV4Auth\n"
         "from node.storage.lfs.credentials import Credentials\n"
-        "SigV4Auth(Credentials('a', 'b'), 's3', 'c').add_auth(request := AWSRequest('GET', 'https://d/e'))\n"
+        "SigV4Auth(Credentials('a', 'b'), 's3', 'c').add_auth(request := AWSRequest('GET', "
+        "'https://d/e'))\n"
         "print(request.headers['Authorization'])"
     )
-    assert "Signature=" in docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script).out
+    assert (
+        "Signature="
+        in docker(
+            "run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script
+        ).out
+    )
 
 
 def test_every_library_loads_although_the_image_omits_its_debugging_information(image: str) -> None:
     script = (
         "import ctypes, pathlib\n"
-        "print(len([ctypes.CDLL(str(path)) for path in pathlib.Path('/opt/gitquorum/lib').rglob('*.so')]))\n"
+        "print(len([ctypes.CDLL(str(path)) for path in "
+        "pathlib.Path('/opt/gitquorum/lib').rglob('*.so')]))\n"
         "from node.workers.charsets import charset_of\n"
         "print(charset_of('Не удалось открыть файл'.encode('cp1251')))"
     )
-    count, charset = docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script).out.split()
+    count, charset = docker(
+        "run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script
+    ).out.split()
     assert int(count) > 10
     assert charset == "windows-1251"
 
@@ -81,28 +133,67 @@ def test_every_library_loads_although_the_image_omits_its_debugging_information(
 def test_a_missing_configuration_causes_a_one_line_error(image: str) -> None:
     done = docker("run", "--rm", "--network", "none", image, ok=False)
     assert done.code == 1
-    assert done.err.strip() == "gitquorum: /etc/gitquorum/node.toml does not exist; make one with: gitquorum init"
+    assert (
+        done.err.strip()
+        == "gitquorum: /etc/gitquorum/node.toml does not exist; make one with: gitquorum init"
+    )
 
 
 @pytest.mark.long
-def test_a_non_root_user_can_start_a_node_using_only_docker(engine: Engine, image: str, tmp_path: Path) -> None:
-    """The user creates the secrets by running the image. The node must be able to read its key and write its data."""
+def test_a_non_root_user_can_start_a_node_using_only_docker(
+    engine: Engine, image: str, tmp_path: Path
+) -> None:
+    """The user creates the secrets by running the image.
+    The node must be able to read its key and write its data."""
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     uid = os.geteuid() or 4711
     os.chown(tmp_path, uid, -1)
     project = ("--volume", f"{tmp_path}:/project", "--workdir", "/project")
-    docker("run", "--rm", "--network", "none", "--user", f"{uid}:0", *project, image, "init", "--compose")
+    docker(
+        "run",
+        "--rm",
+        "--network",
+        "none",
+        "--user",
+        f"{uid}:0",
+        *project,
+        image,
+        "init",
+        "--compose",
+    )
     assert settings(tmp_path)["GITQUORUM_UID"] == str(uid)
     name = f"{engine.token}-alone"
     mounted = ("--volume", f"{tmp_path}/.gitquorum-compose/node-1:/etc/gitquorum:ro")
     named = ("--name", name, "--hostname", "node-1")
-    docker("run", "--detach", *named, "--user", f"{uid}:0", "--read-only", "--tmpfs", "/tmp", *mounted, image)
+    docker(
+        "run",
+        "--detach",
+        *named,
+        "--user",
+        f"{uid}:0",
+        "--read-only",
+        "--tmpfs",
+        "/tmp",
+        *mounted,
+        image,
+    )
     try:
-        wait(lambda: "true" in docker("inspect", "--format", "{{.State.Running}}", name).out, 5, "the node runs")
+        wait(
+            lambda: "true" in docker("inspect", "--format", "{{.State.Running}}", name).out,
+            5,
+            "the node runs",
+        )
         check = ("exec", name, "gitquorum-healthcheck")
         status = ("exec", name, "gitquorum", "status")
-        wait(lambda: "its cluster is not founded yet" in docker(*status, ok=False).said, 60, "it waits for the others", 0.5)
-        assert docker(*check, ok=False).code != 0, "a node alone of three takes nothing at its first start"
+        wait(
+            lambda: "its cluster is not founded yet" in docker(*status, ok=False).said,
+            60,
+            "it waits for the others",
+            0.5,
+        )
+        assert docker(*check, ok=False).code != 0, (
+            "a node alone of three takes nothing at its first start"
+        )
     finally:
         print(docker("logs", name).said)  # noqa: T201  # pytest shows it with a failure
         docker("rm", "--force", "--volumes", name)
@@ -110,7 +201,11 @@ def test_a_non_root_user_can_start_a_node_using_only_docker(engine: Engine, imag
 
 def test_the_build_context_contains_no_secrets_and_no_git_history() -> None:
     """``.dockerignore`` is an allowlist, so other files never reach the engine."""
-    lines = [line for line in (ROOT / ".dockerignore").read_text().splitlines() if line and not line.startswith("#")]
+    lines = [
+        line
+        for line in (ROOT / ".dockerignore").read_text().splitlines()
+        if line and not line.startswith("#")
+    ]
     assert lines[0] == "*"
     sent = {line[1:] for line in lines if line.startswith("!")}
     assert sent == {
@@ -126,9 +221,13 @@ def test_the_build_context_contains_no_secrets_and_no_git_history() -> None:
 
 
 def test_the_copy_instructions_add_less_than_120_megabytes_to_the_image(image: str) -> None:
-    """Counts gitquorum and its dependencies. The optional layer that installs git and tini counts as part of the base image."""
-    history = docker("history", "--no-trunc", "--format", "{{.Size}} {{.CreatedBy}}", image, "--human=false").out
-    sizes = [int(line.split()[0]) for line in history.splitlines() if " COPY " in line][:3]  # newest first
+    """Counts gitquorum and its dependencies.
+    The optional layer that installs git and tini counts as part of the base image."""
+    history = docker(
+        "history", "--no-trunc", "--format", "{{.Size}} {{.CreatedBy}}", image, "--human=false"
+    ).out
+    # Newest first.
+    sizes = [int(line.split()[0]) for line in history.splitlines() if " COPY " in line][:3]
     print(f"image: {len(sizes)} layers copied, {sum(sizes) / 1e6:.0f} MB")  # noqa: T201  # pytest shows it when asked
     assert len(sizes) >= 3, history
     assert sum(sizes) < 120e6

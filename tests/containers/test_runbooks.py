@@ -1,4 +1,5 @@
-"""Follows the procedures of ``docs/run`` from the pages' own text, on hosts with systemd that ``setup`` has made."""
+"""Follows the procedures of ``docs/run`` from the pages' own text, on hosts with systemd that
+``setup`` has made."""
 
 import hmac
 import json
@@ -10,7 +11,13 @@ import pytest
 from tests.containers.deploy_page import LAPTOP, Reader, as_user, blocks
 from tests.containers.engine import Engine
 from tests.containers.hosts import booted
-from tests.support.cluster.deployed_hosts import REPOSITORY, SERVERS, await_copies, prepare_laptop, push
+from tests.support.cluster.deployed_hosts import (
+    REPOSITORY,
+    SERVERS,
+    await_copies,
+    prepare_laptop,
+    push,
+)
 from tests.support.cluster.harness import refs_of
 from tests.support.waiting import wait
 
@@ -54,7 +61,8 @@ class Operator(Reader):
             self.follow(block)
 
     def assert_healthy(self) -> None:
-        """Checks that ``doctor`` finds no problem, that a push gets three copies, and that no push is lost."""
+        """Checks that ``doctor`` finds no problem, that a push gets three copies, and that no push
+        is lost."""
         for name in SERVERS:
             doctor = lambda name=name: self.hosts[name].run("gitquorum doctor", ok=False).code == 0  # noqa: E731
             wait(doctor, PATIENCE_S, f"doctor finds no problem on {name}", pause_s=2)
@@ -62,7 +70,9 @@ class Operator(Reader):
         assert re.search(r"committed on [23]/3", pushed.err)
         self.acknowledged |= refs_of(pushed.out)
         await_copies(self.hosts)
-        listed = as_user(self.hosts[LAPTOP], f"git ls-remote {self.hosts['git2'].url}/{REPOSITORY}.git").out
+        listed = as_user(
+            self.hosts[LAPTOP], f"git ls-remote {self.hosts['git2'].url}/{REPOSITORY}.git"
+        ).out
         assert self.acknowledged.items() <= refs_of(listed).items()
 
 
@@ -92,11 +102,15 @@ def test_a_cluster_continues_after_two_of_three_machines_are_lost(operator: Oper
     operator.assert_healthy()
 
 
-def test_a_cluster_starts_again_from_its_backup_with_the_same_host_keys_and_webhooks(operator: Operator) -> None:
+def test_a_cluster_starts_again_from_its_backup_with_the_same_host_keys_and_webhooks(
+    operator: Operator,
+) -> None:
     hosts = operator.hosts
     operator.found("--ssh")
     for name in SERVERS:
-        hosts[name].run(f"""sed -i '1i hook_targets = ["{RECEIVER}"]' /srv/gitquorum/node.toml; systemctl restart gitquorum""")
+        hosts[name].run(
+            f"""sed -i '1i hook_targets = ["{RECEIVER}"]' /srv/gitquorum/node.toml; systemctl restart gitquorum"""
+        )
     operator.assert_healthy()
     add = f"gitquorum hook add ci {RECEIVER}/events --repos {REPOSITORY} --format github --json"
     secret = hosts["git1"].run(add).json()["secret"]
@@ -106,20 +120,30 @@ def test_a_cluster_starts_again_from_its_backup_with_the_same_host_keys_and_webh
 
     for name in SERVERS:
         hosts[name].reinstall()
-        hosts[name].run("cat > receive.py; systemd-run python3 /root/receive.py", stdin=_RECEIVE.encode())
+        hosts[name].run(
+            "cat > receive.py; systemd-run python3 /root/receive.py", stdin=_RECEIVE.encode()
+        )
     hosts[LAPTOP].copy_to(hosts["git1"], "backup")
     operator.section("recovery", "All data is lost")
     operator.assert_healthy()
     assert hosts["git2"].run("gitquorum ssh known-hosts").out == host_keys
 
     def signed_events() -> list[str]:
-        lines = "".join(hosts[name].run("cat events", ok=False).out for name in SERVERS).splitlines()
+        lines = "".join(
+            hosts[name].run("cat events", ok=False).out for name in SERVERS
+        ).splitlines()
         events = map(json.loads, lines)
         return [
             body
             for signature, body in events
-            if signature == f"sha256={hmac.new(secret.encode(), body.encode(), 'sha256').hexdigest()}"
+            if signature
+            == f"sha256={hmac.new(secret.encode(), body.encode(), 'sha256').hexdigest()}"
         ]
 
     last = next(reversed(operator.acknowledged))
-    wait(lambda: any(last in body for body in signed_events()), PATIENCE_S, "the webhook reports the last push", pause_s=2)
+    wait(
+        lambda: any(last in body for body in signed_events()),
+        PATIENCE_S,
+        "the webhook reports the last push",
+        pause_s=2,
+    )

@@ -1,1 +1,2 @@
-"""Tests components in process, with real git, sockets and servers. The folders mirror the source tree."""
+"""Tests components in process, with real git, sockets and servers.
+The folders mirror the source tree."""

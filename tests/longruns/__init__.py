@@ -1,1 +1,2 @@
-"""Checks that run for minutes or hours. The pytest tests in this package run shortened versions of them."""
+"""Checks that run for minutes or hours.
+The pytest tests in this package run shortened versions of them."""

@@ -2,8 +2,8 @@
 
     GITQUORUM_TOKEN=gqt_… python -m tests.longruns.crawl http://127.0.0.1:3001 acme/web --pages 500
 
-It requests only addresses of the given node, one at a time. Each kind of page gets an equal share of the requests, so a long
-history does not crowd out the files.
+It requests only addresses of the given node, one at a time. Each kind of page gets an equal share
+of the requests, so a long history does not crowd out the files.
 """
 
 import argparse
@@ -22,7 +22,8 @@ from yarl import URL
 BODY_BYTES_MAX = 16 * 1024**2
 ARCHIVES_MAX = 5
 ALIVE = {200, 301, 302, 303, 422}
-"""Status 422 means that a page is too large to show. The response then suggests a git command instead."""
+"""Status 422 means that a page is too large to show.
+The response then suggests a git command instead."""
 
 _LINK = re.compile(r'<\w+ [^<>]*?\b(?:href|src|action)="([^"]*)"')
 _ID = re.compile(r'<\w+ [^<>]*?\bid="([^"]*)"')
@@ -42,12 +43,21 @@ async def crawl(url, repository, token="", pages_max=500):
     sources = {start: "the start"}
     turns = Counter()
     queues = defaultdict(deque, {"": deque([start])})
-    async with aiohttp.ClientSession(headers={"Accept": "text/html,*/*"}, cookie_jar=aiohttp.CookieJar(unsafe=True)) as session:
+    async with aiohttp.ClientSession(
+        headers={"Accept": "text/html,*/*"}, cookie_jar=aiohttp.CookieJar(unsafe=True)
+    ) as session:
         if token:
-            form = session.post(f"{url}/-/sign-in", data={"token": token}, headers={"Origin": origin}, allow_redirects=False)
+            form = session.post(
+                f"{url}/-/sign-in",
+                data={"token": token},
+                headers={"Origin": origin},
+                allow_redirects=False,
+            )
             async with form as answer:
                 assert answer.status == 303, f"the sign-in was answered with {answer.status}"
-        while len(report.statuses) < pages_max and (kinds := [kind for kind in queues if queues[kind]]):
+        while len(report.statuses) < pages_max and (
+            kinds := [kind for kind in queues if queues[kind]]
+        ):
             turns[kind := min(kinds, key=turns.__getitem__)] += 1
             page = queues[kind].popleft()
             if kind.startswith("archive") and turns[kind] > ARCHIVES_MAX:
@@ -62,7 +72,11 @@ async def crawl(url, repository, token="", pages_max=500):
                         report.problems.append(f"{page} has no anchor {link}")
                     continue
                 target = urldefrag(urljoin(page, link)).url
-                if target in sources or not target.startswith(f"{origin}/") or target.endswith("/-/sign-out"):
+                if (
+                    target in sources
+                    or not target.startswith(f"{origin}/")
+                    or target.endswith("/-/sign-out")
+                ):
                     continue
                 sources[target] = page
                 if not target.startswith(f"{url}/"):
@@ -79,7 +93,9 @@ def _kind(address):
 
 async def _get(session, page):
     """Returns the status, links and ids of a page."""
-    async with session.get(URL(page, encoded=True), allow_redirects=False, timeout=aiohttp.ClientTimeout(60)) as answer:
+    async with session.get(
+        URL(page, encoded=True), allow_redirects=False, timeout=aiohttp.ClientTimeout(60)
+    ) as answer:
         body = bytearray()
         while len(body) < BODY_BYTES_MAX and (piece := await answer.content.readany()):
             body += piece
@@ -89,13 +105,25 @@ async def _get(session, page):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("url")
     parser.add_argument("repository")
     parser.add_argument("--pages", type=int, default=500, help="stop after this many requests")
     given = parser.parse_args()
-    report = asyncio.run(crawl(given.url.rstrip("/"), given.repository, os.environ.get("GITQUORUM_TOKEN", ""), given.pages))
-    summary = f"{given.repository}: statuses {dict(Counter(report.statuses.values()))}, {len(report.problems)} problems"
+    report = asyncio.run(
+        crawl(
+            given.url.rstrip("/"),
+            given.repository,
+            os.environ.get("GITQUORUM_TOKEN", ""),
+            given.pages,
+        )
+    )
+    summary = (
+        f"{given.repository}: statuses {dict(Counter(report.statuses.values()))}, "
+        f"{len(report.problems)} problems"
+    )
     sys.stdout.write("\n".join([*report.problems, summary, ""]))
     return bool(report.problems)
 

@@ -1,8 +1,10 @@
-"""``python -m tests.longruns.growing``: adds nodes to a cluster and removes the original ones, while git pushes and clones.
+"""``python -m tests.longruns.growing``: adds nodes to a cluster and removes the original ones,
+while git pushes and clones.
 
-``--release`` names an older checkout with its own ``.venv``. That release creates the cluster and its data, before an upgrade.
-The data includes large files, a fork and a webhook. Half of the clients use SSH, and each request goes to a random node. The
-run fails if a push is refused or lost, if a clone fails, or if webhooks, audit, backup or restore miss anything.
+``--release`` names an older checkout with its own ``.venv``. That release creates the cluster and
+its data, before an upgrade. The data includes large files, a fork and a webhook. Half of the
+clients use SSH, and each request goes to a random node. The run fails if a push is refused or lost,
+if a clone fails, or if webhooks, audit, backup or restore miss anything.
 """
 
 import argparse
@@ -55,7 +57,8 @@ class Receiver(ThreadingHTTPServer):
 
 
 class Client:
-    """Pushes to its own branch. Every third push contains a large file and a large pack, and is followed by a clone."""
+    """Pushes to its own branch.
+    Every third push contains a large file and a large pack, and is followed by a clone."""
 
     def __init__(self, scene, number):
         self.scene = scene
@@ -82,8 +85,12 @@ class Client:
         self.tip = scene.git("rev-parse", "HEAD", cwd=self.path).out.strip()
         if self._try("push", self.branch):
             self.acknowledged.append(self.tip)
-            if large and self._try("clone", "--bare", "--single-branch", "-b", self.branch, clone := f"{self.path}.git"):
-                assert scene.git("rev-parse", "HEAD", cwd=clone).out.strip() == self.tip, "a clone lacks an acknowledged push"
+            if large and self._try(
+                "clone", "--bare", "--single-branch", "-b", self.branch, clone := f"{self.path}.git"
+            ):
+                assert scene.git("rev-parse", "HEAD", cwd=clone).out.strip() == self.tip, (
+                    "a clone lacks an acknowledged push"
+                )
                 shutil.rmtree(clone)
 
     def _try(self, command, *arguments):
@@ -91,9 +98,13 @@ class Client:
         with self.busy:
             node = random.choice(scene.serving)
             url = (
-                f"ssh://git@127.0.0.1:{node.port + SSH_ABOVE}" if self.ssh else node.url.replace("//", f"//ada:{scene.token}@")
+                f"ssh://git@127.0.0.1:{node.port + SSH_ABOVE}"
+                if self.ssh
+                else node.url.replace("//", f"//ada:{scene.token}@")
             )
-            ran = scene.git(command, f"{url}/{self.repository}.git", *arguments, cwd=self.path, ok=False)
+            ran = scene.git(
+                command, f"{url}/{self.repository}.git", *arguments, cwd=self.path, ok=False
+            )
         scene.done.append(f"{command} over {'SSH' if self.ssh else 'HTTP'}")
         if ran.code:
             scene.failures.append(f"{time.strftime('%X')} {command} through {node.id}: {ran.err}")
@@ -107,20 +118,32 @@ class Scene:
         self.options = options
         self.home = Home(folder / "state")
         self.restored = Home(folder / "restored")
-        self.python = str(options.release.resolve() / ".venv/bin/python") if options.release else NEW
+        self.python = (
+            str(options.release.resolve() / ".venv/bin/python") if options.release else NEW
+        )
         self.repositories = [f"ada/project-{number}" for number in range(options.repositories)]
         self.done = []
         self.failures = []
         self.began_at = time.monotonic()
 
     def cli(self, *arguments, home=None):
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
-        environment |= {"HOME": str(self.folder), "GITQUORUM_HOOK_TARGETS": json.dumps([self.receiver.url])}
+        environment = {
+            name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")
+        }
+        environment |= {
+            "HOME": str(self.folder),
+            "GITQUORUM_HOOK_TARGETS": json.dumps([self.receiver.url]),
+        }
         command = [self.python, "-P", "-m", "node", "-C", (home or self.home).folder, *arguments]
         return run(list(map(str, command)), environment, self.folder, PATIENCE_S)
 
     def git(self, *arguments, cwd=None, ok=True):
-        return git(*map(str, arguments), cwd=cwd or self.folder, ok=ok, GIT_SSH_COMMAND=ssh_command(self.folder))
+        return git(
+            *map(str, arguments),
+            cwd=cwd or self.folder,
+            ok=ok,
+            GIT_SSH_COMMAND=ssh_command(self.folder),
+        )
 
     def rest(self, method, path, body=None):
         answer = request(self.serving[0].url, method, path, body=body, timeout_s=PATIENCE_S)
@@ -128,21 +151,39 @@ class Scene:
         return answer.body
 
     def report(self, stage):
-        line = {"stage": stage, "at_s": round(time.monotonic() - self.began_at), **Counter(self.done)}
+        line = {
+            "stage": stage,
+            "at_s": round(time.monotonic() - self.began_at),
+            **Counter(self.done),
+        }
         sys.stdout.write(json.dumps({**line, "failures": len(self.failures)}) + "\n")
         sys.stdout.flush()
 
     def found(self):
         options = self.options
         port = free_port_range(self.options.to)
-        self.cli("up", "--nodes", options.nodes, "--broker", options.broker, "--base-port", port, "--admin", "ada")
+        self.cli(
+            "up",
+            "--nodes",
+            options.nodes,
+            "--broker",
+            options.broker,
+            "--base-port",
+            port,
+            "--admin",
+            "ada",
+        )
         self.serving = self.founders = self.everybody = self.home.load().nodes
 
     def fill(self):
         self.token = self.rest("POST", "/tokens", {"for": "ada", "name": "clients"})["token"]
-        self.rest("PATCH", "/access", {"ada": {"keys": {"id": {"key": new_key(self.folder / "id")}}}})
+        self.rest(
+            "PATCH", "/access", {"ada": {"keys": {"id": {"key": new_key(self.folder / "id")}}}}
+        )
         known = self.cli("ssh", "known-hosts").out.splitlines()
-        (self.folder / "known_hosts").write_text("".join(f"* {line.partition(' ')[2]}\n" for line in known))
+        (self.folder / "known_hosts").write_text(
+            "".join(f"* {line.partition(' ')[2]}\n" for line in known)
+        )
         self.cli("hook", "add", "ci", self.receiver.url, "--repos", "ada/*")
         self.clients = [Client(self, number) for number in range(self.options.clients)]
         parent, fork, *others = self.repositories
@@ -170,13 +211,20 @@ class Scene:
 
     def progress(self, stage):
         """Waits until each client has pushed once more."""
-        for client, worker, before in zip(self.clients, self.workers, [len(c.acknowledged) for c in self.clients], strict=True):
-            wait(lambda c=client, w=worker, n=before: len(c.acknowledged) > n or w.done(), PATIENCE_S, "pushes continue")
+        for client, worker, before in zip(
+            self.clients, self.workers, [len(c.acknowledged) for c in self.clients], strict=True
+        ):
+            wait(
+                lambda c=client, w=worker, n=before: len(c.acknowledged) > n or w.done(),
+                PATIENCE_S,
+                "pushes continue",
+            )
         self.report(stage)
 
     @contextmanager
     def out_of_rotation(self, node):
-        """Takes a node out of rotation, as a load balancer does. If no other node is available, the clients wait."""
+        """Takes a node out of rotation, as a load balancer does.
+        If no other node is available, the clients wait."""
         others = tuple(each for each in self.serving if each.id != node.id)
         self.serving = others or self.serving
         with ExitStack() as held:
@@ -194,7 +242,11 @@ class Scene:
                 processes.stop([node], PATIENCE_S)
                 self.cli("start", node.id)
                 lab.wait_well(PATIENCE_S)
-                wait(lambda at=number: lab.local(at, "/health")["ssh"] == "open", PATIENCE_S, "SSH is served")
+                wait(
+                    lambda at=number: lab.local(at, "/health")["ssh"] == "open",
+                    PATIENCE_S,
+                    "SSH is served",
+                )
         self.cli("upgrade", "finalize")
         self.cli("node", "replicas", "3", "--yes")
         self.progress("upgraded")
@@ -215,19 +267,35 @@ class Scene:
 
     def check(self):
         for name in self.repositories:
-            assert self.rest("GET", f"/repos/{name}/voters")["voters"] == [node.id for node in self.serving]
+            assert self.rest("GET", f"/repos/{name}/voters")["voters"] == [
+                node.id for node in self.serving
+            ]
         assert "at version" in self.cli("repo", "where", self.repositories[0]).out
-        tips = {(client.repository, f"refs/heads/{client.branch}", client.tip) for client in self.clients}
+        tips = {
+            (client.repository, f"refs/heads/{client.branch}", client.tip)
+            for client in self.clients
+        }
         wait(lambda: tips <= self.receiver.seen, PATIENCE_S, "webhooks report every branch")
         audited = self.cli("audit", "--json", "--node", self.serving[-1].id).out
-        assert not [tip for client in self.clients for tip in client.acknowledged if tip not in audited]
+        assert not [
+            tip for client in self.clients for tip in client.acknowledged if tip not in audited
+        ]
         self.cli("verify")
         backups = self.folder / "backups"
         self.cli("backup", backups)
         self.cli("backup", "verify", backups)
         self.check_clones(self.serving[-1], tips)
         self.cli(
-            "up", "--nodes", 1, "--broker", "direct", "--base-port", free_port_range(1), "--admin", "ada", home=self.restored
+            "up",
+            "--nodes",
+            1,
+            "--broker",
+            "direct",
+            "--base-port",
+            free_port_range(1),
+            "--admin",
+            "ada",
+            home=self.restored,
         )
         self.cli("restore", backups, home=self.restored)
         with acting_with(CredentialStore(self.restored)):
@@ -235,11 +303,19 @@ class Scene:
         self.report("checked")
 
     def check_clones(self, node, tips):
-        """Checks that clones contain each client's last push. That push descends from all earlier pushes by the same client."""
+        """Checks that clones contain each client's last push.
+        That push descends from all earlier pushes by the same client."""
         found = set()
         header = f"http.extraHeader=Authorization: {authorization(node.url)['Authorization']}"
         for name in self.repositories:
-            self.git("clone", "--mirror", "-c", header, f"{node.url}/{name}.git", mirror := self.folder / "mirror.git")
+            self.git(
+                "clone",
+                "--mirror",
+                "-c",
+                header,
+                f"{node.url}/{name}.git",
+                mirror := self.folder / "mirror.git",
+            )
             self.git("fsck", "--strict", cwd=mirror)
             refs = refs_of(self.git("show-ref", cwd=mirror, ok=False).out)
             if refs:
@@ -251,14 +327,23 @@ class Scene:
 
 
 def prove(folder, arguments):
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--release", type=Path)
     parser.add_argument("--broker", default="direct", choices=("direct", "local", "docker"))
     parser.add_argument("--nodes", type=int, default=3, help="at the start (3)")
-    parser.add_argument("--to", type=int, default=6, help="nodes after growing (6); founders then leave until three remain")
+    parser.add_argument(
+        "--to",
+        type=int,
+        default=6,
+        help="nodes after growing (6); founders then leave until three remain",
+    )
     parser.add_argument("--clients", type=int, default=10)
     parser.add_argument("--repositories", type=int, default=5, help="at least 2 (5)")
-    parser.add_argument("--pause", type=float, default=1.0, help="mean seconds between the pushes of one client (1)")
+    parser.add_argument(
+        "--pause", type=float, default=1.0, help="mean seconds between the pushes of one client (1)"
+    )
     options = parser.parse_args(arguments)
     with Receiver() as receiver, ExitStack() as stack:
         threading.Thread(target=receiver.serve_forever).start()
@@ -286,7 +371,9 @@ def main():
     sys.stderr.write(f"data, kept if the run fails: {folder}\n")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     errors = logged_errors(SimpleNamespace(nodes=prove(folder, sys.argv[1:]).everybody))
-    sys.stdout.write(f"no push was refused or lost; unexpected errors in the logs: {dict(errors)}\n")
+    sys.stdout.write(
+        f"no push was refused or lost; unexpected errors in the logs: {dict(errors)}\n"
+    )
     if errors:
         sys.exit(1)
     shutil.rmtree(folder)

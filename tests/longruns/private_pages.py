@@ -1,10 +1,12 @@
-"""Checks that web pages reveal nothing about private repositories, even under a load of 50 or more private pushes a second.
+"""Checks that web pages reveal nothing about private repositories, even under a load of 50 or more
+private pushes a second.
 
     .venv/bin/python -m tests.longruns.private_pages [PUSHES]
 
-Two visitors repeatedly request every page from three real nodes. One is anonymous, and one may read a single public repository.
-They also guess real private repository names and push IDs. No response may contain a private name, and a correct guess must get
-the same response as a wrong guess. The script prints the response times of correct and wrong guesses.
+Two visitors repeatedly request every page from three real nodes. One is anonymous, and one may read
+a single public repository. They also guess real private repository names and push IDs. No response
+may contain a private name, and a correct guess must get the same response as a wrong guess. The
+script prints the response times of correct and wrong guesses.
 """
 
 import argparse
@@ -32,20 +34,54 @@ from tests.support.cluster.lab import Lab, lab, machine
 from tests.support.waiting import wait
 
 PER_S = 55
-"""The upper limit on pushes per second. It is set above the target of 50, so that the target can be reached."""
+"""The upper limit on pushes per second.
+It is set above the target of 50, so that the target can be reached."""
 PRIVATE = 6
 PUSHERS = 4 * PRIVATE
-"""The number of pushing clients. Each waits for its response, so they sustain the rate if a push takes at most 0.4 s."""
+"""The number of pushing clients.
+Each waits for its response, so they sustain the rate if a push takes at most 0.4 s."""
 REFUSED_EVERY = 10
 PUBLIC = "town/square"
 OWN = "viewer/own"
 
-OF_THE_SITE = ("/", "/?q=e", "/?page=2", "/town", "/-/cluster", "/-/sign-in", "/-/account", "/-/new", "/-/trash", "/-/none")
-OF_THE_SITE += ("/-/sign-in/corp", "/-/sign-in/corp/callback", "/-/admin/accounts", "/-/admin/accounts/viewer")
+OF_THE_SITE = (
+    "/",
+    "/?q=e",
+    "/?page=2",
+    "/town",
+    "/-/cluster",
+    "/-/sign-in",
+    "/-/account",
+    "/-/new",
+    "/-/trash",
+    "/-/none",
+)
+OF_THE_SITE += (
+    "/-/sign-in/corp",
+    "/-/sign-in/corp/callback",
+    "/-/admin/accounts",
+    "/-/admin/accounts/viewer",
+)
 OF_THE_SITE += ("/-/admin/groups", "/-/admin/groups/town", "/-/admin/webhooks", "/-/admin/log")
 OF_A_REPOSITORY = (
-    *("", "/files/main:", "/files/main:drill.txt", "/files/main:none", "/blob/main/drill.txt", "/raw/main:drill.txt", "/log"),
-    *("/commit/main", "/commit/main.patch", "/compare/main...main", "/refs", "/pushes", "/settings", "/find/main:?q=e"),
+    *(
+        "",
+        "/files/main:",
+        "/files/main:drill.txt",
+        "/files/main:none",
+        "/blob/main/drill.txt",
+        "/raw/main:drill.txt",
+        "/log",
+    ),
+    *(
+        "/commit/main",
+        "/commit/main.patch",
+        "/compare/main...main",
+        "/refs",
+        "/pushes",
+        "/settings",
+        "/find/main:?q=e",
+    ),
     *("/blame/main:drill.txt", "/archive/main.tar.gz", "/zipball/main", "/restore"),
     *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
 )
@@ -66,11 +102,20 @@ class Got:
     @property
     def stable(self) -> object:
         """The response without the headers that differ between any two responses."""
-        return self.status, self.body, {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")}
+        return (
+            self.status,
+            self.body,
+            {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")},
+        )
 
     def without(self, txn: str) -> "Got":
-        """Returns this response with the transaction ID masked, because some pages echo the requested ID."""
-        headers = {name: value for name, value in self.headers.items() if name not in ("etag", "content-length")}
+        """Returns this response with the transaction ID masked, because some pages echo the
+        requested ID."""
+        headers = {
+            name: value
+            for name, value in self.headers.items()
+            if name not in ("etag", "content-length")
+        }
         return replace(self, headers=headers, body=self.body.replace(txn.encode(), b"ID"))
 
 
@@ -81,24 +126,40 @@ class Browser:
         self._cluster = cluster
         self._cookie = ""
         if token:
-            self._cookie = self.get(1, "/-/sign-in", {"token": token}).headers["set-cookie"].partition(";")[0]
+            self._cookie = (
+                self.get(1, "/-/sign-in", {"token": token}).headers["set-cookie"].partition(";")[0]
+            )
 
     def get(self, node: int, path: str, form: Mapping[str, str] | None = None) -> Got:
         url = self._cluster.node(node).url
         began_at = time.monotonic()
-        headers = {"Accept": "text/html", "Accept-Encoding": "gzip", "Cookie": self._cookie, "Origin": url}
+        headers = {
+            "Accept": "text/html",
+            "Accept-Encoding": "gzip",
+            "Cookie": self._cookie,
+            "Origin": url,
+        }
         with closing(HTTPConnection(urlsplit(url).netloc, timeout=60)) as connection:
-            connection.request("POST" if form else "GET", path, urlencode(form) if form else None, headers)
+            connection.request(
+                "POST" if form else "GET", path, urlencode(form) if form else None, headers
+            )
             answer = connection.getresponse()
             body = answer.read()
             took_s = time.monotonic() - began_at
         body = gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body
-        return Got(answer.status, {name.lower(): value for name, value in answer.getheaders()}, body, took_s)
+        return Got(
+            answer.status,
+            {name.lower(): value for name, value in answer.getheaders()},
+            body,
+            took_s,
+        )
 
 
 def account(cluster: Lab, name: str, *, admin: bool = False) -> Browser:
     _edit(cluster, {name: {"kind": "user", "admin": admin}})
-    made = request(cluster.node(1).url, "POST", "/tokens", body={"for": name, "name": "browser", "may": "all"})
+    made = request(
+        cluster.node(1).url, "POST", "/tokens", body={"for": name, "name": "browser", "may": "all"}
+    )
     assert made.ok, made
     return Browser(cluster, made.body["token"])
 
@@ -110,12 +171,14 @@ def _edit(cluster: Lab, patch: Mapping[str, object]) -> None:
 
 @dataclass
 class Tally:
-    """The results of a run. All private data contains the string ``mark``: owner, names, descriptions, branches and files."""
+    """The results of a run. All private data contains the string ``mark``: owner, names,
+    descriptions, branches and files."""
 
     mark: str = field(default_factory=lambda: f"x{secrets.token_hex(6)}")
     committed: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
-    """The IDs of refused pushes. The git client never receives these IDs, so the test reads one from the cluster page."""
+    """The IDs of refused pushes.
+    The git client never receives these IDs, so the test reads one from the cluster page."""
     refusals: int = 0
     pushed_s: float = 0.0
     answers: int = 0
@@ -123,7 +186,9 @@ class Tally:
     pairs: int = 0
     leaks: list[str] = field(default_factory=list)
     asked: set[object] = field(default_factory=set)
-    times_s: defaultdict[str, list[tuple[float, float]]] = field(default_factory=lambda: defaultdict(list))
+    times_s: defaultdict[str, list[tuple[float, float]]] = field(
+        default_factory=lambda: defaultdict(list)
+    )
 
     def look(self, browser: Browser, node: int, path: str) -> Got:
         got = browser.get(node, path)
@@ -134,13 +199,19 @@ class Tally:
         if found:
             self.asked.add(found[0])
         text = f"{got.headers}{got.body.decode(errors='replace')}".lower()
-        if self.mark in text or not {*self.committed, *self.refused}.isdisjoint(re.findall(r"\d{8}-[\w.]+", text)):
+        if self.mark in text or not {*self.committed, *self.refused}.isdisjoint(
+            re.findall(r"\d{8}-[\w.]+", text)
+        ):
             self.leaks.append(f"{path} tells of a private repository")
         return got
 
     def guess(self, browser: Browser, node: int, what: str, right: str, wrong: str) -> None:
-        """Sends a right and a wrong guess in random order, and compares the responses. A busy node may refuse either one."""
-        got = {path: self.look(browser, node, path) for path in (right, wrong)[:: secrets.choice((1, -1))]}
+        """Sends a right and a wrong guess in random order, and compares the responses.
+        A busy node may refuse either one."""
+        got = {
+            path: self.look(browser, node, path)
+            for path in (right, wrong)[:: secrets.choice((1, -1))]
+        }
         if 503 not in (got[right].status, got[wrong].status):
             self.pairs += 1
             self.times_s[what].append((got[right].took_s, got[wrong].took_s))
@@ -149,13 +220,17 @@ class Tally:
 
 
 def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
-    """Sends at least ``pushes`` pushes, and continues until the visitors have requested every page."""
+    """Sends at least ``pushes`` pushes, and continues until the visitors have requested every
+    page."""
     tally = Tally()
     viewers = {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
     admin = account(cluster, "chief", admin=True)
     _edit(cluster, {"town": {"kind": "group"}, tally.mark: {"kind": "group"}})
     names = [cluster.create(f"{tally.mark}/{tally.mark}-{number}") for number in range(PRIVATE)]
-    _edit(cluster, {cluster.create(PUBLIC): {"public": True}, **{name: {"about": name} for name in names}})
+    _edit(
+        cluster,
+        {cluster.create(PUBLIC): {"public": True}, **{name: {"about": name} for name in names}},
+    )
     cluster.create(OWN)
     with closing(cluster.client(1, PUBLIC)) as client:
         own = client.push("refs/heads/main", ZERO, *commit(ZERO, "for everybody")).txn
@@ -167,22 +242,33 @@ def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
     done = Event()
     began_at = time.monotonic()
     with ThreadPoolExecutor(PUSHERS) as pool:
-        pushers = [pool.submit(_push, cluster, n, names[n % PRIVATE], tally, done, per_s) for n in range(PUSHERS)]
+        pushers = [
+            pool.submit(_push, cluster, n, names[n % PRIVATE], tally, done, per_s)
+            for n in range(PUSHERS)
+        ]
         try:
             wait(lambda: tally.refusals, 60, "a push is committed, and one refused")
             for turn in count():
                 for who, browser in viewers.items():
                     _round(tally, who, browser, turn, names[turn % PRIVATE], own)
-                assert not any(each.done() for each in pushers), [each.exception() for each in pushers if each.done()]
+                assert not any(each.done() for each in pushers), [
+                    each.exception() for each in pushers if each.done()
+                ]
                 if len(tally.committed) >= pushes:
                     break
         finally:
             done.set()
     tally.pushed_s = time.monotonic() - began_at
-    assert tally.mark in admin.get(1, "/-/cluster").words, "an admin sees the names, so they could have been found"
+    assert tally.mark in admin.get(1, "/-/cluster").words, (
+        "an admin sees the names, so they could have been found"
+    )
     shown = viewers["account"].get(1, f"/{PUBLIC}/files/main:drill.txt").words
     assert "for everybody" in shown, shown
-    missed = [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in tally.asked]
+    missed = [
+        each.pattern.pattern
+        for each in addresses.ADDRESSES
+        if each.method == "GET" and each not in tally.asked
+    ]
     assert not missed, f"not asked for: {missed}"
     return tally
 
@@ -193,26 +279,42 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
         tally.look(browser, next(nodes), path)
     absent = name.replace(tally.mark, f"y{tally.mark[:0:-1]}")
     for page in OF_A_REPOSITORY:
-        tally.guess(browser, next(nodes), f"{who}, a repository", f"/{name}{page}", f"/{absent}{page}")
-    tally.guess(browser, next(nodes), f"{who}, an owner", f"/{tally.mark}", f"/{absent.partition('/')[0]}")
+        tally.guess(
+            browser, next(nodes), f"{who}, a repository", f"/{name}{page}", f"/{absent}{page}"
+        )
+    tally.guess(
+        browser, next(nodes), f"{who}, an owner", f"/{tally.mark}", f"/{absent.partition('/')[0]}"
+    )
     for txn in (tally.committed[-1], tally.refused[-1]):
         node = next(nodes)
         none = f"{txn[:-4]}zzzz"
         tally.guess(browser, node, f"{who}, a push", f"/-/push/{txn}", f"/-/push/{none}")
         tally.guess(
-            browser, node, f"{who}, a base", f"/-/push/{txn}?repo={name}&base=1", f"/-/push/{none}?repo={absent}&base=1"
+            browser,
+            node,
+            f"{who}, a base",
+            f"/-/push/{txn}?repo={name}&base=1",
+            f"/-/push/{none}?repo={absent}&base=1",
         )
-        tally.guess(browser, node, f"{who}, an own base", *(f"/-/push/{each}?repo={OWN}&base=0" for each in (txn, none)))
+        tally.guess(
+            browser,
+            node,
+            f"{who}, an own base",
+            *(f"/-/push/{each}?repo={OWN}&base=0" for each in (txn, none)),
+        )
 
 
 def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s: float) -> None:
-    """Pushes at a fixed rate, catching up when late. Some pushes are invalid, so that the cluster page has refusals to list."""
+    """Pushes at a fixed rate, catching up when late.
+    Some pushes are invalid, so that the cluster page has refusals to list."""
     ref = f"refs/heads/{tally.mark}-{pusher}"
     old = ZERO
     began_at = time.monotonic()
     with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
         for number in count():
-            if done.wait(max(0.0, began_at + (number * PUSHERS + pusher) / per_s - time.monotonic())):
+            if done.wait(
+                max(0.0, began_at + (number * PUSHERS + pusher) / per_s - time.monotonic())
+            ):
                 return
             new, pack = commit(old, f"{tally.mark} {pusher} {number}")
             pushed = client.push(ref, old, new, pack)
@@ -225,20 +327,30 @@ def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("pushes", type=int, nargs="?", default=3000)
     pushes = parser.parse_args().pushes
     with lab(access="tokens") as cluster:
         tally = watch(cluster, pushes)
     rate = len(tally.committed) / tally.pushed_s
     lines = [
-        f"{len(tally.committed)} pushes, {rate:.1f} a second, and {tally.refusals} refused; {machine()}",
-        f"{tally.answers} answers of {tally.size_bytes} bytes, {tally.pairs} pairs of guesses: {len(tally.leaks)} leaks",
+        (
+            f"{len(tally.committed)} pushes, {rate:.1f} a second, and {tally.refusals} refused; "
+            f"{machine()}"
+        ),
+        (
+            f"{tally.answers} answers of {tally.size_bytes} bytes, {tally.pairs} pairs of guesses: "
+            f"{len(tally.leaks)} leaks"
+        ),
     ]
     for what, pairs in tally.times_s.items():
         right_ms, wrong_ms = (1000 * statistics.median(times) for times in zip(*pairs, strict=True))
         slower = f"slower in {sum(right > wrong for right, wrong in pairs)} of {len(pairs)}"
-        lines.append(f"{what}: median {right_ms:.1f} ms if it exists, {wrong_ms:.1f} ms if not; {slower}")
+        lines.append(
+            f"{what}: median {right_ms:.1f} ms if it exists, {wrong_ms:.1f} ms if not; {slower}"
+        )
     sys.stdout.writelines(f"{line}\n" for line in (*lines, *tally.leaks[:20]))
     return int(bool(tally.leaks))
 

@@ -1,12 +1,14 @@
-"""``python -m tests.longruns.rolling_upgrade [RELEASE]``: a rolling upgrade from an older release, under load.
+"""``python -m tests.longruns.rolling_upgrade [RELEASE]``: a rolling upgrade from an older release,
+under load.
 
-``RELEASE`` is the commit of bc91165 or a later release, or a checkout with its own ``.venv``. The default is the latest
-release. That release creates the cluster. Node by node, the cluster is upgraded, downgraded, and upgraded again; then it is
-finalized, which may skip a level. Disks are lost and rolled back on the way. Clients push all the time. From level 3, they
-also write, edit and delete statuses, releases and assets.
+``RELEASE`` is the commit of bc91165 or a later release, or a checkout with its own ``.venv``. The
+default is the latest release. That release creates the cluster. Node by node, the cluster is
+upgraded, downgraded, and upgraded again; then it is finalized, which may skip a level. Disks are
+lost and rolled back on the way. Clients push all the time. From level 3, they also write, edit and
+delete statuses, releases and assets.
 
-After every stage, each node must show exactly what was acknowledged, and upgraded nodes must agree on the cluster's ID.
-CI runs the plan ``SHORT`` (``tests/compatibility/test_rolling_upgrade.py``).
+After every stage, each node must show exactly what was acknowledged, and upgraded nodes must agree
+on the cluster's ID. CI runs the plan ``SHORT`` (``tests/compatibility/test_rolling_upgrade.py``).
 """
 
 import argparse
@@ -45,7 +47,11 @@ from tests.support.waiting import wait
 REPOSITORIES = ("ada/one", "ada/two")
 NEW = sys.executable
 PATIENCE_S = 180
-EXPECTED_ERRORS = ("this node must rejoin", "request failed: this node is rejoining", "request failed: this node is starting")
+EXPECTED_ERRORS = (
+    "this node must rejoin",
+    "request failed: this node is rejoining",
+    "request failed: this node is starting",
+)
 
 
 @dataclass(frozen=True)
@@ -59,7 +65,8 @@ class Plan:
     pause_s: float
     """The pause between two writes of one client."""
     idle_pause_s: float = 0
-    """A further pause while no check waits for writes. Without it, a slow machine would write and check much more."""
+    """A further pause while no check waits for writes.
+    Without it, a slow machine would write and check much more."""
     broker: str = "direct"
     grown: bool = False
 
@@ -72,12 +79,18 @@ FULL = Plan(
     pause_s=0.5,
 )
 SHORT = Plan(
-    ("upgrade", "go_back", "upgrade_again", "finalize"), going_back=(1,), pushers=3, progress=2, pause_s=0.2, idle_pause_s=4
+    ("upgrade", "go_back", "upgrade_again", "finalize"),
+    going_back=(1,),
+    pushers=3,
+    progress=2,
+    pause_s=0.2,
+    idle_pause_s=4,
 )
 
 
 class Load:
-    """Clients that write through the nodes listed in ``up``. Each has its own branch, or its own statuses and releases."""
+    """Clients that write through the nodes listed in ``up``.
+    Each has its own branch, or its own statuses and releases."""
 
     def __init__(self, cluster, plan, publishers):
         self.up = NODES
@@ -92,7 +105,9 @@ class Load:
     @contextmanager
     def running(self):
         with ThreadPoolExecutor(self._plan.pushers + len(self.publishers)) as pool:
-            self._clients += [pool.submit(self._push, number) for number in range(self._plan.pushers)]
+            self._clients += [
+                pool.submit(self._push, number) for number in range(self._plan.pushers)
+            ]
             self._clients += [pool.submit(self._publish, each) for each in self.publishers]
             try:
                 yield self
@@ -109,7 +124,11 @@ class Load:
 
     def _publish(self, publisher):
         while self._pause():
-            pushed = (each for name, each in reversed(self.pushes) if name == publisher.name and each.fate is Fate.ACKNOWLEDGED)
+            pushed = (
+                each
+                for name, each in reversed(self.pushes)
+                if name == publisher.name and each.fate is Fate.ACKNOWLEDGED
+            )
             newest = next(pushed, None)
             if newest:
                 publisher.write(self.up, newest.new)
@@ -128,20 +147,28 @@ class Load:
             tip = pushed.new if pushed.fate is Fate.ACKNOWLEDGED else ZERO
 
     def wait_for_progress(self):
-        """Waits until every node that is up has acknowledged more pushes, and more writes of statuses or releases."""
+        """Waits until every node that is up has acknowledged more pushes, and more writes of
+        statuses or releases."""
         start = len(self.pushes)
         before = self.published("nodes")
 
         def progressed():
-            counts = Counter(each.node for _, each in self.pushes[start:] if each.fate is Fate.ACKNOWLEDGED)
+            counts = Counter(
+                each.node for _, each in self.pushes[start:] if each.fate is Fate.ACKNOWLEDGED
+            )
             published = not self.publishers or set(self.published("nodes") - before) >= set(self.up)
-            return published and all(counts[f"node-{number}"] >= self._plan.progress for number in self.up)
+            return published and all(
+                counts[f"node-{number}"] >= self._plan.progress for number in self.up
+            )
 
         self._wait(progressed, "every node takes writes")
 
     def wait_for_every_step(self):
         before = self.published("steps")
-        self._wait(lambda: not self.publishers or set(self.published("steps") - before) == set(STEPS), "every step is taken")
+        self._wait(
+            lambda: not self.publishers or set(self.published("steps") - before) == set(STEPS),
+            "every step is taken",
+        )
 
     def published(self, count):
         """Sums one of the publishers' counters."""
@@ -150,7 +177,12 @@ class Load:
     def _wait(self, condition, what):
         """Like ``wait``, but fails at once if a client has failed."""
         self._awaited.set()
-        wait(lambda: any(each.done() and each.result() for each in self._clients) or condition(), PATIENCE_S, what, 0.1)
+        wait(
+            lambda: any(each.done() and each.result() for each in self._clients) or condition(),
+            PATIENCE_S,
+            what,
+            0.1,
+        )
         self._awaited.clear()
 
 
@@ -158,7 +190,13 @@ def gitquorum(python, home, *arguments, code=0):
     command = [python, "-P", "-m", "node", "-C", home.folder, *map(str, arguments)]
     environment = {**os.environ, "HOME": str(home.folder.parent)}
     done = subprocess.run(
-        command, capture_output=True, text=True, stdin=subprocess.DEVNULL, env=environment, timeout=PATIENCE_S, check=False
+        command,
+        capture_output=True,
+        text=True,
+        stdin=subprocess.DEVNULL,
+        env=environment,
+        timeout=PATIENCE_S,
+        check=False,
     )
     assert done.returncode == code, done
     return done.stdout if "--json" in arguments else done.stdout + done.stderr
@@ -176,7 +214,9 @@ class RollingUpgrade:
         self.upgraded = set()
         self.cluster_id = ""
         self.first_incarnations = self.incarnations()
-        self.backups, self.old_disk = (self.home.folder.with_name(name) for name in ("backups", "old-disk"))
+        self.backups, self.old_disk = (
+            self.home.folder.with_name(name) for name in ("backups", "old-disk")
+        )
 
     def run(self):
         for stage in ("before", *self.plan.stages):
@@ -189,7 +229,12 @@ class RollingUpgrade:
             pushes = [each for _, each in self.load.pushes[start:]]
             reasons = Counter(each.reason[:90] for each in pushes if each.fate is Fate.REFUSED)
             fates = Counter(each.fate.value for each in pushes)
-            result = {"stage": stage, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
+            result = {
+                "stage": stage,
+                **fates,
+                "refusals": reasons.most_common(3),
+                "cluster_id": self.agreed_id(),
+            }
             yield result | {"statuses_and_releases": self.load.published("outcomes") - published}
 
     def before(self):
@@ -197,17 +242,22 @@ class RollingUpgrade:
         self.load.wait_for_progress()
 
     def empty_disk(self):
-        """Checks that an upgraded node can rejoin older peers after losing its disk. The cluster's level must not change."""
+        """Checks that an upgraded node can rejoin older peers after losing its disk.
+        The cluster's level must not change."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
-        assert f"does not support level {HIGHEST}" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
+        assert f"does not support level {HIGHEST}" in gitquorum(
+            NEW, self.home, "upgrade", "finalize", code=1
+        )
 
     def upgrade(self):
         self.roll(NEW, sorted(set(NODES) - self.upgraded, reverse=True))
         assert self.levels() == {self.old_level}
         if self.old_level == LOWEST:
             assert "upgrade finalize" in self.push_custom_ref().reason
-            assert "upgrade finalize" in gitquorum(NEW, self.home, "repo", "create", "ada/.github", code=2)
+            assert "upgrade finalize" in gitquorum(
+                NEW, self.home, "repo", "create", "ada/.github", code=2
+            )
         gitquorum(NEW, self.home, "backup", self.backups)
         gitquorum(self.old, self.home, "backup", "verify", self.backups)
 
@@ -223,13 +273,18 @@ class RollingUpgrade:
 
     def finalize(self):
         for _ in range(2):
-            assert json.loads(gitquorum(NEW, self.home, "upgrade", "finalize", "--json"))["state"] == "finalized"
+            assert (
+                json.loads(gitquorum(NEW, self.home, "upgrade", "finalize", "--json"))["state"]
+                == "finalized"
+            )
         assert self.levels() == {HIGHEST}
         assert self.push_custom_ref().fate is Fate.ACKNOWLEDGED
         self.cluster.create("ada/.github")
         gitquorum(NEW, self.home, "backup", self.backups)
         if self.old_level == LOWEST:
-            assert "`format`" in gitquorum(self.old, self.home, "backup", "verify", self.backups, code=1)
+            assert "`format`" in gitquorum(
+                self.old, self.home, "backup", "verify", self.backups, code=1
+            )
         elif format_at(self.old_level) == format_at(HIGHEST):
             gitquorum(self.old, self.home, "backup", "verify", self.backups)
         gitquorum(NEW, self.home, "backup", "verify", self.backups)
@@ -238,12 +293,15 @@ class RollingUpgrade:
         """Checks that the old release refuses the journal and changes no row."""
         with self.restarted(1, NEW) as node:
             before = rows(node.data)
-            assert f"has format {max(FORMATS)}" in gitquorum(self.old, self.home, "serve", "--config", node.config, code=1)
+            assert f"has format {max(FORMATS)}" in gitquorum(
+                self.old, self.home, "serve", "--config", node.config, code=1
+            )
             assert rows(node.data) == before
         assert self.incarnations() == self.first_incarnations
 
     def rollback(self):
-        """Restores a disk image from before finalization. Peers must refuse the node until it runs the new release again."""
+        """Restores a disk image from before finalization.
+        Peers must refuse the node until it runs the new release again."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
             self.old_disk.rename(node.data)
@@ -252,7 +310,9 @@ class RollingUpgrade:
             self.load.wait_for_progress()
             assert not self.cluster.local(3, "/health")["write_ready"]
             assert "too old" in gitquorum(NEW, self.home, "upgrade", "status")
-            assert f"too old for level {HIGHEST}: node-3" in gitquorum(NEW, self.home, "doctor", code=1)
+            assert f"too old for level {HIGHEST}: node-3" in gitquorum(
+                NEW, self.home, "doctor", code=1
+            )
             self.cluster.kill(3)
         assert self.levels() == {HIGHEST}
 
@@ -263,13 +323,16 @@ class RollingUpgrade:
 
     @contextmanager
     def restarted(self, number, python):
-        """Kills the node under load. When the ``with`` block ends, restarts the node using the interpreter ``python``."""
+        """Kills the node under load.
+        When the ``with`` block ends, restarts the node using the interpreter ``python``."""
         self.load.up = tuple(each for each in NODES if each != number)
         self.cluster.kill(number)
         yield self.cluster.node(number)
         self.start(number, python)
         self.cluster.wait_well(PATIENCE_S)
-        assert self.cluster.local(number, "/health").get("version") == (__version__ if python == NEW else self.old_version)
+        assert self.cluster.local(number, "/health").get("version") == (
+            __version__ if python == NEW else self.old_version
+        )
         self.upgraded = self.upgraded | {number} if python == NEW else self.upgraded - {number}
         self.load.up = NODES
         self.load.wait_for_progress()
@@ -286,7 +349,8 @@ class RollingUpgrade:
         return [self.cluster.local(number, "/health")["incarnation"] for number in (1, 2)]
 
     def agreed_id(self):
-        """Checks that, once all nodes are upgraded, they share one cluster ID that never changes."""
+        """Checks that, once all nodes are upgraded, they share one cluster ID that never
+        changes."""
 
         def agree():
             reports = [self.cluster.local(number, "/health") for number in self.upgraded]
@@ -298,7 +362,9 @@ class RollingUpgrade:
             return None
         found = []
         wait(agree, PATIENCE_S, "all nodes have one cluster ID", 0.5)
-        assert self.cluster_id in ("", found[0]), f"the ID has changed from {self.cluster_id} to {found[0]}"
+        assert self.cluster_id in ("", found[0]), (
+            f"the ID has changed from {self.cluster_id} to {found[0]}"
+        )
         self.cluster_id = found[0]
         return self.cluster_id
 
@@ -307,11 +373,20 @@ class RollingUpgrade:
             return client.push("refs/bugs/1", ZERO, *commit(ZERO, "a bug"))
 
     def check(self):
-        pushes = [(name, each) for name, each in list(self.load.pushes) if each.fate is Fate.ACKNOWLEDGED]
+        pushes = [
+            (name, each) for name, each in list(self.load.pushes) if each.fate is Fate.ACKNOWLEDGED
+        ]
         for number in NODES:
-            wait(lambda at=number: self.cluster.local(at, "/health").get("history_whole"), PATIENCE_S, "history is whole", 0.5)
+            wait(
+                lambda at=number: self.cluster.local(at, "/health").get("history_whole"),
+                PATIENCE_S,
+                "history is whole",
+                0.5,
+            )
             for repository in REPOSITORIES:
-                lost = self.cluster.lost(number, repository, (each for name, each in pushes if name == repository))
+                lost = self.cluster.lost(
+                    number, repository, (each for name, each in pushes if name == repository)
+                )
                 assert not lost, f"node-{number} lacks {lost} acknowledged pushes to {repository}"
             for pushed in {each.node: each for _, each in pushes}.values():
                 shown = self.cluster.local(number, f"/transactions/{pushed.txn}")
@@ -334,21 +409,44 @@ def rows(data):
 
 
 def logged_errors(cluster):
-    """Counts the logged errors. Skips the errors that are expected while a node starts or rejoins."""
-    lines = (line for node in cluster.nodes for line in node.log.read_text().splitlines() if line.startswith("{"))
-    errors = (f"{entry['event']}: {entry.get('error', '')}" for entry in map(json.loads, lines) if entry["level"] == "error")
+    """Counts the logged errors.
+    Skips the errors that are expected while a node starts or rejoins."""
+    lines = (
+        line
+        for node in cluster.nodes
+        for line in node.log.read_text().splitlines()
+        if line.startswith("{")
+    )
+    errors = (
+        f"{entry['event']}: {entry.get('error', '')}"
+        for entry in map(json.loads, lines)
+        if entry["level"] == "error"
+    )
     return Counter(error for error in errors if not error.startswith(EXPECTED_ERRORS))
 
 
 def upgrade_from(release, folder, plan):
-    """Runs the plan on a new cluster in ``folder``, and yields a summary of each stage. ``release`` is a checkout."""
+    """Runs the plan on a new cluster in ``folder``, and yields a summary of each stage.
+    ``release`` is a checkout."""
     old = str(release / ".venv/bin/python")
     home = Home(folder / ".gitquorum")
     port = free_port_range(len(NODES))
     with ExitStack() as stack:
         stack.callback(gitquorum, NEW, home, "down")
         founders = 1 if plan.grown else len(NODES)
-        gitquorum(old, home, "up", "--nodes", founders, "--broker", plan.broker, "--base-port", port, "--admin", "ada")
+        gitquorum(
+            old,
+            home,
+            "up",
+            "--nodes",
+            founders,
+            "--broker",
+            plan.broker,
+            "--base-port",
+            port,
+            "--admin",
+            "ada",
+        )
         if plan.grown:
             gitquorum(old, home, "up", "--nodes", len(NODES))
             gitquorum(old, home, "node", "list", "--watch")
@@ -358,7 +456,11 @@ def upgrade_from(release, folder, plan):
             cluster.create(name)
         api = Installation(folder, base_port=port)
         api.token = api.cli("token", "create", "publisher", "--user", "ada").out.strip()
-        publishers = [Publisher(api, name) for name in REPOSITORIES if Feature.METADATA.allowed_at(level_of(cluster))]
+        publishers = [
+            Publisher(api, name)
+            for name in REPOSITORIES
+            if Feature.METADATA.allowed_at(level_of(cluster))
+        ]
         with Load(cluster, plan, publishers).running() as load:
             yield from RollingUpgrade(cluster, load, old, plan).run()
         gitquorum(NEW, home, "verify")
@@ -367,11 +469,22 @@ def upgrade_from(release, folder, plan):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("release", nargs="?", default=LATEST)
     parser.add_argument("--broker", default="direct", choices=("direct", "local", "docker"))
-    parser.add_argument("--grown", action="store_true", help="found the cluster with one node, and let it grow (needs 0.3.0)")
-    parser.add_argument("--pause", type=float, default=FULL.pause_s, help="seconds between one client's writes (%(default)s)")
+    parser.add_argument(
+        "--grown",
+        action="store_true",
+        help="found the cluster with one node, and let it grow (needs 0.3.0)",
+    )
+    parser.add_argument(
+        "--pause",
+        type=float,
+        default=FULL.pause_s,
+        help="seconds between one client's writes (%(default)s)",
+    )
     options = parser.parse_args()
     release = Path(options.release).resolve()
     if not release.is_dir() and (reason := checkout.why_unavailable(options.release)):
@@ -381,11 +494,15 @@ def main():
     release = release if release.is_dir() else checkout.extract(options.release, folder / "release")
     checkout.check_runs_own_source(release)
     for result in upgrade_from(
-        release, folder, replace(FULL, broker=options.broker, grown=options.grown, pause_s=options.pause)
+        release,
+        folder,
+        replace(FULL, broker=options.broker, grown=options.grown, pause_s=options.pause),
     ):
         sys.stdout.write(json.dumps(result) + "\n")
         sys.stdout.flush()
-    sys.stdout.write("no acknowledged write is lost or changed, and the logs have no unexpected errors\n")
+    sys.stdout.write(
+        "no acknowledged write is lost or changed, and the logs have no unexpected errors\n"
+    )
     shutil.rmtree(folder)
 
 

@@ -1,4 +1,5 @@
-"""``python -m tests.longruns.slow_pushes --pushes 20``: checks that ``tx show`` names the voter that slows a push, and why.
+"""``python -m tests.longruns.slow_pushes --pushes 20``: checks that ``tx show`` names the voter
+that slows a push, and why.
 
 slow disk   the kernel delays each fsync of node-3 by 50 ms
 slow line   a proxy between node-1 and node-2 takes 25 ms each way
@@ -60,7 +61,11 @@ def full_disk(cluster: Lab) -> Iterator[None]:
     cluster.kill(3)
     processes.start(node, environ={**os.environ, "GITQUORUM_FREE_BYTES_MIN": str(2**60)})
     wait(lambda: cluster.local(3, "/health").get("ready"), 60, "node-3 serves")
-    wait(lambda: {peer["state"] for peer in cluster.local(1, "/health")["peers"]} == {"alive"}, 60, "node-1 sees node-3")
+    wait(
+        lambda: {peer["state"] for peer in cluster.local(1, "/health")["peers"]} == {"alive"},
+        60,
+        "node-1 sees node-3",
+    )
     yield
     restart(cluster, 3)
 
@@ -70,11 +75,13 @@ TROUBLES: Mapping[str, tuple[Callable[[Lab], AbstractContextManager[None]], str]
     "slow line": (slow_line, "for node-2: the round trip to node-2 took"),
     "full disk": (full_disk, "node-3 refused it: disk full"),
 }
-"""For each problem, a context manager that causes it, and the expected words in the output of ``tx show``."""
+"""For each problem, a context manager that causes it, and the expected words in the output of
+``tx show``."""
 
 
 def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
-    """Pushes, and counts how many diagnoses contain ``words``. Also returns any diagnosis that starts with other text."""
+    """Pushes, and counts how many diagnoses contain ``words``.
+    Also returns any diagnosis that starts with other text."""
     txns = []
     with closing(cluster.client(1, cluster.create(name))) as client:
         for number in range(pushes):
@@ -88,7 +95,9 @@ def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--pushes", type=int, default=20)
     pushes = parser.parse_args().pushes
     result = {}

@@ -28,7 +28,9 @@ installed = pytest.mark.skipif(
     reason="Prometheus or Alertmanager is not installed; run: tools/watchers",
 )
 
-_DURATION = re.compile(r"(?P<before>\[|\b(?:for|interval|\w+_interval|group_wait): )(?P<number>\d+)(?P<unit>[smh])\b")
+_DURATION = re.compile(
+    r"(?P<before>\[|\b(?:for|interval|\w+_interval|group_wait): )(?P<number>\d+)(?P<unit>[smh])\b"
+)
 _SECONDS = {"s": 1, "m": 60, "h": 3600}
 
 
@@ -44,8 +46,12 @@ def tool(*command: str | Path, stdin: bytes = b"") -> Ran:
 
 
 def faster(text: str, times: int) -> str:
-    """Divides every interval, window and wait in a configuration by ``times``. Thresholds are unchanged."""
-    return _DURATION.sub(lambda it: f"{it['before']}{int(it['number']) * _SECONDS[it['unit']] * 1000 // times}ms", text)
+    """Divides every interval, window and wait in a configuration by ``times``.
+    Thresholds are unchanged."""
+    return _DURATION.sub(
+        lambda it: f"{it['before']}{int(it['number']) * _SECONDS[it['unit']] * 1000 // times}ms",
+        text,
+    )
 
 
 def fetch(url: str) -> bytes:
@@ -62,20 +68,33 @@ class Prometheus:
         self.url = url
 
     def query(self, expression: str) -> list[tuple[dict[str, str], float]]:
-        found = json.loads(fetch(f"{self.url}/api/v1/query?{urlencode({'query': expression})}"))["data"]["result"]
+        found = json.loads(fetch(f"{self.url}/api/v1/query?{urlencode({'query': expression})}"))[
+            "data"
+        ]["result"]
         return [(each["metric"], float(each["value"][1])) for each in found]
 
     def rules(self) -> list[dict[str, Any]]:
-        return [rule for group in json.loads(fetch(f"{self.url}/api/v1/rules"))["data"]["groups"] for rule in group["rules"]]
+        return [
+            rule
+            for group in json.loads(fetch(f"{self.url}/api/v1/rules"))["data"]["groups"]
+            for rule in group["rules"]
+        ]
 
 
 @contextmanager
 def prometheus(home: Path, folder: Path, times: int, alertmanager_url: str) -> Iterator[Prometheus]:
-    """Runs Prometheus on copies of the files in ``home``, sped up by the factor ``times``, with the test's Alertmanager."""
+    """Runs Prometheus on copies of the files in ``home``, sped up by the factor ``times``, with the
+    test's Alertmanager."""
     for name in ("prometheus.yml", "rules.yml"):
-        text = (home / name).read_text().replace("127.0.0.1:9093", alertmanager_url.removeprefix("http://"))
+        text = (
+            (home / name)
+            .read_text()
+            .replace("127.0.0.1:9093", alertmanager_url.removeprefix("http://"))
+        )
         (folder / name).write_text(faster(text, times))
-    with _running(folder, "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=series") as url:
+    with _running(
+        folder, "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=series"
+    ) as url:
         yield Prometheus(url)
 
 
@@ -83,7 +102,11 @@ def prometheus(home: Path, folder: Path, times: int, alertmanager_url: str) -> I
 def alertmanager(home: Path, folder: Path, times: int) -> Iterator[str]:
     """Runs Alertmanager and yields its URL."""
     (folder / "alertmanager.yml").write_text(faster((home / "alertmanager.yml").read_text(), times))
-    options = ("--config.file=alertmanager.yml", "--storage.path=silences", "--cluster.listen-address=")
+    options = (
+        "--config.file=alertmanager.yml",
+        "--storage.path=silences",
+        "--cluster.listen-address=",
+    )
     with _running(folder, ALERTMANAGER, *options) as url:
         yield url
 
@@ -93,7 +116,12 @@ def _running(folder: Path, program: str, *options: str) -> Iterator[str]:
     address = f"127.0.0.1:{free_port_range(1)}"
     log = folder / f"{Path(program).name}.log"
     with open(log, "wb") as file:
-        process = subprocess.Popen([program, *options, f"--web.listen-address={address}"], cwd=folder, stdout=file, stderr=file)
+        process = subprocess.Popen(
+            [program, *options, f"--web.listen-address={address}"],
+            cwd=folder,
+            stdout=file,
+            stderr=file,
+        )
 
     def ready() -> bool:
         assert process.poll() is None, log.read_text()

@@ -30,7 +30,12 @@ def webhook() -> Iterator[tuple[str, list[dict[str, Any]]]]:
 def mail_server() -> Iterator[tuple[str, list[str]]]:
     """Yields the server's address, and a list that collects the received lines."""
     heard: list[str] = []
-    answers = {"EHLO": "250-hello\r\n250 AUTH PLAIN", "AUTH": "235 ok", "DATA": "354 go on", "QUIT": "221 bye"}
+    answers = {
+        "EHLO": "250-hello\r\n250 AUTH PLAIN",
+        "AUTH": "235 ok",
+        "DATA": "354 go on",
+        "QUIT": "221 bye",
+    }
 
     class Handler(StreamRequestHandler):
         def handle(self) -> None:

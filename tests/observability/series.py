@@ -1,4 +1,5 @@
-"""The Prometheus time series of a healthy three-node cluster, and ways to modify them. Times are in seconds."""
+"""The Prometheus time series of a healthy three-node cluster, and ways to modify them.
+Times are in seconds."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -27,7 +28,8 @@ class Series:
 
 @dataclass
 class Scraped:
-    """The time series of one cluster. If ``busy`` is set, each node serves a push, a clone and ref listings every second."""
+    """The time series of one cluster.
+    If ``busy`` is set, each node serves a push, a clone and ref listings every second."""
 
     seconds: int
     busy: bool = True
@@ -44,9 +46,19 @@ class Scraped:
             ]
             if self.busy:
                 self.pushes(self.seconds, 0, self.seconds, node=node)
-                self.add("requests_total", self.seconds, 0, self.seconds, node=node, route="clone", told="ok")
+                self.add(
+                    "requests_total",
+                    self.seconds,
+                    0,
+                    self.seconds,
+                    node=node,
+                    route="clone",
+                    told="ok",
+                )
 
-    def set(self, name: str, value: Value, start: int = 0, end: int = FOREVER, **labels: str) -> None:
+    def set(
+        self, name: str, value: Value, start: int = 0, end: int = FOREVER, **labels: str
+    ) -> None:
         for series in self._find(name, labels):
             for index, time in enumerate(self._times):
                 if start <= time < end:
@@ -59,7 +71,13 @@ class Scraped:
                 series.values[(start + max(end - start, 0) * each // number) // STEP_S + 1] += 1
 
     def pushes(
-        self, number: int, start: int, end: int = 0, told: str = "ok", takes_s: float = 0.02, node: str = "node-1"
+        self,
+        number: int,
+        start: int,
+        end: int = 0,
+        told: str = "ok",
+        takes_s: float = 0.02,
+        node: str = "node-1",
     ) -> None:
         self.add("requests_total", number, start, end, node=node, route="refs", told="ok")
         self.add("requests_total", number, start, end, node=node, route="push", told=told)
@@ -81,19 +99,36 @@ class Scraped:
     def input_series(self) -> Iterator[dict[str, str]]:
         """Yields the series in the format of ``promtool test rules``."""
         for node, away in self._away.items():
-            yield self._text("up", {"node": node}, [str(int(index not in away)) for index in range(len(self._times))])
+            yield self._text(
+                "up",
+                {"node": node},
+                [str(int(index not in away)) for index in range(len(self._times))],
+            )
         for series in self._series:
             away = self._away[series.labels["node"]]
-            values = _counted(series.values, away) if series.name.endswith(("_total", "_bucket")) else series.values
-            words = ["stale" if index in away else f"{value:.0f}" for index, value in enumerate(values)]
+            values = (
+                _counted(series.values, away)
+                if series.name.endswith(("_total", "_bucket"))
+                else series.values
+            )
+            words = [
+                "stale" if index in away else f"{value:.0f}" for index, value in enumerate(values)
+            ]
             yield self._text(f"gitquorum_{series.name}", series.labels, words)
 
     def _text(self, name: str, labels: dict[str, str], words: list[str]) -> dict[str, str]:
         pairs = {"job": "gitquorum", "cluster": self.cluster, **labels}.items()
-        return {"series": name + "{" + ",".join(f'{key}="{value}"' for key, value in pairs) + "}", "values": " ".join(words)}
+        return {
+            "series": name + "{" + ",".join(f'{key}="{value}"' for key, value in pairs) + "}",
+            "values": " ".join(words),
+        }
 
     def _find(self, name: str, labels: dict[str, str]) -> list[Series]:
-        found = [each for each in self._series if each.name == name and labels.items() <= each.labels.items()]
+        found = [
+            each
+            for each in self._series
+            if each.name == name and labels.items() <= each.labels.items()
+        ]
         assert found, f"no series {name} {labels}"
         return found
 
@@ -108,7 +143,8 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "doubt_seconds": 0,
         "alarms": 0,
         "broker_up": 1,
-        "fault_timestamp_seconds": -FOREVER,  # real nodes report 0 for "never", but promtool's clock starts at 0
+        # Real nodes report 0 for "never", but promtool's clock starts at 0.
+        "fault_timestamp_seconds": -FOREVER,
         "looked_timestamp_seconds": 0,
         "look_interval_seconds": 6 * HOUR,
         "certificate_end_timestamp_seconds": 60 * DAY,
@@ -123,13 +159,22 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
     }
     yield from ((name, {}, value) for name, value in gauges.items())
     yield from (("ready", {"role": role}, 1) for role in ("read", "write"))
-    yield from (("member", {"state": state}, state == "member") for state in ("member", "starting", "rejoining", "stopped"))
+    yield from (
+        ("member", {"state": state}, state == "member")
+        for state in ("member", "starting", "rejoining", "stopped")
+    )
     yield from (("degraded", {"cause": cause}, 0) for cause in ("disk_slow", "disk_full"))
     yield from (("peer_up", {"peer": peer}, 1) for peer in NODES if peer != node)
-    yield from (("messages_refused_total", {"reason": reason}, 0) for reason in ("bad signature", "outdated"))
+    yield from (
+        ("messages_refused_total", {"reason": reason}, 0)
+        for reason in ("bad signature", "outdated")
+    )
     yield from (("write_seconds_bucket", {"le": bucket}, 0) for bucket in BUCKETS)
     for route in ("refs", "clone", "push", "probe", "unread"):
-        yield from (("requests_total", {"route": route, "told": told}, 0) for told in ("ok", "refused", "failed", "unknown"))
+        yield from (
+            ("requests_total", {"route": route, "told": told}, 0)
+            for told in ("ok", "refused", "failed", "unknown")
+        )
 
 
 def _at(value: Value, time: int) -> float:

@@ -1,7 +1,9 @@
-"""Defines cluster situations and the exact alerts that must fire in each one. ``promtool test rules`` runs the checks.
+"""Defines cluster situations and the exact alerts that must fire in each one.
+``promtool test rules`` runs the checks.
 
-Every situation starts from a healthy cluster that exports every series used by the rules, so false alarms are detected too.
-``python -m tests.observability.situations`` prints the situations as a ``rules_test.yml`` for promtool (JSON is valid YAML).
+Every situation starts from a healthy cluster that exports every series used by the rules, so false
+alarms are detected too. ``python -m tests.observability.situations`` prints the situations as a
+``rules_test.yml`` for promtool (JSON is valid YAML).
 """
 
 import json
@@ -21,19 +23,25 @@ class Situation:
     fires: tuple[str, ...]
     """The expected alerts, each as ``ALERT`` or ``ALERT NODE``. Watchdog always fires."""
     happen: Callable[[Scraped], Scraped | None]
-    """Applies the situation to the series. It may return a second cluster, scraped by the same Prometheus."""
+    """Applies the situation to the series.
+    It may return a second cluster, scraped by the same Prometheus."""
 
     def test(self) -> dict[str, Any]:
         main = Scraped(self.minutes * MINUTE, self.busy)
         clusters = filter(None, (main, self.happen(main)))
-        ever = f'group by (alertname, cluster, node) (max_over_time(ALERTS{{alertstate="firing"}}[{self.minutes + 1}m]))'
+        ever = (
+            "group by (alertname, cluster, "
+            f'node) (max_over_time(ALERTS{{alertstate="firing"}}[{self.minutes + 1}m]))'
+        )
         fired = ['{alertname="Watchdog"}', *map(_labels, self.fires)]
         samples = [{"labels": labels, "value": 1} for labels in fired]
         return {
             "name": self.happen.__name__,
             "interval": f"{STEP_S}s",
             "input_series": [series for cluster in clusters for series in cluster.input_series()],
-            "promql_expr_test": [{"expr": ever, "eval_time": f"{self.minutes}m", "exp_samples": samples}],
+            "promql_expr_test": [
+                {"expr": ever, "eval_time": f"{self.minutes}m", "exp_samples": samples}
+            ],
         }
 
 
@@ -41,12 +49,16 @@ SITUATIONS: dict[str, Situation] = {}
 
 
 def situation(minutes: int, *fires: str, busy: bool = True) -> Callable[[Any], None]:
-    return lambda happen: SITUATIONS.update({happen.__name__: Situation(minutes, busy, fires, happen)})
+    return lambda happen: SITUATIONS.update(
+        {happen.__name__: Situation(minutes, busy, fires, happen)}
+    )
 
 
 def rules_test(*names: str) -> str:
     tests = [SITUATIONS[name].test() for name in names]
-    return json.dumps({"rule_files": [str(RULES)], "evaluation_interval": f"{STEP_S}s", "tests": tests}, indent=1)
+    return json.dumps(
+        {"rule_files": [str(RULES)], "evaluation_interval": f"{STEP_S}s", "tests": tests}, indent=1
+    )
 
 
 def _labels(fires: str) -> str:
@@ -74,7 +86,8 @@ def a_night_has_one_push_and_it_fails(main: Scraped) -> None:
 
 @situation(90)
 def a_node_starts_with_5_tb(main: Scraped) -> None:
-    """The node needs five minutes to catch up. Scrubbing takes twenty minutes per repository, and a week in total."""
+    """The node needs five minutes to catch up.
+    Scrubbing takes twenty minutes per repository, and a week in total."""
     main.set("disk_size_bytes", 8000 * GB)
     main.set("disk_free_bytes", 3000 * GB)
     main.down("node-3", 0, 90)
@@ -113,7 +126,9 @@ def one_slow_push_of_2_gb_is_among_twenty_small_ones(main: Scraped) -> None:
     main.pushes(20, 0, 40 * MINUTE)
     main.pushes(1, 12 * MINUTE, takes_s=90)
     main.set("disk_free_bytes", 58 * GB, 12 * MINUTE)
-    main.set("behind_seconds", lambda time: time - 12 * MINUTE, 12 * MINUTE, 15 * MINUTE, node="node-3")
+    main.set(
+        "behind_seconds", lambda time: time - 12 * MINUTE, 12 * MINUTE, 15 * MINUTE, node="node-3"
+    )
 
 
 @situation(10)
@@ -246,7 +261,9 @@ def a_node_meets_a_bug_before_its_first_scrape(main: Scraped) -> None:
 
 @situation(3, "Forged node-1")
 def a_peer_signs_with_an_unknown_key(main: Scraped) -> None:
-    main.add("messages_refused_total", 10, MINUTE, 2 * MINUTE, node="node-1", reason="bad signature")
+    main.add(
+        "messages_refused_total", 10, MINUTE, 2 * MINUTE, node="node-1", reason="bad signature"
+    )
 
 
 @situation(62, "NotLooked node-1", "CertificateEnds node-2", busy=False)

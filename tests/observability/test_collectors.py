@@ -1,6 +1,7 @@
 """Traces reach a real OTLP collector, and logs reach a real OpenSearch through a real shipper.
 
-The programs are large, so each test installs its own into a temporary folder. The package managers cache the downloads.
+The programs are large, so each test installs its own into a temporary folder. The package managers
+cache the downloads.
 """
 
 import gzip
@@ -48,18 +49,40 @@ if $syslogtag == "gitquorum" then action(type="omelasticsearch" server="127.0.0.
 
 def test_a_real_collector_understands_the_traces_of_pushes(tmp_path: Path) -> None:
     """Rotel parses the nodes' JSON, and passes on what it has understood as protobuf."""
-    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", "rotel", ROTEL]
+    pip = [
+        sys.executable,
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--no-deps",
+        "--target",
+        "rotel",
+        ROTEL,
+    ]
     run(pip, os.environ, tmp_path, INSTALL_S)
     http, grpc = free_ports(2)
     tracing = {"OTLP_URL": f"http://127.0.0.1:{http}/v1/traces", "TRACE_SHARE": "1"}
     with span_sink() as (sink, spans):
-        agent = [tmp_path / "rotel/rotel/rotel-agent", "start", "--exporter=otlp", "--otlp-exporter-protocol=http"]
+        agent = [
+            tmp_path / "rotel/rotel/rotel-agent",
+            "start",
+            "--exporter=otlp",
+            "--otlp-exporter-protocol=http",
+        ]
         agent += [f"--otlp-exporter-endpoint={sink}", f"--otlp-http-endpoint=127.0.0.1:{http}"]
-        with serving([*agent, f"--otlp-grpc-endpoint=127.0.0.1:{grpc}"], tmp_path, http), own(tmp_path, tracing) as cluster:
+        with (
+            serving([*agent, f"--otlp-grpc-endpoint=127.0.0.1:{grpc}"], tmp_path, http),
+            own(tmp_path, tracing) as cluster,
+        ):
             linked, degraded, doubtful = three_pushes(cluster, tmp_path)
 
             def trace(txn: str) -> dict:
-                found = wait(lambda: [each for each in spans if each.trace_id.hex() == trace_id(txn)], 60, f"spans of {txn}")
+                found = wait(
+                    lambda: [each for each in spans if each.trace_id.hex() == trace_id(txn)],
+                    60,
+                    f"spans of {txn}",
+                )
                 return {span.name: span for span in found}
 
             first, second, third = map(trace, (linked, degraded, doubtful))
@@ -78,7 +101,8 @@ def test_a_real_collector_understands_the_traces_of_pushes(tmp_path: Path) -> No
 
 
 def test_opensearch_indexes_every_log_line_without_a_mapping(tmp_path: Path) -> None:
-    """OpenSearch gives a field the type of its first value, and refuses a later line that does not fit."""
+    """OpenSearch gives a field the type of its first value, and refuses a later line that does not
+    fit."""
     need("micromamba", "apt-get")
     with own(tmp_path, {"LOG_LEVEL": "debug"}) as cluster:
         *_, doubtful = three_pushes(cluster, tmp_path)
@@ -87,7 +111,9 @@ def test_opensearch_indexes_every_log_line_without_a_mapping(tmp_path: Path) -> 
     with opensearch() as port, rsyslog(tmp_path, port):
 
         def ask(path: str, method: str = "GET") -> dict:
-            return request(f"http://127.0.0.1:{port}", method, f"/gitquorum/{path}", timeout_s=60).body
+            return request(
+                f"http://127.0.0.1:{port}", method, f"/gitquorum/{path}", timeout_s=60
+            ).body
 
         def has_all() -> bool:
             refused = tmp_path / "refused"
@@ -96,7 +122,10 @@ def test_opensearch_indexes_every_log_line_without_a_mapping(tmp_path: Path) -> 
             return ask("_count").get("count") == len(lines)
 
         wait(has_all, 120, f"{len(lines)} lines are indexed", 1)
-        types = {name: field.get("type") for name, field in ask("_mapping")["gitquorum"]["mappings"]["properties"].items()}
+        types = {
+            name: field.get("type")
+            for name, field in ask("_mapping")["gitquorum"]["mappings"]["properties"].items()
+        }
         found = ask(f"_count?q=transaction.keyword:%22{doubtful}%22")["count"]
     assert types["timestamp"] == "date"
     assert types["event"] == "text"
@@ -105,11 +134,18 @@ def test_opensearch_indexes_every_log_line_without_a_mapping(tmp_path: Path) -> 
 
 
 def three_pushes(cluster: Cluster, folder: Path) -> list[str]:
-    """Pushes with a ``traceparent``, with one node down, and while the quorum is lost. Returns the transactions."""
+    """Pushes with a ``traceparent``, with one node down, and while the quorum is lost.
+    Returns the transactions."""
     url = cluster.url(1, cluster.create())
     work = Work.init(folder / "work")
     work.commit()
-    linked = work.git("-c", f"http.extraHeader=traceparent: 00-{CLIENTS_TRACE}-b7ad6b7169203331-01", "push", url, "main")
+    linked = work.git(
+        "-c",
+        f"http.extraHeader=traceparent: 00-{CLIENTS_TRACE}-b7ad6b7169203331-01",
+        "push",
+        url,
+        "main",
+    )
     cluster.kill(3)
     work.commit()
     degraded = work.git("push", url, "main")
@@ -119,14 +155,26 @@ def three_pushes(cluster: Cluster, folder: Path) -> list[str]:
 
     def logged() -> list[str]:
         lines = (json.loads(line) for line in cluster.log(1).splitlines() if line.endswith("}"))
-        return [line["transaction"] for line in lines if line.get("route") == "push" and line.get("told") == "unknown"]
+        return [
+            line["transaction"]
+            for line in lines
+            if line.get("route") == "push" and line.get("told") == "unknown"
+        ]
 
-    return [linked.transaction, degraded.transaction, *wait(logged, 30, "the failed push is logged")]
+    return [
+        linked.transaction,
+        degraded.transaction,
+        *wait(logged, 30, "the failed push is logged"),
+    ]
 
 
 @contextmanager
 def own(folder: Path, settings: dict[str, str]) -> Iterator[Cluster]:
-    cluster = Cluster(folder / "cluster", "direct", settings={f"GITQUORUM_{name}": value for name, value in settings.items()})
+    cluster = Cluster(
+        folder / "cluster",
+        "direct",
+        settings={f"GITQUORUM_{name}": value for name, value in settings.items()},
+    )
     try:
         cluster.up()
         cluster.wait_ready()
@@ -136,13 +184,23 @@ def own(folder: Path, settings: dict[str, str]) -> Iterator[Cluster]:
 
 
 @contextmanager
-def serving(command: list, folder: Path, port: int = 0, user: str | None = None, **env: str) -> Iterator[None]:
+def serving(
+    command: list, folder: Path, port: int = 0, user: str | None = None, **env: str
+) -> Iterator[None]:
     """Runs a server, and waits until it listens on ``port``."""
     log = folder / f"{Path(command[0]).name}.log"
     env = {"PATH": os.environ["PATH"], **env}
-    with log.open("wb") as out, subprocess.Popen(command, cwd=folder, env=env, stdout=out, stderr=out, user=user) as server:
+    with (
+        log.open("wb") as out,
+        subprocess.Popen(command, cwd=folder, env=env, stdout=out, stderr=out, user=user) as server,
+    ):
         try:
-            wait(lambda: not port or connects("127.0.0.1", port) or server.poll() is not None, 240, f"{log.stem} listens", 0.5)
+            wait(
+                lambda: not port or connects("127.0.0.1", port) or server.poll() is not None,
+                240,
+                f"{log.stem} listens",
+                0.5,
+            )
             assert server.poll() is None, log.read_text()[-3000:]
             yield
         finally:
@@ -157,8 +215,17 @@ def span_sink() -> Iterator[tuple[str, list]]:
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            export = ExportTraceServiceRequest.FromString(gzip.decompress(body) if self.headers["Content-Encoding"] else body)
-            spans.extend([span for group in export.resource_spans for scope in group.scope_spans for span in scope.spans])
+            export = ExportTraceServiceRequest.FromString(
+                gzip.decompress(body) if self.headers["Content-Encoding"] else body
+            )
+            spans.extend(
+                [
+                    span
+                    for group in export.resource_spans
+                    for scope in group.scope_spans
+                    for span in scope.spans
+                ]
+            )
             self.send_response_only(200)
             self.send_header("Content-Length", "0")
             self.end_headers()
@@ -173,13 +240,23 @@ def span_sink() -> Iterator[tuple[str, list]]:
 
 @contextmanager
 def opensearch() -> Iterator[int]:
-    """Installs and runs OpenSearch, and yields its port. It refuses to run as root, so its folder is open to other users."""
+    """Installs and runs OpenSearch, and yields its port.
+    It refuses to run as root, so its folder is open to other users."""
     user = "nobody" if os.geteuid() == 0 else None
     port, transport = free_ports(2)
     with tempfile.TemporaryDirectory(prefix="opensearch-") as name:
         folder = Path(name)
         folder.chmod(0o755)
-        install = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix", f"{folder}/conda"]
+        install = [
+            "micromamba",
+            "create",
+            "--quiet",
+            "--yes",
+            "--channel",
+            "conda-forge",
+            "--prefix",
+            f"{folder}/conda",
+        ]
         run([*install, "opensearch"], os.environ, folder, INSTALL_S)
         home = folder / "conda/libexec/opensearch"
         state = folder / "state"
@@ -207,11 +284,17 @@ def opensearch() -> Iterator[int]:
 
         def is_ready() -> bool:
             with suppress(NodeSilent):
-                return request(f"http://127.0.0.1:{port}", "GET", "/_cluster/health?wait_for_status=yellow").ok
+                return request(
+                    f"http://127.0.0.1:{port}", "GET", "/_cluster/health?wait_for_status=yellow"
+                ).ok
             return False
 
         with serving(
-            [home / "bin/opensearch", *(f"-E{key}={value}" for key, value in settings.items())], state, port, user, **env
+            [home / "bin/opensearch", *(f"-E{key}={value}" for key, value in settings.items())],
+            state,
+            port,
+            user,
+            **env,
         ):
             wait(is_ready, 120, "OpenSearch is ready", 0.5)
             yield port
@@ -219,12 +302,21 @@ def opensearch() -> Iterator[int]:
 
 @contextmanager
 def rsyslog(folder: Path, port: int) -> Iterator[None]:
-    """Ships the file ``lines``. Debian's packages are only unpacked, so that they do not become the machine's syslog."""
+    """Ships the file ``lines``.
+    Debian's packages are only unpacked, so that they do not become the machine's syslog."""
     run(["apt-get", "download", "-qq", *RSYSLOG], os.environ, folder, INSTALL_S)
     for package in folder.glob("*.deb"):
         run(["dpkg", "--extract", package.name, "root"], os.environ, folder)
     (libraries,) = folder.glob("root/usr/lib/*-linux-gnu")
     (folder / "rsyslog.conf").write_text(SHIPPER.format(folder=folder, port=port))
-    command = [folder / "root/usr/sbin/rsyslogd", "-n", "-iNONE", "-M", libraries / "rsyslog", "-f", folder / "rsyslog.conf"]
+    command = [
+        folder / "root/usr/sbin/rsyslogd",
+        "-n",
+        "-iNONE",
+        "-M",
+        libraries / "rsyslog",
+        "-f",
+        folder / "rsyslog.conf",
+    ]
     with serving(command, folder, LD_LIBRARY_PATH=str(libraries)):
         yield

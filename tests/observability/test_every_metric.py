@@ -1,4 +1,5 @@
-"""Debian's Prometheus scrapes three nodes under load, and every metric must reflect the test's activity."""
+"""Debian's Prometheus scrapes three nodes under load, and every metric must reflect the test's
+activity."""
 
 import time
 from collections.abc import Iterator
@@ -20,7 +21,8 @@ pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.time
 CLIENTS = 4
 PUSHES = 25
 PATIENT = {"GITQUORUM_PREPARE_TIMEOUT_S": "10"}
-"""A long timeout, so that a broker stall aborts none of the hundred pushes. The test expects exact counts."""
+"""A long timeout, so that a broker stall aborts none of the hundred pushes.
+The test expects exact counts."""
 
 COMMITTED = 'writes_total{outcome="committed"}'
 TIMED = "write_seconds_count"
@@ -37,9 +39,13 @@ ELSEWHERE = {
     "tests/cluster/clients/test_lfs.py": "lfs_missing",
     "tests/unit/replica/test_delegations.py": "requests_delegated_total",
     "tests/unit/replica/test_snapshots.py": "history_whole",
-    "tests/unit/maintenance/test_rebalancer.py": "under_replicated moves_pending handovers_total moved_bytes_total",
+    "tests/unit/maintenance/test_rebalancer.py": (
+        "under_replicated moves_pending handovers_total moved_bytes_total"
+    ),
     "tests/unit/maintenance/test_read_replicas.py": "read_replicas",
-    "tests/integration/outposts/test_clients.py": "outpost_unsent_seconds outpost_unsent_refs outpost_conflicts",
+    "tests/integration/outposts/test_clients.py": (
+        "outpost_unsent_seconds outpost_unsent_refs outpost_conflicts"
+    ),
     "tests/integration/peers/test_clocks.py": "clock_skew_seconds",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
     "tests/integration/maintenance/test_pack_scheduler.py": "packs_total packs_saved_bytes_total",
@@ -93,14 +99,24 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
     with watched(cluster, tmp_path, 15) as watch:
         names = [cluster.create() for _ in range(CLIENTS)]
         created_at = time.time()
-        wait(lambda: total(watch, f"clock_seconds > bool {created_at + 1}") == 3, 60, "all nodes were scraped again")
-        # Take a baseline, because the setup also wrote to the repository list, with an unpredictable number of retries.
+        wait(
+            lambda: total(watch, f"clock_seconds > bool {created_at + 1}") == 3,
+            60,
+            "all nodes were scraped again",
+        )
+        # Take a baseline, because the setup also wrote to the repository list, with an
+        # unpredictable number of retries.
         earlier = {each: total(watch, each) for each in (COMMITTED, TIMED, JUDGED, DECIDED)}
         works = [Work.init(tmp_path / f"work-{number}") for number in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(push_all, [cluster] * CLIENTS, works, names))
         for number in range(3):
-            assert "remote rejected" in works[0].git("push", cluster.url(1, names[0]), f"main:refs/pull/{number}", ok=False).err
+            assert (
+                "remote rejected"
+                in works[0]
+                .git("push", cluster.url(1, names[0]), f"main:refs/pull/{number}", ok=False)
+                .err
+            )
         cluster.clone(2, names[0], tmp_path / "clone")
         damage(cluster, 3, names[1])
         assert cluster.post(2, "/replicate/ping", {"forged": True}).status >= 400
@@ -116,7 +132,9 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
         works[0].commit()
         for _ in range(2):
             # Git itself would be refused before it had sent a write.
-            refused = works[0].git("push", cluster.url(1, names[0]), "main", ok=False, GIT_USER_AGENT="another/1")
+            refused = works[0].git(
+                "push", cluster.url(1, names[0]), "main", ok=False, GIT_USER_AGENT="another/1"
+            )
             assert "quorum not" in refused.err
         cluster.resume(2)
         cluster.resume(3)
@@ -142,7 +160,9 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
             },
         )
         # Query a range, because a node whose last scrape was late has no current value.
-        ((_, yes),) = watch.prometheus.query(f'sum(max_over_time({PREFIX}votes_total{{vote="yes"}}[10m]))')
+        ((_, yes),) = watch.prometheus.query(
+            f'sum(max_over_time({PREFIX}votes_total{{vote="yes"}}[10m]))'
+        )
         ((_, asked),) = watch.prometheus.query(f"sum(max_over_time({PREFIX}asked_total[10m]))")
         assert writes <= yes <= asked, "a busy machine may leave a peer out"
 
@@ -150,4 +170,6 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
             series = PREFIX + name + ("_count" if METRICS[name].kind == "histogram" else "")
             return bool(watch.prometheus.query(f"max_over_time({series}[10m]) > 0"))
 
-        assert {name for name in METRICS if not caused(name)} <= set(" ".join(ELSEWHERE.values()).split())
+        assert {name for name in METRICS if not caused(name)} <= set(
+            " ".join(ELSEWHERE.values()).split()
+        )

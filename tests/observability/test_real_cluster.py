@@ -1,4 +1,5 @@
-"""Runs Debian's Prometheus and Alertmanager against real nodes. Only the durations differ from an operator's setup."""
+"""Runs Debian's Prometheus and Alertmanager against real nodes.
+Only the durations differ from an operator's setup."""
 
 import json
 import math
@@ -23,7 +24,8 @@ from tools import dashboard
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.timeout(600)]
 
 TIMES = 15
-"""At this speedup, Prometheus scrapes once a second. Nodes cache their metrics for a second, so more speed would not help."""
+"""At this speedup, Prometheus scrapes once a second.
+Nodes cache their metrics for a second, so more speed would not help."""
 
 NEEDS_TLS = "gitquorum_certificate_end_timestamp_seconds"
 
@@ -46,7 +48,8 @@ def test_the_receiver_is_notified_of_the_start_and_end_of_each_fault(tmp_path: P
 
 
 def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path: Path) -> None:
-    tool("promtool", "check", "config", cluster.home / "prometheus.yml")  # written by ``gitquorum up``
+    # Written by ``gitquorum up``.
+    tool("promtool", "check", "config", cluster.home / "prometheus.yml")
     name = cluster.create()
     work = Work.init(tmp_path / "work")
     with watched(cluster, tmp_path, TIMES) as watch:
@@ -59,7 +62,8 @@ def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path:
             return not empty
 
         def all_have_series() -> bool:
-            """This check is retried, because a late scrape makes a node's series disappear until the next scrape."""
+            """This check is retried, because a late scrape makes a node's series disappear until
+            the next scrape."""
             missing.difference_update([each for each in missing if watch.prometheus.query(each)])
             return missing <= {NEEDS_TLS}
 
@@ -69,7 +73,12 @@ def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path:
             wait(all_have_values, 90, "every graph has a value", 1.0)
         finally:
             sys.stdout.write("\n".join(empty))
-        wait(lambda: {rule["health"] for rule in watch.prometheus.rules()} == {"ok"}, 30, "every rule is evaluated", 0.5)
+        wait(
+            lambda: {rule["health"] for rule in watch.prometheus.rules()} == {"ok"},
+            30,
+            "every rule is evaluated",
+            0.5,
+        )
         with suppress(AssertionError):  # reported below
             wait(all_have_series, 60, "every rule finds its series", 0.5)
         assert missing == {NEEDS_TLS}
@@ -79,7 +88,8 @@ def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path:
 
 
 def test_every_label_value_in_the_rules_is_exported_by_the_nodes() -> None:
-    """A selector with several values still matches series if one value is misspelt, so each value is checked."""
+    """A selector with several values still matches series if one value is misspelt, so each value
+    is checked."""
     for selector in selectors() | {each for query in queries() for each in selectors(query)}:
         name = selector.partition("{")[0].removeprefix(PREFIX).removesuffix("_bucket")
         for label, values in re.findall(r'(\w+)[=!]~?=?"([^"]*)"', selector):
@@ -89,8 +99,16 @@ def test_every_label_value_in_the_rules_is_exported_by_the_nodes() -> None:
 
 def queries() -> list[str]:
     """Returns the dashboard's queries, with their variables filled in as Grafana would."""
-    text = dashboard.FILE.read_text().replace("$cluster", "gitquorum").replace("$__rate_interval", "1m")
-    return [target["expr"] for panel in json.loads(text)["panels"] for target in panel.get("targets", ())]
+    text = (
+        dashboard.FILE.read_text()
+        .replace("$cluster", "gitquorum")
+        .replace("$__rate_interval", "1m")
+    )
+    return [
+        target["expr"]
+        for panel in json.loads(text)["panels"]
+        for target in panel.get("targets", ())
+    ]
 
 
 def selectors(text: str = RULES.read_text()) -> set[str]:

@@ -26,7 +26,11 @@ def test_a_mail_is_sent_with_the_configured_user_and_password(tmp_path: Path) ->
             tool("amtool", f"--alertmanager.url={url}", "alert", "add", "alertname=Test")
             wait(lambda: "." in heard, 60, "a mail arrives")
     login = base64.b64encode(f"\0git@example.org\0{PASSWORD}".encode()).decode()
-    assert {f"AUTH PLAIN {login}", "MAIL FROM:<git@example.org>", "RCPT TO:<ops@example.org>"} <= set(heard)
+    assert {
+        f"AUTH PLAIN {login}",
+        "MAIL FROM:<git@example.org>",
+        "RCPT TO:<ops@example.org>",
+    } <= set(heard)
     assert any(line.startswith("Subject: [FIRING:1]") and "Test" in line for line in heard)
 
 
@@ -34,7 +38,14 @@ def test_a_lost_quorum_suppresses_related_alerts_only_in_the_same_cluster(tmp_pa
     sent = ["NoWriteQuorum a", "Failing a", "NodeCutOff a", "Watchdog a", "NodeDown a", "Failing b"]
     with webhook() as (to, heard), alertmanager(written(tmp_path, to), tmp_path, times=30) as url:
         for name, cluster in map(str.split, sent):
-            tool("amtool", f"--alertmanager.url={url}", "alert", "add", f"alertname={name}", f"cluster={cluster}")
+            tool(
+                "amtool",
+                f"--alertmanager.url={url}",
+                "alert",
+                "add",
+                f"alertname={name}",
+                f"cluster={cluster}",
+            )
         wait(lambda: len(heard) >= 3, 60, "three alerts arrive")
     told = {f"{alert['labels']['alertname']} {alert['labels']['cluster']}" for alert in heard}
     assert told == {"NoWriteQuorum a", "NodeDown a", "Failing b"}

@@ -1,4 +1,5 @@
-"""Tests the alerts with promtool on synthetic series, and checks their entries in docs/run/monitoring.md."""
+"""Tests the alerts with promtool on synthetic series, and checks their entries in
+docs/run/monitoring.md."""
 
 import re
 from pathlib import Path
@@ -31,7 +32,9 @@ def test_every_alert_fires_in_some_situation() -> None:
 
 
 def test_the_alerts_and_their_documentation_match_one_to_one() -> None:
-    entries = re.findall(r"^### (.*)", PAGE.read_text().partition("## What to do when")[2], re.MULTILINE)
+    entries = re.findall(
+        r"^### (.*)", PAGE.read_text().partition("## What to do when")[2], re.MULTILINE
+    )
     assert entries == list(alerts())
     for name, rule in alerts().items():
         assert rule["annotations"]["runbook"] == f"docs/run/monitoring.md#{name.lower()}"
@@ -39,11 +42,18 @@ def test_the_alerts_and_their_documentation_match_one_to_one() -> None:
 
 def test_the_documentation_states_the_severity_and_delay_of_every_alert() -> None:
     for name, rule in alerts().items():
-        wait = f"after {rule['for'].replace('m', ' min').replace('h', ' h')}" if "for" in rule else "at once"
+        wait = (
+            f"after {rule['for'].replace('m', ' min').replace('h', ' h')}"
+            if "for" in rule
+            else "at once"
+        )
         assert f"### {name}\n*{rule['labels']['severity']}, {wait}.*" in PAGE.read_text()
 
 
 def test_speeding_up_the_rules_changes_only_their_durations() -> None:
     rule = "interval: 15s\nrecord: x:increase5m\nexpr: increase(x[5m]) > 60\nfor: 1h"
-    assert faster(rule, 15) == "interval: 1000ms\nrecord: x:increase5m\nexpr: increase(x[20000ms]) > 60\nfor: 240000ms"
+    assert (
+        faster(rule, 15)
+        == "interval: 1000ms\nrecord: x:increase5m\nexpr: increase(x[20000ms]) > 60\nfor: 240000ms"
+    )
     assert not re.search(r"\b\d+[smhd]\b", faster(RULES.read_text(), 15))

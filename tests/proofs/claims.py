@@ -1,4 +1,5 @@
-"""The claims, in the order of the page. The sizes are chosen so that all proofs take under two hours on two cores."""
+"""The claims, in the order of the page.
+The sizes are chosen so that all proofs take under two hours on two cores."""
 
 from tests.proofs.proof import Proof
 
@@ -75,7 +76,8 @@ FAULTS = [
         "Real clusters lose nothing, and slow disks cause no refusals",
         "longruns.nemesis --pace 5 --minutes 7",
         11,
-        "No violation in {} acknowledged writes and {} reads. All {} requests that no fault excused succeeded",
+        "No violation in {} acknowledged writes and {} reads. "
+        "All {} requests that no fault excused succeeded",
         (_WRITES, _READS, r"^had to succeed +(\d+)"),
     ),
     Proof(
@@ -98,7 +100,8 @@ FAULTS = [
     Proof(
         "second-region",
         "A second region loses nothing",
-        "longruns.nemesis --outposts --pace 6 --faults kill,pause,cut-region,cut-region-one-way,kill-region --minutes 3",
+        "longruns.nemesis --outposts --pace 6 --faults "
+        "kill,pause,cut-region,cut-region-one-way,kill-region --minutes 3",
         6,
         "No violation in {} acknowledged writes and {} reads",
         (_WRITES, _READS),
@@ -106,7 +109,8 @@ FAULTS = [
     Proof(
         "regions",
         "Far reads keep their promises, recovery names what is lost, and outposts lose no commit",
-        "longruns.regions --broker direct --pairs 1000 --clients 12 --reads 50 --cut-seconds 20 --cuts 3",
+        "longruns.regions --broker direct --pairs 1000 --clients 12 --reads 50 "
+        "--cut-seconds 20 --cuts 3",
         7,
         "All {} parts found no violation",
         (r"^  ok$",),
@@ -240,7 +244,8 @@ STORAGE = [
     Proof(
         "maintenance",
         "Maintenance does not break readers",
-        f"{_ALONE}.busy_day --pushes 1000 --readers 4 --kill-every 40 --sweep-every 20 --keep 20 --quiet 10",
+        f"{_ALONE}.busy_day --pushes 1000 --readers 4 --kill-every 40 --sweep-every 20 "
+        "--keep 20 --quiet 10",
         4,
         "No clone or fetch missed an object during {} pushes",
         (r'"acknowledged": (\d+)',),
@@ -275,7 +280,8 @@ OPERATIONS = [
         "The deployment page works as printed",
         "make test-slow TESTS=tests/containers/test_hosts.py",
         20,
-        "Hosts with systemd survived a kill. With RabbitMQ, upgrades and a rollback under load lost no push",
+        "Hosts with systemd survived a kill. With RabbitMQ, "
+        "upgrades and a rollback under load lost no push",
     ),
     Proof(
         "runbooks",
@@ -300,33 +306,44 @@ OPERATIONS = [
         "With DNS caches of 30 and 60 s, none failed in a planned step, and none of {} was lost",
         (r"in all: (\d+) acknowledged",),
     ),
-    Proof("chart", "The Helm chart is valid, and upgrades safely", "make test-chart", 4, "Both parts passed", cores=0.5),
+    Proof(
+        "chart",
+        "The Helm chart is valid, and upgrades safely",
+        "make test-chart",
+        4,
+        "Both parts passed",
+        cores=0.5,
+    ),
     Proof(
         "proxies",
         "Proxies do not falsify results",
         "make test-proxies",
         8,
-        "git never reported the opposite, in {} pushes. With the manual's settings, restarts failed none",
+        "git never reported the opposite, in {} pushes. With the manual's settings, "
+        "restarts failed none",
         (r": (\d+) written",),
     ),
     Proof(
         "migration",
         "An organization moves whole",
-        "make test-slow TESTS=tests/cluster/clients/test_migration.py GITQUORUM_TEST_REPOSITORIES=5",
+        "make test-slow TESTS=tests/cluster/clients/test_migration.py "
+        "GITQUORUM_TEST_REPOSITORIES=5",
         4,
         "From Gitea, repositories, wikis and releases arrived and were updated",
     ),
     Proof(
         "records",
         "Rights survive their migration",
-        'make bench-records_upgrade ARGS="--release .proofs/checkout-0.4.0 --records 10000 --repositories 100 --pairs 1000"',
+        'make bench-records_upgrade ARGS="--release .proofs/checkout-0.4.0 --records 10000 '
+        '--repositories 100 --pairs 1000"',
         4,
         "Each node was killed while it migrated, and all sampled decisions stayed the same",
     ),
     Proof(
         "long-list",
         "A long list survives its migration",
-        'make bench-long_list ARGS="upgrade --release .proofs/checkout-0.3.0 --names 20000 --repositories 30"',
+        'make bench-long_list ARGS="upgrade --release .proofs/checkout-0.3.0 --names 20000 '
+        '--repositories 30"',
         3,
         "All names resolved as before, after a kill of all nodes",
     ),
@@ -371,8 +388,22 @@ OPERATIONS = [
         "All {} that fit on a page were equal",
         (r"'equal': (\d+)",),
     ),
-    Proof("seaweedfs", "git-lfs works with a real bucket", "make test-seaweedfs", 1.5, "It did with SeaweedFS", cores=0.5),
-    Proof("octokit", "GitHub's JavaScript client works", "make test-octokit", 1, "All its calls succeeded", cores=0.5),
+    Proof(
+        "seaweedfs",
+        "git-lfs works with a real bucket",
+        "make test-seaweedfs",
+        1.5,
+        "It did with SeaweedFS",
+        cores=0.5,
+    ),
+    Proof(
+        "octokit",
+        "GitHub's JavaScript client works",
+        "make test-octokit",
+        1,
+        "All its calls succeeded",
+        cores=0.5,
+    ),
 ]
 
 TABLES = {"protocol": PROTOCOL, "faults": FAULTS, "storage": STORAGE, "operations": OPERATIONS}

@@ -2,7 +2,8 @@
 
 
 def table(proofs, results, unproven):
-    """Returns the table. Adds a line to ``unproven`` for each proof that has failed, has not run, or lacks a figure."""
+    """Returns the table.
+    Adds a line to ``unproven`` for each proof that has failed, has not run, or lacks a figure."""
     lines = ["| Claim | Command | Result |", "|---|---|---|"]
     for proof in proofs:
         if results.has_passed(proof):

@@ -11,14 +11,15 @@ class Proof:
     name: str
     claim: str
     command: str
-    """A module below ``tests`` with its arguments, or a call of make. The claim holds if it exits with 0."""
+    """A module below ``tests`` with its arguments, or a call of make.
+    The claim holds if it exits with 0."""
     minutes: float
     """The usual duration. Long proofs start first, and a proof that takes far longer is stopped."""
     result: str
     """Each ``{}`` stands for one of the ``figures``."""
     figures: tuple[str, ...] = ()
-    """Patterns for the output. A figure is the sum of the numbers that the pattern's group matches, or without a group the
-    number of matches."""
+    """Patterns for the output. A figure is the sum of the numbers that the pattern's group matches,
+    or without a group the number of matches."""
     cores: float = 1
     """How much of the machine the proof needs. It is less than 1 if the proof mostly waits."""
 
@@ -27,7 +28,8 @@ class Proof:
         return self.command if self.command.startswith("make ") else PYTHON + self.command
 
     def result_of(self, output):
-        """Raises ``LookupError`` if the output lacks a figure, or if the machine could not produce one of the faults."""
+        """Raises ``LookupError`` if the output lacks a figure, or if the machine could not produce
+        one of the faults."""
         if skipped := re.search("^not possible here: .*", output, re.MULTILINE):
             raise LookupError(skipped[0])
         return self.result.format(*(f"{_figure(pattern, output):,}" for pattern in self.figures))

@@ -1,4 +1,5 @@
-"""Runs proofs side by side, and keeps the output of each, so that an interrupted run can be resumed."""
+"""Runs proofs side by side, and keeps the output of each, so that an interrupted run can be
+resumed."""
 
 import json
 import os
@@ -13,8 +14,14 @@ from tests import ROOT
 
 STOPPING_S = 120
 """How long a proof may take to stop its nodes and containers."""
-ENVIRONMENT = {"GITQUORUM_TEST_REQUIRE_DOCKER": "1", "MAKEFLAGS": "WORKERS=0", "ARGS": "", "PYTHONUNBUFFERED": "1"}
-"""A skipped test proves nothing, so it fails. The ``make`` of a proof inherits no options from the one that started it."""
+ENVIRONMENT = {
+    "GITQUORUM_TEST_REQUIRE_DOCKER": "1",
+    "MAKEFLAGS": "WORKERS=0",
+    "ARGS": "",
+    "PYTHONUNBUFFERED": "1",
+}
+"""A skipped test proves nothing, so it fails.
+The ``make`` of a proof inherits no options from the one that started it."""
 
 
 @dataclass(frozen=True)
@@ -58,7 +65,8 @@ class Results:
 
 
 def run_all(proofs, results, cores, say):
-    """Starts the longest proofs first, as many at once as the cores allow. An interruption stops those that are running."""
+    """Starts the longest proofs first, as many at once as the cores allow.
+    An interruption stops those that are running."""
     waiting = sorted(proofs, key=lambda proof: -proof.minutes)
     running = []
     try:
@@ -77,7 +85,10 @@ def run_all(proofs, results, cores, say):
                     running.remove(each)
                     results.save(each.proof, run)
                     outcome = f"FAILED, see {results.log(each.proof)}," if run.code else "passed"
-                    say(f"{each.proof.name}: {outcome} after {run.seconds / 60:.1f} min; {len(waiting) + len(running)} left")
+                    say(
+                        f"{each.proof.name}: {outcome} after {run.seconds / 60:.1f} min; "
+                        f"{len(waiting) + len(running)} left"
+                    )
     finally:
         for each in running:
             each.stop()
@@ -101,7 +112,8 @@ class _Process:
             )
 
     def poll(self):
-        """Returns the run once it has ended. A proof fails if it takes ten minutes more than thrice its usual time."""
+        """Returns the run once it has ended.
+        A proof fails if it takes ten minutes more than thrice its usual time."""
         seconds = time.monotonic() - self._began_at
         code = self._process.poll()
         if code is None and seconds > 60 * (3 * self.proof.minutes + 10):
@@ -110,7 +122,8 @@ class _Process:
         return None if code is None else Run(self.proof.command, code, round(seconds, 1))
 
     def stop(self):
-        """Interrupts the proof as Ctrl-C would, so that it cleans up. Kills it if that takes too long."""
+        """Interrupts the proof as Ctrl-C would, so that it cleans up.
+        Kills it if that takes too long."""
         for number in (signal.SIGINT, signal.SIGKILL):
             with suppress(ProcessLookupError):
                 os.killpg(self._process.pid, number)

@@ -12,7 +12,14 @@ from tests.proofs.page import table
 from tests.proofs.proof import Proof
 from tests.proofs.runs import Results, run_all
 
-GOOD = Proof("good", "It holds", "echo 1000 writes, 234 writes", 1, "{} writes in {} rounds", (r"(\d+) writes", "writes"))
+GOOD = Proof(
+    "good",
+    "It holds",
+    "echo 1000 writes, 234 writes",
+    1,
+    "{} writes in {} rounds",
+    (r"(\d+) writes", "writes"),
+)
 
 
 @pytest.fixture
@@ -26,9 +33,12 @@ def test_only_a_proof_that_passed_and_printed_its_figures_has_a_result(results):
     silent = replace(GOOD, name="silent", command="true")
     run_all([GOOD, failing, silent], results, 2, lambda _: None)
     unproven = []
-    rows = table([GOOD, failing, silent, replace(GOOD, name="absent")], results, unproven).splitlines()[2:]
+    rows = table(
+        [GOOD, failing, silent, replace(GOOD, name="absent")], results, unproven
+    ).splitlines()[2:]
     assert [row.split(" | ")[2] for row in rows] == [
-        f"{each} |" for each in ("1,234 writes in 2 rounds", "**Failed**", "**No result**", "**Not run**")
+        f"{each} |"
+        for each in ("1,234 writes in 2 rounds", "**Failed**", "**No result**", "**Not run**")
     ]
     assert len(unproven) == 3
 
@@ -40,7 +50,8 @@ def test_a_result_does_not_count_for_another_command(results):
 
 
 def test_an_interruption_stops_the_running_proof_and_keeps_the_finished_one(results, monkeypatch):
-    monkeypatch.setattr("tests.proofs.runs.STOPPING_S", 1)  # the children of a background job ignore SIGINT
+    # The children of a background job ignore SIGINT.
+    monkeypatch.setattr("tests.proofs.runs.STOPPING_S", 1)
     endless = replace(GOOD, name="endless", command="sleep 600", minutes=0.5)
 
     def interrupt(line):
@@ -54,5 +65,9 @@ def test_an_interruption_stops_the_running_proof_and_keeps_the_finished_one(resu
 
 
 def test_the_manual_lists_exactly_the_commands_of_the_proofs():
-    listed = re.findall(r"^\| .+? \| `(.+)` \| ", (ROOT / "docs/internals/verification.md").read_text(), re.MULTILINE)
+    listed = re.findall(
+        r"^\| .+? \| `(.+)` \| ",
+        (ROOT / "docs/internals/verification.md").read_text(),
+        re.MULTILINE,
+    )
     assert listed == [proof.command for proof in PROOFS.values()]

@@ -1,4 +1,5 @@
-"""``python -m tests.simulation --schedules 100000 --workers 2``: runs schedules, shows progress, prints the table.
+"""``python -m tests.simulation --schedules 100000 --workers 2``: runs schedules, shows progress,
+prints the table.
 
 Exit code 1 if an invariant was broken or a kind of fault never fired.
 """
@@ -18,14 +19,28 @@ def main() -> int:
     parser.add_argument("--from", dest="first", type=int, default=0, help="the first seed (0)")
     parser.add_argument("--workers", type=int, default=2, help="processes (2)")
     parser.add_argument("--seconds", type=float, default=None, help="stop after this long")
-    parser.add_argument("--json", action="store_true", help="print the report as JSON, and no progress")
-    parser.add_argument("--handovers", action="store_true", help=f"only schedules with handovers: seeds from {HANDOVER_SEEDS}")
-    parser.add_argument("--regions", action="store_true", help=f"only schedules with read replicas: seeds from {REGION_SEEDS}")
+    parser.add_argument(
+        "--json", action="store_true", help="print the report as JSON, and no progress"
+    )
+    parser.add_argument(
+        "--handovers",
+        action="store_true",
+        help=f"only schedules with handovers: seeds from {HANDOVER_SEEDS}",
+    )
+    parser.add_argument(
+        "--regions",
+        action="store_true",
+        help=f"only schedules with read replicas: seeds from {REGION_SEEDS}",
+    )
     options = parser.parse_args()
     options.first += max(HANDOVER_SEEDS * options.handovers, REGION_SEEDS * options.regions)
     progress = None if options.json else Progress(options.schedules)
     report = run(
-        options.schedules, first=options.first, workers=options.workers, seconds_max=options.seconds, progress=progress
+        options.schedules,
+        first=options.first,
+        workers=options.workers,
+        seconds_max=options.seconds,
+        progress=progress,
     )
     if options.json:
         json.dump(report.as_json(), sys.stdout, indent=2)
@@ -36,7 +51,8 @@ def main() -> int:
 
 
 class Progress:
-    """A progress line, updated in place on a terminal and otherwise printed every ten seconds. Failures are printed at once."""
+    """A progress line, updated in place on a terminal and otherwise printed every ten seconds.
+    Failures are printed at once."""
 
     def __init__(self, wanted: int) -> None:
         self._wanted = wanted
@@ -53,7 +69,10 @@ class Progress:
             return
         self._printed_at = time.monotonic()
         rate = report.schedules / report.seconds
-        line = f"{report.schedules} of {self._wanted} schedules, {rate:.0f}/s, {len(report.failures)} broken"
+        line = (
+            f"{report.schedules} of {self._wanted} schedules, {rate:.0f}/s, "
+            f"{len(report.failures)} broken"
+        )
         sys.stdout.write(f"\r{line}  " if terminal else f"{line}\n")
         sys.stdout.flush()
 
@@ -61,20 +80,35 @@ class Progress:
 def table(report: Report, first: int) -> str:
     """Formats the results of a run as text."""
     lines = [
-        f"{report.schedules} schedules from seed {first} in {report.seconds:.1f} s: {report.schedules / report.seconds:.0f}/s",
-        f"clients were told: {', '.join(f'{count} {kind}' for kind, count in sorted(report.outcomes.items()))}",
+        (
+            f"{report.schedules} schedules from seed {first} in {report.seconds:.1f} s: "
+            f"{report.schedules / report.seconds:.0f}/s"
+        ),
+        (
+            "clients were told: "
+            f"{', '.join(f'{count} {kind}' for kind, count in sorted(report.outcomes.items()))}"
+        ),
         f"reads served: {report.reads}",
         f"history lost with destroyed disks: in {report.histories_lost} schedules",
-        f"profiles: {', '.join(f'{name} {count}' for name, count in sorted(report.profiles.items()))}",
+        (
+            "profiles: "
+            f"{', '.join(f'{name} {count}' for name, count in sorted(report.profiles.items()))}"
+        ),
         "",
     ]
     width = max(len(name) for name in report.as_json()["faults_fired"])  # type: ignore[attr-defined]
-    lines += [f"{name:{width}}  {count:>9}" for name, count in report.as_json()["faults_fired"].items()]  # type: ignore[attr-defined]
+    lines += [
+        f"{name:{width}}  {count:>9}" for name, count in report.as_json()["faults_fired"].items()
+    ]  # type: ignore[attr-defined]
     lines.append("")
     lines += [f"NEVER FIRED: {name}" for name in report.silent]
     for seed, text in report.failures:
         lines += [f"BROKEN {text[:400]}", f"  replay: {replay_command(seed)}"]
-    lines.append("no invariant was broken" if not report.failures else f"{len(report.failures)} schedules broke an invariant")
+    lines.append(
+        "no invariant was broken"
+        if not report.failures
+        else f"{len(report.failures)} schedules broke an invariant"
+    )
     return "\n".join(lines) + "\n"
 
 

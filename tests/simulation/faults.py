@@ -1,9 +1,10 @@
 """All kinds of simulated fault, and the profiles from which schedules are drawn.
 
-A fault is counted only if it had an effect, such as a lost message or a write that a power cut removed. A kind that never fired
-fails the run. ``Profile`` sets how often each kind happens. A schedule draws a profile and then its own rates, so that no two
-schedules are alike. Biased profiles reach states that random schedules seldom reach: many take-overs at once, aborts that are
-overtaken by late messages, or a change that only one voter accepted before the coordinator died.
+A fault is counted only if it had an effect, such as a lost message or a write that a power cut
+removed. A kind that never fired fails the run. ``Profile`` sets how often each kind happens. A
+schedule draws a profile and then its own rates, so that no two schedules are alike. Biased profiles
+reach states that random schedules seldom reach: many take-overs at once, aborts that are overtaken
+by late messages, or a change that only one voter accepted before the coordinator died.
 """
 
 from dataclasses import dataclass
@@ -18,11 +19,14 @@ class Fault(Enum):
     CRASH = "crash"
     """The process dies between two effects or at a random time. Its writes still reach the disk."""
     POWER_CUT = "crash with unsynced loss"
-    """Writes that were not fsynced are lost. This affects refs, staged files and any number of the latest journal writes."""
+    """Writes that were not fsynced are lost.
+    This affects refs, staged files and any number of the latest journal writes."""
     TORN = "torn record"
-    """Like a power cut, but the first lost record is half written. Its checksum fails, so it is dropped like the later ones."""
+    """Like a power cut, but the first lost record is half written.
+    Its checksum fails, so it is dropped like the later ones."""
     FSYNC = "fsync error"
-    """A write may or may not have reached the disk. Every later write is refused until the node restarts."""
+    """A write may or may not have reached the disk.
+    Every later write is refused until the node restarts."""
     FULL = "disk full"
     """All writes fail for some time, until there is free space again."""
     SLOW = "slow journal"
@@ -36,7 +40,8 @@ class Fault(Enum):
     SNAPSHOT = "old snapshot restored"
     """The disk is rolled back to an earlier state."""
     FLIP = "bit flip"
-    """A journal row no longer matches its checksum. The node detects this when it next starts, and treats its data as lost."""
+    """A journal row no longer matches its checksum.
+    The node detects this when it next starts, and treats its data as lost."""
     PAUSE = "pause"
     """The process is stopped (SIGSTOP); its clock continues."""
     CLOCK = "clock jump"
@@ -62,22 +67,27 @@ class Fault(Enum):
     PURGE = "queue purge"
     """All messages that are in flight to one node are lost."""
     STALL = "stalled publish"
-    """A node's messages are sent seconds late and all at once, as after a memory alarm or TCP back-pressure."""
+    """A node's messages are sent seconds late and all at once, as after a memory alarm or TCP
+    back-pressure."""
     RIVALS = "concurrent coordinators"
     """Several nodes receive a write for the same repository at the same moment."""
     SUSPICION = "wrong suspicion"
     """A node suspects peers that are alive."""
     UNSTAGED = "objects out of reach"
     FORGED = "forged message"
-    """A message that is signed by the wrong node or addressed to a different receiver. The receiving node refuses it."""
+    """A message that is signed by the wrong node or addressed to a different receiver.
+    The receiving node refuses it."""
     REPLAYED = "replayed message"
     """A genuine message, repeated at any later time."""
     TARGETED = "targeted loss or delay"
-    """One kind of message between certain nodes is nearly always lost or late, so that take-overs reach rare states."""
+    """One kind of message between certain nodes is nearly always lost or late, so that take-overs
+    reach rare states."""
     AIMED = "aimed crash"
-    """A node dies just before a certain effect, such as writing its decision or sending its commit."""
+    """A node dies just before a certain effect, such as writing its decision or sending its
+    commit."""
     HANDOVER_PUSH = "push during a handover"
-    """This kind of fault and all kinds below it happen within 0.4 s after a handover is submitted."""
+    """This kind of fault and all kinds below it happen within 0.4 s after a handover is
+    submitted."""
     HANDOVER_READ = "read during a handover"
     HANDOVER_LOSS = "disk lost during a handover"
     OWNER_DIES = "crash aimed at a handover's coordinator"
@@ -91,7 +101,8 @@ class Fault(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """The parameters of a schedule. One value is drawn uniformly from each tuple, and used for the whole schedule."""
+    """The parameters of a schedule.
+    One value is drawn uniformly from each tuple, and used for the whole schedule."""
 
     name: str
     weight: int
@@ -119,20 +130,30 @@ class Profile:
     intruders: tuple[int, ...] = (0, 0, 0, 1)
     """How many intrusions happen. Each intrusion forges or replays four messages."""
     targeted: tuple[int, ...] = (0, 0, 1)
-    targeted_kinds: tuple[str, ...] = ("Claim", "Promise", "Prepare", "Vote", "Vote", "Commit", "Abort")
+    targeted_kinds: tuple[str, ...] = (
+        "Claim",
+        "Promise",
+        "Prepare",
+        "Vote",
+        "Vote",
+        "Commit",
+        "Abort",
+    )
     """The kinds of messages that targeted losses and delays may affect."""
     unstaged: tuple[float, ...] = (0.0, 0.0, 0.2)
     withheld: tuple[int, ...] = (0, 0, 0, 1)
     """How often a node is temporarily unable to fetch objects from the others."""
     aimed_at: str = ""
-    """The effect just before which ``AIMED`` crashes happen. If the string is empty, they may happen before any effect."""
+    """The effect just before which ``AIMED`` crashes happen.
+    If the string is empty, they may happen before any effect."""
     down_s: float = 2.0
     """The longest time until a crashed node comes back."""
     sizes: tuple[int, ...] = (3, 3, 3, 3, 5)
     joins: tuple[int, ...] = (0, 0, 1)
     """How often a node repacks several of its packs into one (K1)."""
     sweeps: tuple[int, ...] = (0, 0, 0, 2)
-    """How often garbage collection (a mark or a sweep) races with a push that refers to an old object (K3)."""
+    """How often garbage collection (a mark or a sweep) races with a push that refers to an old
+    object (K3)."""
     files: int = 0
     """How often two nodes get requests for large files or locks at nearly the same time."""
     stranded: tuple[int, ...] = (0,)
@@ -149,7 +170,8 @@ class Profile:
     """How long each sync of a slow disk takes."""
     stalls: tuple[int, ...] = ()
     bounded: int = 0
-    """How often a series of bounded reads goes to one node, usually a non-voter. One of its two clocks may fail meanwhile."""
+    """How often a series of bounded reads goes to one node, usually a non-voter.
+    One of its two clocks may fail meanwhile."""
 
 
 PROFILES = (
@@ -166,7 +188,15 @@ PROFILES = (
         sizes=(1, 2, 3, 3, 4, 5, 5, 6),
     ),
     Profile(
-        "storm", 3, faults_s=3.0, pushes=(0, 1), rivals=(1,), suspicions=(1, 2), aimed=(0, 1, 2), targeted=(0, 1), reads=(0,)
+        "storm",
+        3,
+        faults_s=3.0,
+        pushes=(0, 1),
+        rivals=(1,),
+        suspicions=(1, 2),
+        aimed=(0, 1, 2),
+        targeted=(0, 1),
+        reads=(0,),
     ),
     Profile(
         "late",
@@ -196,8 +226,18 @@ PROFILES = (
         withheld=(0, 1, 2),
         loss=(0.0, 0.1, 0.3),
     ),
-    Profile("minority", 3, pushes=(1, 2), targeted=(1, 2, 3), aimed=(1, 2), reads=(0, 1), cuts=(0, 1)),
-    Profile("power", 2, sync_s=(0.005, 0.05, 0.3), power=(1, 2, 3), disks=(0, 1), pushes=(0, 2), rivals=(1,)),
+    Profile(
+        "minority", 3, pushes=(1, 2), targeted=(1, 2, 3), aimed=(1, 2), reads=(0, 1), cuts=(0, 1)
+    ),
+    Profile(
+        "power",
+        2,
+        sync_s=(0.005, 0.05, 0.3),
+        power=(1, 2, 3),
+        disks=(0, 1),
+        pushes=(0, 2),
+        rivals=(1,),
+    ),
     Profile(
         "amnesia",
         4,
@@ -224,7 +264,16 @@ PROFILES = (
         network_s=(0.002, 0.02),
         sync_s=(0.0, 0.02, 0.05),
     ),
-    Profile("files", 2, files=10, pushes=(0, 2), sweeps=(0, 2), far=(FAR, 1), amnesia=(0, 0, 1), network_s=(0.002, 0.02)),
+    Profile(
+        "files",
+        2,
+        files=10,
+        pushes=(0, 2),
+        sweeps=(0, 2),
+        far=(FAR, 1),
+        amnesia=(0, 0, 1),
+        network_s=(0.002, 0.02),
+    ),
     Profile(
         "handovers",
         4,
@@ -294,7 +343,11 @@ SLOW = Profile(
     pauses=(0, 1, 2),
     crashes=(0, 0, 0, 1),
     network_s=(0.002, 0.02, 0.3),
-    **dict.fromkeys(("loss", "late", "unstaged", "lies", "aimed", "power", "disks", "clocks", "cuts", "broker"), _NONE),
+    **dict.fromkeys(
+        ("loss", "late", "unstaged", "lies", "aimed", "power", "disks", "clocks", "cuts", "broker"),
+        _NONE,
+    ),
     **dict.fromkeys(("suspicions", "intruders", "targeted", "withheld"), _NONE),
 )
-"""Much is slow, and little fails, so almost no refusal is justified. One schedule in ten uses this profile."""
+"""Much is slow, and little fails, so almost no refusal is justified.
+One schedule in ten uses this profile."""

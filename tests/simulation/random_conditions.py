@@ -1,8 +1,10 @@
-"""The conditions of a simulated cluster: a network or a broker, disks, clocks and pauses, drawn from one ``Random``.
+"""The conditions of a simulated cluster: a network or a broker, disks, clocks and pauses, drawn
+from one ``Random``.
 
-Messages pass through a model of the broker. A broker restart or a queue purge loses the messages in flight. Recent deliveries
-may be repeated. A stalled publisher sends late. Messages to a node that is down are queued until it restarts. Direct HTTP
-(queries, history, objects) is affected only by partitions. ``calm`` ends all faults, and ``fired`` counts the injected faults.
+Messages pass through a model of the broker. A broker restart or a queue purge loses the messages in
+flight. Recent deliveries may be repeated. A stalled publisher sends late. Messages to a node that
+is down are queued until it restarts. Direct HTTP (queries, history, objects) is affected only by
+partitions. ``calm`` ends all faults, and ``fired`` counts the injected faults.
 """
 
 from collections import Counter, deque
@@ -23,7 +25,9 @@ from tests.simulation.scenarios.simulator import Simulator
 
 Pair = tuple[NodeId, NodeId]
 
-KINDS: dict[str, type[Message]] = {kind.__name__: kind for kind in (Claim, Promise, Prepare, Vote, Commit, Abort)}
+KINDS: dict[str, type[Message]] = {
+    kind.__name__: kind for kind in (Claim, Promise, Prepare, Vote, Commit, Abort)
+}
 AIMS: tuple[tuple[type[Effect | Written | Pending], type[Message] | None], ...] = (
     (Decide, None),
     (Send, Claim),
@@ -52,7 +56,8 @@ BACKLOG_MAX = 30
 
 @dataclass(frozen=True, slots=True)
 class TargetedFault:
-    """Temporarily delays most messages of one kind between certain nodes. A negative ``late_s`` drops the messages instead."""
+    """Temporarily delays most messages of one kind between certain nodes.
+    A negative ``late_s`` drops the messages instead."""
 
     sender: NodeId | None
     to: NodeId | None
@@ -89,7 +94,9 @@ class RandomConditions(Conditions):
         self._aimed_at = profile.aimed_at
         self._down_s = profile.down_s
         self._targets: list[TargetedFault] = []
-        self._aims: dict[NodeId, tuple[tuple[type[Effect | Written | Pending], type[Message] | None], int]] = {}
+        self._aims: dict[
+            NodeId, tuple[tuple[type[Effect | Written | Pending], type[Message] | None], int]
+        ] = {}
         self._cut_power: dict[NodeId, int] = {}
         self.full: set[NodeId] = set()
         self.failing: set[NodeId] = set()
@@ -122,14 +129,20 @@ class RandomConditions(Conditions):
         if self.recording and len(self._sample) < SAMPLE_MAX:
             self._sample.append((sender.name, to, envelope))
         if self.calm:
-            sim.after(0.005 * rng.random(), self._arrive, sim, sender, to, envelope, self._epoch[to])
+            sim.after(
+                0.005 * rng.random(), self._arrive, sim, sender, to, envelope, self._epoch[to]
+            )
             return
         pair = (sender.name, to)
         fault = self.cut.get(pair)
         if fault is None and self._loss and rng.random() < self._loss:
             fault = Fault.DROP
         late_s = 0.0
-        if fault is None and self._targets and (delay_s := self._targeted_delay(sim.now, sender.name, to, envelope)):
+        if (
+            fault is None
+            and self._targets
+            and (delay_s := self._targeted_delay(sim.now, sender.name, to, envelope))
+        ):
             self.fired[Fault.TARGETED] += 1
             fault, late_s = (Fault.DROP, 0.0) if delay_s < 0 else (None, delay_s * rng.random())
         if fault is not None:
@@ -148,7 +161,9 @@ class RandomConditions(Conditions):
         for _ in range(copies):
             self._set_out(sim, sender, to, envelope, late_s + self._network_s * rng.random())
 
-    def _set_out(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope, delay_s: float) -> None:
+    def _set_out(
+        self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope, delay_s: float
+    ) -> None:
         at = sim.now + delay_s
         if (until := self._stalled.get(sender.name, 0.0)) > at:
             self.fired[Fault.STALL] += 1
@@ -163,7 +178,9 @@ class RandomConditions(Conditions):
             sim.refusals.silent(*pair, lasts_s=at - sim.now)
         sim.after(at - sim.now, self._arrive, sim, sender, to, envelope, self._epoch[to])
 
-    def _arrive(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope, epoch: int) -> None:
+    def _arrive(
+        self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope, epoch: int
+    ) -> None:
         if epoch != self._epoch[to] and self.rng.random() < 0.8:
             fault = self._lost_as[to]
             sim.refusals.silent(sender.name, to)
@@ -212,7 +229,8 @@ class RandomConditions(Conditions):
     # ------------------------------------------------------------ intruders
 
     def intrude(self, sim: Simulator) -> None:
-        """Simulates a network intruder who replays recorded messages or forges new ones. The intruder has no private keys."""
+        """Simulates a network intruder who replays recorded messages or forges new ones.
+        The intruder has no private keys."""
         if not self._sample:
             return
         sender, to, envelope = self.rng.choice(self._sample)
@@ -228,7 +246,9 @@ class RandomConditions(Conditions):
             forger = self.rng.choice([name for name in sim.nodes if name != to] or [sender])
         elif isinstance(message, Prepare):
             first = message.change.requests[0]
-            made = replace(first, txn=TxnId(f"{first.txn}x"), packs=first.packs if first.replaces else ())
+            made = replace(
+                first, txn=TxnId(f"{first.txn}x"), packs=first.packs if first.replaces else ()
+            )
             message = replace(message, change=replace(message.change, requests=(made,)))
         elif isinstance(message, Commit):
             forged = replace(message.certificate.decision, signature=b"forged")
@@ -244,21 +264,30 @@ class RandomConditions(Conditions):
             sim.log(target, f"refuses a forged {type(message).__name__.lower()} of {forger}")
 
     def believes(self, sim: Simulator, receiver: NodeId) -> bool:
-        """Whether a forged signature is accepted. tests/unit/broker/test_codec.py proves that real nodes reject one."""
+        """Whether a forged signature is accepted. tests/unit/broker/test_codec.py proves that real
+        nodes reject one."""
         return False
 
     # ------------------------------------------------------------ targeted losses and delays
 
     def target_messages(self, names: tuple[NodeId, ...], faults_s: float) -> None:
-        """Drops or delays one kind of message to or from certain nodes, for a while or for the whole schedule."""
+        """Drops or delays one kind of message to or from certain nodes, for a while or for the
+        whole schedule."""
         rng = self.rng
         kind = KINDS[rng.choice(self._targeted_kinds)]
         who: tuple[NodeId | None, NodeId | None] = rng.choice(
-            ((rng.choice(names), None), (None, rng.choice(names)), (rng.choice(names), rng.choice(names)), (None, None))
+            (
+                (rng.choice(names), None),
+                (None, rng.choice(names)),
+                (rng.choice(names), rng.choice(names)),
+                (None, None),
+            )
         )
         begins_at = rng.choice((0.0, rng.uniform(0, faults_s)))
         lasts_s = rng.choice((1.0, 2.5, faults_s))
-        self._targets.append(TargetedFault(*who, kind, rng.choice((-1.0, 0.5, 3.0)), begins_at, begins_at + lasts_s))
+        self._targets.append(
+            TargetedFault(*who, kind, rng.choice((-1.0, 0.5, 3.0)), begins_at, begins_at + lasts_s)
+        )
 
     def _targeted_delay(self, now: float, sender: NodeId, to: NodeId, envelope: Envelope) -> float:
         kinds = [type(tagged) for tagged in envelope.messages]
@@ -296,7 +325,8 @@ class RandomConditions(Conditions):
         return (0.01 if self.calm else self._network_s) * self.rng.random()
 
     def download_delay(self, node: NodeId) -> float:
-        """Returns a random, sometimes long, download delay. May also schedule a crash or failed fsync for an upcoming write."""
+        """Returns a random, sometimes long, download delay.
+        May also schedule a crash or failed fsync for an upcoming write."""
         if self.calm:
             return self.direct_delay()
         draw = self.rng.random()
@@ -313,10 +343,17 @@ class RandomConditions(Conditions):
         return (0.1 if self.calm else self.rng.choice((0.1, 4.0))) * self.rng.random()
 
     def lie(self) -> Lie | None:
-        return self.rng.choice(tuple(Lie)) if not self.calm and self.rng.random() < self._lies else None
+        return (
+            self.rng.choice(tuple(Lie))
+            if not self.calm and self.rng.random() < self._lies
+            else None
+        )
 
     def may_stage(self, node: NodeId) -> bool:
-        if self.calm or (node not in self.withheld and (not self._unstaged or self.rng.random() >= self._unstaged)):
+        if self.calm or (
+            node not in self.withheld
+            and (not self._unstaged or self.rng.random() >= self._unstaged)
+        ):
             return True
         self.fired[Fault.UNSTAGED] += 1
         self.sim.refusals.unable(node)
@@ -333,7 +370,8 @@ class RandomConditions(Conditions):
             return 0.0, stalled_s
         if sync_s := self.sync_s.get(node):
             self.fired[Fault.SLOW_DISK] += 1
-            return 0.0, sync_s * rng.uniform(1, 2)  # a write may have to wait for the sync before it
+            # A write may have to wait for the sync before it.
+            return 0.0, sync_s * rng.uniform(1, 2)
         if node in self.slow:
             self.fired[Fault.SLOW] += 1
             return self._write_s * rng.random(), 0.5 * rng.random()
@@ -365,7 +403,8 @@ class RandomConditions(Conditions):
         self.fragile = True
 
     def cut_power_soon(self, name: NodeId) -> None:
-        """Schedules a power cut during one of the node's next writes, after the write is logged but before it is fsynced."""
+        """Schedules a power cut during one of the node's next writes, after the write is logged but
+        before it is fsynced."""
         self._cut_power[name] = self.rng.choice((1, 1, 2, 3))
         self.fragile = True
 
@@ -382,14 +421,18 @@ class RandomConditions(Conditions):
         if aim is None:
             return False
         (kind, message), left = aim
-        if type(before) is not kind or (message is not None and type(getattr(before, "message", None)) is not message):
+        if type(before) is not kind or (
+            message is not None and type(getattr(before, "message", None)) is not message
+        ):
             return False
         self._aims[node] = ((kind, message), left - 1)
         if left > 1:
             return False
         del self._aims[node]
         self.fired[Fault.AIMED] += 1
-        self.kill(sim, node, self.rng.choice((Fault.CRASH, Fault.CRASH, Fault.POWER_CUT, Fault.TORN)))
+        self.kill(
+            sim, node, self.rng.choice((Fault.CRASH, Fault.CRASH, Fault.POWER_CUT, Fault.TORN))
+        )
         return True
 
     def kill(self, sim: Simulator, name: NodeId, fault: Fault, down_s: float | None = None) -> None:
@@ -407,10 +450,17 @@ class RandomConditions(Conditions):
                 fault = Fault.CRASH
         self.fired[fault] += 1
         sim.log(name, f"died: {fault.value}")
-        sim.after(rng.uniform(0.01, self._down_s) if down_s is None else down_s, self.restart, sim, name, node.epoch)
+        sim.after(
+            rng.uniform(0.01, self._down_s) if down_s is None else down_s,
+            self.restart,
+            sim,
+            name,
+            node.epoch,
+        )
 
     def restart(self, sim: Simulator, name: NodeId, epoch: int = 0) -> None:
-        """Restarts a node after the crash identified by ``epoch``. Does nothing if the node is running or has crashed again."""
+        """Restarts a node after the crash identified by ``epoch``.
+        Does nothing if the node is running or has crashed again."""
         node = sim.nodes[name]
         if node.up or (epoch and node.epoch != epoch):
             return

@@ -1,6 +1,8 @@
-"""``python -m tests.simulation.replay --seed N`` prints the events of one schedule, and the hash of this trace.
+"""``python -m tests.simulation.replay --seed N`` prints the events of one schedule, and the hash of
+this trace.
 
-The hash depends only on the seed and the code, not on the process or PYTHONHASHSEED. ``--hash`` prints only the hash.
+The hash depends only on the seed and the code, not on the process or PYTHONHASHSEED. ``--hash``
+prints only the hash.
 """
 
 import argparse

@@ -1,8 +1,10 @@
-"""Runs many schedules on several processes, and reports the speed, the outcomes, and how often each fault fired.
+"""Runs many schedules on several processes, and reports the speed, the outcomes, and how often each
+fault fired.
 
-Seeds are distributed in blocks, so the totals do not depend on the number of workers. A broken invariant does not end the run:
-the seed and the command that replays it are reported, up to ``FAILURES_MAX`` times. The run also fails if some kind of fault or
-some ``Occasion`` never occurred.
+Seeds are distributed in blocks, so the totals do not depend on the number of workers. A broken
+invariant does not end the run: the seed and the command that replays it are reported, up to
+``FAILURES_MAX`` times. The run also fails if some kind of fault or some ``Occasion`` never
+occurred.
 """
 
 import gc
@@ -36,7 +38,8 @@ class Report:
     seconds: float = 0.0
     reads: int = 0
     histories_lost: int = 0
-    """The number of schedules in which a voter permanently lost history, because all disks that stored it were destroyed."""
+    """The number of schedules in which a voter permanently lost history, because all disks that
+    stored it were destroyed."""
     outcomes: Counter[str] = field(default_factory=Counter)
     fired: Counter[str] = field(default_factory=Counter)
     profiles: Counter[str] = field(default_factory=Counter)
@@ -53,12 +56,22 @@ class Report:
 
     @property
     def silent(self) -> list[str]:
-        """Returns the fault kinds that never fired, provided that the run was long enough for all kinds to be expected."""
+        """Returns the fault kinds that never fired, provided that the run was long enough for all
+        kinds to be expected."""
         if self.profiles["regions"]:
-            expected = sorted(OF_REGIONS | {Fault.WALL.value, Fault.DRIFT.value, Fault.CUT.value, Occasion.HANDED_OVER.value})
+            expected = sorted(
+                OF_REGIONS
+                | {Fault.WALL.value, Fault.DRIFT.value, Fault.CUT.value, Occasion.HANDED_OVER.value}
+            )
         else:
-            expected = [kind for kind in COUNTED if kind not in OF_REGIONS and (self.profiles["files"] or kind not in OF_FILES)]
-        return [kind for kind in expected if not self.fired[kind]] if self.schedules >= ENOUGH else []
+            expected = [
+                kind
+                for kind in COUNTED
+                if kind not in OF_REGIONS and (self.profiles["files"] or kind not in OF_FILES)
+            ]
+        return (
+            [kind for kind in expected if not self.fired[kind]] if self.schedules >= ENOUGH else []
+        )
 
     @property
     def ok(self) -> bool:
@@ -75,7 +88,10 @@ class Report:
             "profiles": dict(sorted(self.profiles.items())),
             "faults_fired": {kind: self.fired[kind] for kind in COUNTED},
             "never_fired": self.silent,
-            "failures": [{"seed": seed, "broken": text, "replay": replay_command(seed)} for seed, text in self.failures],
+            "failures": [
+                {"seed": seed, "broken": text, "replay": replay_command(seed)}
+                for seed, text in self.failures
+            ],
             "ok": self.ok,
         }
 
@@ -85,7 +101,8 @@ def replay_command(seed: int) -> str:
 
 
 def run_block(seeds: Iterable[int]) -> Report:
-    """Runs one block of seeds in a worker. Garbage is collected between schedules, not during them."""
+    """Runs one block of seeds in a worker.
+    Garbage is collected between schedules, not during them."""
     report = Report()
     gc.disable()
     try:
@@ -111,7 +128,8 @@ def run_block(seeds: Iterable[int]) -> Report:
 
 
 def _lost_history(sim: Simulator) -> bool:
-    """Whether a current voter has lost history. Replaced voters are ignored, because gaps in their copies are harmless."""
+    """Whether a current voter has lost history.
+    Replaced voters are ignored, because gaps in their copies are harmless."""
     return any(sim.nodes[name].disk.skipped for name in sim.invariants.reference.voters.nodes)
 
 
@@ -123,10 +141,14 @@ def run(
     seconds_max: float | None = None,
     progress: Callable[[Report], None] | None = None,
 ) -> Report:
-    """Runs ``schedules`` seeds, starting at ``first``, but stops after ``seconds_max``. Calls ``progress`` after each block."""
+    """Runs ``schedules`` seeds, starting at ``first``, but stops after ``seconds_max``.
+    Calls ``progress`` after each block."""
     began = time.monotonic()
     total = Report()
-    blocks = [range(at, min(at + BLOCK, first + schedules)) for at in range(first, first + schedules, BLOCK)]
+    blocks = [
+        range(at, min(at + BLOCK, first + schedules))
+        for at in range(first, first + schedules, BLOCK)
+    ]
     with multiprocessing.get_context("spawn").Pool(workers) as pool:
         for report in pool.imap_unordered(run_block, blocks):
             total.add(report)

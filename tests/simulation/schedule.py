@@ -1,10 +1,12 @@
-"""One random schedule: a cluster, some seconds of seeded faults, then a phase without faults, and the checks at its end.
+"""One random schedule: a cluster, some seconds of seeded faults, then a phase without faults, and
+the checks at its end.
 
-All randomness comes from the seed, so a seed determines the schedule in any process and with any PYTHONHASHSEED.
-The state machines are the real ones. Disks, clocks and the network are simulated by ``tests/simulation/scenarios`` and
-``random_conditions.py``. The invariants (``scenarios/invariants.py``) are checked at every step. The calm phase injects no new
-faults, but delayed messages still arrive and a minority may stay dead. In that phase everything must settle, all voters must
-converge, and every node must be able to write and read.
+All randomness comes from the seed, so a seed determines the schedule in any process and with any
+PYTHONHASHSEED. The state machines are the real ones. Disks, clocks and the network are simulated by
+``tests/simulation/scenarios`` and ``random_conditions.py``. The invariants
+(``scenarios/invariants.py``) are checked at every step. The calm phase injects no new faults, but
+delayed messages still arrive and a minority may stay dead. In that phase everything must settle,
+all voters must converge, and every node must be able to write and read.
 """
 
 from collections import Counter
@@ -38,7 +40,8 @@ CALM_S = 20.0
 """Everything must settle within this time after the faults end."""
 
 LIMIT_S = 6.0
-"""How long a request may wait in all. Only the schedules with slow disks use the real limit, which is far longer."""
+"""How long a request may wait in all.
+Only the schedules with slow disks use the real limit, which is far longer."""
 
 HANDOVER_SEEDS = 10**9
 """Seeds from this value upward select only fault profiles that include handovers."""
@@ -50,12 +53,19 @@ Log = Callable[[float, NodeId, str], None]
 
 
 class Schedule:
-    """``run`` returns how often clients got each outcome, or raises ``Broken`` with the seed in the message."""
+    """``run`` returns how often clients got each outcome, or raises ``Broken`` with the seed in the
+    message."""
 
     def __init__(
-        self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES, *, delegations: bool = True
+        self,
+        seed: int,
+        on_log: Log | None = None,
+        profiles: tuple[Profile, ...] = PROFILES,
+        *,
+        delegations: bool = True,
     ) -> None:
-        """If ``delegations`` is false, the schedule simulates a cluster below level 3, which makes no early claims either."""
+        """If ``delegations`` is false, the schedule simulates a cluster below level 3, which makes
+        no early claims either."""
         self.seed = seed
         self._announces = delegations
         self._rng = rng = Random(seed)
@@ -65,7 +75,9 @@ class Schedule:
             profiles = tuple(profile for profile in PROFILES if profile.handovers)
         elif delegations and profiles is PROFILES and seed % 10 == 7:
             profiles = (SLOW,)
-        self.profile = profile = rng.choices(profiles, tuple(profile.weight or len(profiles) == 1 for profile in profiles))[0]
+        self.profile = profile = rng.choices(
+            profiles, tuple(profile.weight or len(profiles) == 1 for profile in profiles)
+        )[0]
         self.conditions = RandomConditions(rng, profile)
         size = rng.choice(profile.sizes)
         quorum = "all" if rng.random() < 0.08 else "majority"
@@ -73,7 +85,8 @@ class Schedule:
         first = VoterSet.of(NodeId(f"node-{n}") for n in range(1, (voters or size) + 1))
         history = [creation(first)] if rng.random() < 0.9 else []
         losses = rng.choice(profile.amnesia)
-        timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # turn_s=0 makes nodes preempt each other more often (C7)
+        # turn_s=0 makes nodes preempt each other more often (C7).
+        timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()
         timing = timing if profile.slow_s else replace(timing, limit_s=LIMIT_S)
         self.sim = self.conditions.sim = Simulator(
             size,
@@ -94,10 +107,12 @@ class Schedule:
         self._spare = len(first.nodes) - first.majority
         self._submitted: dict[TxnId, tuple[NodeId, int, float]] = {}
         self._strained: set[NodeId] = set()
-        """Nodes whose clients may have to wait longer, because the node is paused or its clock is wrong."""
+        """Nodes whose clients may have to wait longer, because the node is paused or its clock is
+        wrong."""
         self._slept: set[NodeId] = set()
         self._stepped: set[NodeId] = set()
-        """``_slept`` lists the nodes whose boot clock stood still. ``_stepped`` lists the nodes whose wall clock jumped."""
+        """``_slept`` lists the nodes whose boot clock stood still.
+        ``_stepped`` lists the nodes whose wall clock jumped."""
         self.served = 0
         faults: dict[Fault, Callable[[NodeId], object]] = {
             Fault.HANDOVER_PUSH: self._push,
@@ -116,7 +131,10 @@ class Schedule:
         try:
             return self._run()
         except Exception as error:
-            text = f"seed={self.seed} ({self.profile.name}) at {self.sim.now:.3f}: {type(error).__name__}: {error}"
+            text = (
+                f"seed={self.seed} ({self.profile.name}) at {self.sim.now:.3f}: "
+                f"{type(error).__name__}: {error}"
+            )
             raise Broken(text) from error
 
     @property
@@ -125,17 +143,21 @@ class Schedule:
 
     def _run(self) -> Counter[str]:
         self._plan()
-        if self.profile.slow_s and self.seed % 2:  # a recent heartbeat was slow, so this node waits longer for its rivals
+        # A recent heartbeat was slow, so this node waits longer for its rivals.
+        if self.profile.slow_s and self.seed % 2:
             name = self._crowd_rng.choice(self._names)
             self._strained.add(name)
             self.sim.nodes[name].feed(Delayed(self._crowd_rng.choice((0.3, 1.0, 2.0))))
         self.sim.run(self.profile.faults_s)
         rng = self._rng
         sim = self.sim
-        lost = any(self._in_amnesia(name) for name in self._names)  # while a node has lost data, no other node may fail
+        # While a node has lost data, no other node may fail.
+        lost = any(self._in_amnesia(name) for name in self._names)
         dead = []
         if sim.quorum == "majority" and rng.random() < 0.3 and not lost:
-            dead = self._moves.may_stay_dead() if sim.placed else rng.sample(self._names, self._spare)
+            dead = (
+                self._moves.may_stay_dead() if sim.placed else rng.sample(self._names, self._spare)
+            )
         if dead:
             self._end_faults(dead)
         self._end_faults([])
@@ -143,7 +165,11 @@ class Schedule:
         self._check_answers()
         for name in sim.invariants.reference.voters.nodes:
             sim.invariants.kept(name, sim.nodes[name].disk)
-        return Counter(outcome.kind.value for outcomes in sim.invariants.outcomes.values() for outcome in outcomes)
+        return Counter(
+            outcome.kind.value
+            for outcomes in sim.invariants.outcomes.values()
+            for outcome in outcomes
+        )
 
     # ------------------------------------------------------------ the plan
 
@@ -178,7 +204,10 @@ class Schedule:
             for _ in range(rng.choice(counts)):
                 self._at(rng.choice(kinds))
         if self.sim.placed:
-            for counts, move in ((profile.handovers, self._moves.hand_over), (profile.labels, self._moves.label)):
+            for counts, move in (
+                (profile.handovers, self._moves.hand_over),
+                (profile.labels, self._moves.label),
+            ):
                 for _ in range(rng.choice(counts)):
                     self._at(move)
         for _ in range(profile.bounded):
@@ -193,7 +222,9 @@ class Schedule:
         if trouble:
             conditions.brokered = True
             for _ in range(trouble):
-                self._at(rng.choice((self._restart_broker, self._purge, self._stall, self._redeliver)))
+                self._at(
+                    rng.choice((self._restart_broker, self._purge, self._stall, self._redeliver))
+                )
         intrusions = rng.choice(profile.intruders)
         if intrusions:
             conditions.recording = self.sim.forgers = True
@@ -212,10 +243,14 @@ class Schedule:
             self._at(self._stall_disks)
 
     def _stall_disks(self) -> None:
-        self.conditions.stalled_until |= dict.fromkeys(self._some(), self.sim.now + self._rng.uniform(1.0, 8.0))
+        self.conditions.stalled_until |= dict.fromkeys(
+            self._some(), self.sim.now + self._rng.uniform(1.0, 8.0)
+        )
 
     def _some(self) -> list[NodeId]:
-        return self._rng.sample(self._names, self._rng.choice((1, len(self._names) - 1, len(self._names))))
+        return self._rng.sample(
+            self._names, self._rng.choice((1, len(self._names) - 1, len(self._names)))
+        )
 
     def _plan_announcements(self) -> None:
         """Plans requests for refs, of which only some are followed by a push (C13)."""
@@ -274,7 +309,9 @@ class Schedule:
     def _any(self) -> NodeId:
         """Picks a random node, usually a voter."""
         voting = self.sim.placed and self._rng.random() < 0.8
-        return self._rng.choice(self.sim.invariants.reference.voters.nodes if voting else self._names)
+        return self._rng.choice(
+            self.sim.invariants.reference.voters.nodes if voting else self._names
+        )
 
     def _begin(self, node: Node) -> TxnId:
         txn = TxnId(f"t{len(self._submitted) + 1}")
@@ -284,7 +321,9 @@ class Schedule:
     def _crash(self, name: NodeId | None = None) -> None:
         name = name or self._any()
         if self.sim.nodes[name].up:
-            self.conditions.kill(self.sim, name, self._rng.choice((Fault.CRASH, Fault.POWER_CUT, Fault.TORN)))
+            self.conditions.kill(
+                self.sim, name, self._rng.choice((Fault.CRASH, Fault.POWER_CUT, Fault.TORN))
+            )
 
     def _aim(self) -> None:
         self.conditions.aim(self._any())
@@ -298,10 +337,13 @@ class Schedule:
 
     def _in_amnesia(self, name: NodeId) -> bool:
         disk = self.sim.nodes[name].disk
-        return disk.member_record.state is not MemberState.MEMBER or disk.set_back or disk.unrestored
+        return (
+            disk.member_record.state is not MemberState.MEMBER or disk.set_back or disk.unrestored
+        )
 
     def _lose_disk(self, name: NodeId | None = None) -> bool:
-        """Destroys, rolls back or damages a disk, unless more nodes would then be faulty than the guarantees allow."""
+        """Destroys, rolls back or damages a disk, unless more nodes would then be faulty than the
+        guarantees allow."""
         sim = self.sim
         rng = self._rng
         conditions = self.conditions
@@ -311,7 +353,11 @@ class Schedule:
         if others >= self._spare or self._in_amnesia(name):
             return False
         node = sim.nodes[name]
-        fault = Fault.SNAPSHOT if name in self._snapshots else rng.choice((Fault.WIPE, Fault.WIPE, Fault.FLIP))
+        fault = (
+            Fault.SNAPSHOT
+            if name in self._snapshots
+            else rng.choice((Fault.WIPE, Fault.WIPE, Fault.FLIP))
+        )
         if fault is Fault.SNAPSHOT and self._snapshots[name].epoch == node.disk.epoch:
             return False  # restoring this snapshot would lose no data
         if node.up:
@@ -330,11 +376,15 @@ class Schedule:
                 # The damaged rows are dropped and fetched again. The journal keeps its identity.
                 disk.epoch = node.disk.epoch
                 disk.enrolled = node.disk.enrolled
-                disk.member_record = replace(node.disk.member_record, state=MemberState.REJOINING, reason="a row is damaged")
+                disk.member_record = replace(
+                    node.disk.member_record, state=MemberState.REJOINING, reason="a row is damaged"
+                )
             node.disk = disk
         conditions.fired[fault] += 1
         sim.log(name, f"died: {fault.value}")
-        sim.after(rng.choice((0.02, 0.5, 2.0)) * rng.random(), conditions.restart, sim, name, node.epoch)
+        sim.after(
+            rng.choice((0.02, 0.5, 2.0)) * rng.random(), conditions.restart, sim, name, node.epoch
+        )
         return True
 
     def _fill(self, name: NodeId | None = None) -> None:
@@ -348,7 +398,8 @@ class Schedule:
         self.sim.after(self._rng.uniform(0.2, 2.0), self._restart_failed, name)
 
     def _restart_failed(self, name: NodeId) -> None:
-        """Restarts the process, as a supervisor would. The write whose fsync failed may or may not be on the disk."""
+        """Restarts the process, as a supervisor would.
+        The write whose fsync failed may or may not be on the disk."""
         node = self.sim.nodes[name]
         if node.up and node.disk.failed and not self.conditions.calm:
             node.crash(self._rng.randint(0, len(node.disk.tail)))
@@ -367,7 +418,9 @@ class Schedule:
     def _pause(self) -> None:
         node = self.sim.nodes[self._any()]
         if node.up:
-            node.paused_until = self.sim.now + self._rng.choice((0.1, 1.0, 4.0)) * self._rng.random()
+            node.paused_until = (
+                self.sim.now + self._rng.choice((0.1, 1.0, 4.0)) * self._rng.random()
+            )
             self._strained.add(node.name)
             self.sim.refusals.silent(node.name, lasts_s=node.paused_until - self.sim.now)
             self.conditions.fired[Fault.PAUSE] += 1
@@ -396,7 +449,8 @@ class Schedule:
 
     def _wall(self, name: NodeId | None = None) -> None:
         node = self.sim.nodes[name or self._any()]
-        if node.name in self._slept:  # a bounded read needs a correct boot clock or a correct wall clock (B2)
+        # A bounded read needs a correct boot clock or a correct wall clock (B2).
+        if node.name in self._slept:
             return
         self._stepped.add(node.name)
         node.wall_skew_s = self._rng.uniform(-1e6, 1e6)
@@ -483,14 +537,18 @@ class Schedule:
             old = known.oid if known and rng.random() < 0.9 else ZERO_OID
             made = type(made)(made.ref, old, made.new)
             # Some pushes resend the branch's pack, even after a repack has replaced that pack.
-            node.submit(txn, ChangeKind.UPDATE, (made,), rng.choice(((), (), (pack(txn),), (pack(branch),))))
+            node.submit(
+                txn, ChangeKind.UPDATE, (made,), rng.choice(((), (), (pack(txn),), (pack(branch),)))
+            )
 
     def _join(self) -> None:
         node = self.sim.nodes[self._any()]
         rng = self._rng
         if node.awake and (listed := sorted(node.register.packs)):
             txn = self._begin(node)
-            node.join(txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed))))))
+            node.join(
+                txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed)))))
+            )
 
     def _sweep(self) -> None:
         self.sim.after(self._rng.choice((0.005, 0.1)) * self._rng.random(), self._revive)
@@ -503,8 +561,12 @@ class Schedule:
         node = self.sim.nodes[self._any()]
         reference = self.sim.invariants.reference
         if node.awake:
-            unreached = reference.objects(node.register.packs) - reference.reached(node.register.refs)
-            words = [word for word in ("main", "topic", *self._submitted) if pack(word).name in unreached]
+            unreached = reference.objects(node.register.packs) - reference.reached(
+                node.register.refs
+            )
+            words = [
+                word for word in ("main", "topic", *self._submitted) if pack(word).name in unreached
+            ]
             if words:
                 txn = self._begin(node)
                 self.sim.occasions[Occasion.REVIVED] += 1
@@ -525,7 +587,12 @@ class Schedule:
         self._submitted[txn] = (node.name, node.epoch, self.sim.now)
         if draw < 0.2:
             held = node.register.locks.get("a")
-            node.submit(txn, ChangeKind.LOCK, (), lfs=LfsUpdate(unlocks=held, locks=None if held else Lock(txn, "a", "al", 0)))
+            node.submit(
+                txn,
+                ChangeKind.LOCK,
+                (),
+                lfs=LfsUpdate(unlocks=held, locks=None if held else Lock(txn, "a", "al", 0)),
+            )
         elif draw < 0.6 and node.unneeded():
             node.drop(txn)
         elif file(word).sha256 in node.register.files:
@@ -537,7 +604,10 @@ class Schedule:
         name = name or self._any()
         self._push(name)
         pairs = [(name, other) for other in self._names if other != name]
-        self.sim.after(self._rng.choice((0.005, 0.05)) * self._rng.random(), lambda: self._sever(pairs, both=True))
+        self.sim.after(
+            self._rng.choice((0.005, 0.05)) * self._rng.random(),
+            lambda: self._sever(pairs, both=True),
+        )
 
     def _read(self, name: NodeId | None = None) -> None:
         node = self.sim.nodes[name or self._any()]
@@ -580,21 +650,34 @@ class Schedule:
         self._learn_of_others(self._any())
 
     def _learn_of_others(self, name: NodeId) -> None:
-        """Simulates anti-entropy. The node learns a peer's latest version, and fetches the history that it lacks."""
+        """Simulates anti-entropy.
+        The node learns a peer's latest version, and fetches the history that it lacks."""
         node = self.sim.nodes[name]
         other = self.sim.nodes[self._any()]
-        if self.sim.placed and self.conditions.calm:  # with many nodes, picking peers at random would take too long
-            other = max(self.sim.nodes.values(), key=lambda each: each.open * len(each.disk.history))
-        if node.open and other.open and other is not node and name in other.disk.register.voters.nodes:
+        # With many nodes, picking peers at random would take too long.
+        if self.sim.placed and self.conditions.calm:
+            other = max(
+                self.sim.nodes.values(), key=lambda each: each.open * len(each.disk.history)
+            )
+        if (
+            node.open
+            and other.open
+            and other is not node
+            and name in other.disk.register.voters.nodes
+        ):
             position = other.disk.register.position
             node.catch_up(position.version, (other.name,), position)
 
     def _find_voters(self, node: Node) -> None:
-        """Simulates the rebalancer. If a voter cannot reach a majority, it queries the nodes that should store the repository.
-        In the simulation, those nodes are always the current voters."""
+        """Simulates the rebalancer. If a voter cannot reach a majority, it queries the nodes that
+        should store the repository. In the simulation, those nodes are always the current
+        voters."""
         nodes = self.sim.nodes
         known = node.register.voters.nodes if node.open else ()
-        if node.name in known and sum(nodes[name].up for name in known) < node.register.voters.majority:
+        if (
+            node.name in known
+            and sum(nodes[name].up for name in known) < node.register.voters.majority
+        ):
             for other in (nodes[name] for name in self.sim.invariants.reference.voters.nodes):
                 if other.open and (later := moved(node.register.voters, other.status())):
                     node.catch_up(later.committed.version, later.voters.nodes, later.committed)
@@ -602,7 +685,8 @@ class Schedule:
     # ------------------------------------------------------------ the end
 
     def _end_faults(self, dead: list[NodeId]) -> None:
-        """Ends all faults, but keeps the ``dead`` nodes down. The other nodes must finish all pending work and keep serving."""
+        """Ends all faults, but keeps the ``dead`` nodes down.
+        The other nodes must finish all pending work and keep serving."""
         sim = self.sim
         conditions = self.conditions
         conditions.calm = True
@@ -628,34 +712,52 @@ class Schedule:
                     self._find_voters(sim.nodes[name])
             reason = self._unsettled(live)
             if reason is None and sim.now < conditions.late_until:
-                sim.run(conditions.late_until + 0.01)  # late messages arrive, and may start new work
+                # Late messages arrive, and may start new work.
+                sim.run(conditions.late_until + 0.01)
                 reason = self._unsettled(live)
         if reason is not None:
-            raise Broken(f"after {sim.now - began:.1f} s without faults, with {dead or 'nobody'} dead, {reason}")
+            raise Broken(
+                f"after {sim.now - began:.1f} s without faults, with {dead or 'nobody'} dead, "
+                f"{reason}"
+            )
         live = [name for name in live if name in sim.invariants.reference.voters.nodes]
         draw = self._rng.random()
         if not dead or draw < 0.3:
             self._check_alive(live if draw < 0.05 else [self._rng.choice(live)])
 
     def _unsettled(self, live: list[NodeId]) -> str | None:
-        """Describes what has not settled. Returns ``None`` if the voters agree, all nodes are idle, and nothing is in doubt."""
+        """Describes what has not settled.
+        Returns ``None`` if the voters agree, all nodes are idle, and nothing is in doubt."""
         voters = self.sim.invariants.reference.voters
-        nodes = sorted((self.sim.nodes[name] for name in live), key=lambda node: node.name not in voters.nodes)
+        nodes = sorted(
+            (self.sim.nodes[name] for name in live), key=lambda node: node.name not in voters.nodes
+        )
         first = nodes[0].disk.register
         for node in nodes:
             disk = node.disk
             if node.paused_until > self.sim.now:
-                return f"{node.name} stands still"  # ending a pause early would reorder the node's waiting events
+                # Ending a pause early would reorder the node's waiting events.
+                return f"{node.name} stands still"
             if not node.open:
                 return f"{node.name} is not back: {disk.member_record}, {node.membership.machine!r}"
             if node.name not in voters.nodes:
                 if node.coordinator.busy or disk.record.in_doubt is not None:
-                    return f"{node.name} does not learn that it was replaced: {node.coordinator!r}, {node.voter!r}"
+                    return (
+                        f"{node.name} does not learn that it was replaced: {node.coordinator!r}, "
+                        f"{node.voter!r}"
+                    )
                 continue
             if node.register.voters != voters:
                 return f"{node.name} does not learn of the last handover"
-            if disk.tail or disk.record.in_doubt is not None or disk.register.position != first.position:
-                return f"not all are settled: {[(n.disk.record, n.coordinator, n.voter) for n in nodes]}"
+            if (
+                disk.tail
+                or disk.record.in_doubt is not None
+                or disk.register.position != first.position
+            ):
+                return (
+                    "not all are settled: "
+                    f"{[(n.disk.record, n.coordinator, n.voter) for n in nodes]}"
+                )
             if disk.register.refs != first.refs or node.register != disk.register:
                 return f"{node.name} has other refs than {nodes[0].name}"
             if disk.skipped and self.sim.invariants.anybody_has(disk.skipped, live):
@@ -674,17 +776,30 @@ class Schedule:
         timing = self.sim.timing
         for txn, at in self.sim.invariants.answered_at.items():
             name, _, submitted_at = self._submitted[txn]
-            active_at = sorted(when for when in self.sim.nodes[name].active_at if submitted_at < when < at)
-            longest_s = max(later - earlier for earlier, later in pairwise((submitted_at, *active_at, at)))
+            active_at = sorted(
+                when for when in self.sim.nodes[name].active_at if submitted_at < when < at
+            )
+            longest_s = max(
+                later - earlier for earlier, later in pairwise((submitted_at, *active_at, at))
+            )
             if name not in self._strained and longest_s > timing.prepare_s + timing.abort_s + 0.2:
-                raise Broken(f"{txn} waited {longest_s:.3f} s for its first answer, and nothing happened meanwhile")
-            if name not in self._strained and at - submitted_at > timing.limit_s + timing.abort_s + 0.2:
+                raise Broken(
+                    f"{txn} waited {longest_s:.3f} s for its first answer, "
+                    "and nothing happened meanwhile"
+                )
+            if (
+                name not in self._strained
+                and at - submitted_at > timing.limit_s + timing.abort_s + 0.2
+            ):
                 raise Broken(f"{txn} waited {at - submitted_at:.3f} s for its first answer")
             if self.sim.keepalives and txn not in self.sim.invariants.skipped:
-                self.sim.refusals.check(txn, name, submitted_at, at, self.sim.invariants.outcomes[txn][0])
+                self.sim.refusals.check(
+                    txn, name, submitted_at, at, self.sim.invariants.outcomes[txn][0]
+                )
 
     def _finish_writes(self) -> None:
-        """Waits for the journal writes in progress. A slow write may outlast the faults, and later ones wait for it (J1)."""
+        """Waits for the journal writes in progress.
+        A slow write may outlast the faults, and later ones wait for it (J1)."""
         sim = self.sim
         give_up_at = sim.now + CALM_S
         while any(node.up and node.writing for node in sim.nodes.values()) and sim.now < give_up_at:
@@ -702,11 +817,22 @@ class Schedule:
             self._submitted[txn] = (name, node.epoch, sim.now)
             exists = node.register.exists
             made = (update(txn, "-", txn),) if exists else ()
-            node.submit(txn, ChangeKind.UPDATE if exists else ChangeKind.CREATE, made, (pack(txn),) if exists else ())
+            node.submit(
+                txn,
+                ChangeKind.UPDATE if exists else ChangeKind.CREATE,
+                made,
+                (pack(txn),) if exists else (),
+            )
             sim.run(sim.now + 1.0)
             outcomes = sim.invariants.outcomes.get(txn, [])
-            if outcomes and outcomes[-1].kind is OutcomeKind.ABORTED and name not in sim.invariants.reference.voters.nodes:
-                continue  # while claiming a round, this node learned from a restarted peer that it is no longer a voter (P15)
+            if (
+                outcomes
+                and outcomes[-1].kind is OutcomeKind.ABORTED
+                and name not in sim.invariants.reference.voters.nodes
+            ):
+                # While claiming a round, this node learned from a restarted peer that it is no
+                # longer a voter (P15).
+                continue
             if not outcomes or outcomes[-1].kind is not OutcomeKind.COMMITTED:
                 raise Broken(f"without faults, {txn} of {name} has the outcomes {outcomes}")
             if self._rng.random() < 0.7:

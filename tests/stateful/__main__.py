@@ -1,5 +1,5 @@
-"""``python -m tests.stateful [--only SUBJECT] [--seed N] [--scenarios N | --minutes N | --quick] [--shrink]
-[--without FIX...]``, or ``--replay STEP...``"""
+"""``python -m tests.stateful [--only SUBJECT] [--seed N] [--scenarios N | --minutes N | --quick]
+[--shrink] [--without FIX...]``, or ``--replay STEP...``"""
 
 import argparse
 import gc
@@ -49,21 +49,52 @@ class Report:
 
 
 def main():
-    parser = argparse.ArgumentParser(prog=PROGRAM, description="Runs the property test of stored data and of rights.")
-    parser.add_argument("--only", choices=SUBJECTS, help="Test one subject. By default, they share the time.")
-    parser.add_argument(
-        "--seed", type=int, help="Default: 0. With --without, the default is to repeat the rule that detects the bug."
+    parser = argparse.ArgumentParser(
+        prog=PROGRAM, description="Runs the property test of stored data and of rights."
     )
-    parser.add_argument("--scenarios", type=int, help="Run at least this many scenarios of each subject.")
+    parser.add_argument(
+        "--only", choices=SUBJECTS, help="Test one subject. By default, they share the time."
+    )
+    parser.add_argument(
+        "--seed",
+        type=int,
+        help="Default: 0. With --without, the default is to repeat the rule that detects the bug.",
+    )
+    parser.add_argument(
+        "--scenarios", type=int, help="Run at least this many scenarios of each subject."
+    )
     parser.add_argument("--minutes", type=float, default=0, help="Run for at least this long.")
-    parser.add_argument("--quick", action="store_true", help="Try every rule once. Some may have nothing to work on.")
-    parser.add_argument("--shrink", action="store_true", help="Shorten a failing sequence. This takes up to five minutes.")
-    parser.add_argument("--replay", nargs="+", type=_step, metavar="STEP", help="Take these steps, and print every request.")
     parser.add_argument(
-        "--skip", nargs="+", default=(), choices=SUBJECT_OF, metavar="RULE", help="Skip these steps, to look past a finding."
+        "--quick",
+        action="store_true",
+        help="Try every rule once. Some may have nothing to work on.",
     )
     parser.add_argument(
-        "--without", nargs="+", choices=FIXES, metavar="FIX", help="Remove each fix in turn, and succeed if a step then fails."
+        "--shrink",
+        action="store_true",
+        help="Shorten a failing sequence. This takes up to five minutes.",
+    )
+    parser.add_argument(
+        "--replay",
+        nargs="+",
+        type=_step,
+        metavar="STEP",
+        help="Take these steps, and print every request.",
+    )
+    parser.add_argument(
+        "--skip",
+        nargs="+",
+        default=(),
+        choices=SUBJECT_OF,
+        metavar="RULE",
+        help="Skip these steps, to look past a finding.",
+    )
+    parser.add_argument(
+        "--without",
+        nargs="+",
+        choices=FIXES,
+        metavar="FIX",
+        help="Remove each fix in turn, and succeed if a step then fails.",
     )
     options = parser.parse_args()
     if options.replay:
@@ -72,7 +103,10 @@ def main():
         return max(_find_failure(FIXES[name], options) for name in options.without)
     options.seed = options.seed or 0
     subjects = {name: each for name, each in SUBJECTS.items() if options.only in (None, name)}
-    return _test({name: Report(each, options.skip, options.quick) for name, each in subjects.items()}, options)
+    return _test(
+        {name: Report(each, options.skip, options.quick) for name, each in subjects.items()},
+        options,
+    )
 
 
 def _test(reports, options):
@@ -85,8 +119,16 @@ def _test(reports, options):
         return 1
     for subject, report in reports.items():
         _print(f"{subject}: {report.scenarios} scenarios in {report.spent_s:.0f} s")
-        _print(*(f"{report.counts[name]:7,} {name}" for name in sorted({*report.counts, *report.missing})))
-    _print(f"seed {options.seed}: no finding in {time.perf_counter() - began_at:.0f} s ({sum(os.times()[:4]):.0f} s of CPU)")
+        _print(
+            *(
+                f"{report.counts[name]:7,} {name}"
+                for name in sorted({*report.counts, *report.missing})
+            )
+        )
+    _print(
+        f"seed {options.seed}: no finding in {time.perf_counter() - began_at:.0f} s "
+        f"({sum(os.times()[:4]):.0f} s of CPU)"
+    )
     missing = [name for report in reports.values() if not report.quick for name in report.missing]
     if missing:
         _print(f"FAILED, because these never took effect: {', '.join(missing)}")
@@ -94,13 +136,16 @@ def _test(reports, options):
 
 
 def _turns(reports, options):
-    """Yields the report of the subject that is to run its next scenario, until the run is complete."""
+    """Yields the report of the subject that is to run its next scenario, until the run is
+    complete."""
     ends_at = time.perf_counter() + options.minutes * 60
 
     def is_due(report):
         if report.quick:
             return not report.scenarios
-        enough = (options.scenarios or report.subject.scenarios_min) + (EXTRA_SCENARIOS_MAX if report.missing else 0)
+        enough = (options.scenarios or report.subject.scenarios_min) + (
+            EXTRA_SCENARIOS_MAX if report.missing else 0
+        )
         return report.scenarios < enough or time.perf_counter() < ends_at
 
     while due := list(filter(is_due, reports)):
@@ -135,7 +180,9 @@ def _find_failure(fix, options):
                 _explore(report, options)
     except Violation as violation:
         replay(report.steps, Report(report.subject))
-        _print(f"without {fix.name}, step {len(report.steps)} ({report.steps[-1]}) fails: {violation}")
+        _print(
+            f"without {fix.name}, step {len(report.steps)} ({report.steps[-1]}) fails: {violation}"
+        )
         return False
     _print(f"without {fix.name}, no step fails")
     return True
@@ -149,7 +196,9 @@ def _print_failure(report, error, trace):
 def _step(text):
     rule, _, seed = text.partition(":")
     if rule not in SUBJECT_OF or not seed.isdecimal():
-        raise argparse.ArgumentTypeError(f"{text} is not RULE:SEED; the rules are {', '.join(sorted(SUBJECT_OF))}")
+        raise argparse.ArgumentTypeError(
+            f"{text} is not RULE:SEED; the rules are {', '.join(sorted(SUBJECT_OF))}"
+        )
     return Step(rule, int(seed))
 
 

@@ -1,4 +1,5 @@
-"""A cluster of three nodes, as its users and its operator reach it: by HTTP, by commands, and by its folder and its clocks."""
+"""A cluster of three nodes, as its users and its operator reach it: by HTTP, by commands, and by
+its folder and its clocks."""
 
 import errno
 import json
@@ -50,7 +51,8 @@ def new_cluster():
         tempfile.TemporaryDirectory(prefix="stateful-", dir=IN_MEMORY) as folder,
         shortcuts(SETTINGS),
         small_limits(),
-        patch.object(KeyMemory, "check", lambda *_: None),  # this cache would outlive the cluster, and seeded keys recur
+        # This cache would outlive the cluster, and seeded keys recur.
+        patch.object(KeyMemory, "check", lambda *_: None),
         DiskSimulation(Home(Path(folder) / "cluster")).running() as simulation,
     ):
         yield Cluster(simulation)
@@ -72,7 +74,9 @@ class Cluster(Deployment):
         """Starts a new cluster. The clients' token never expires, because years may pass."""
         self.must("up", "--broker", "direct", "--admin", "ada")
         self._nodes = {node.id: node for node in self.nodes}
-        self.token = self.must("token", "create", "test", "--user", "ada", "--may", "all", "--days", 0, "--json").json["token"]
+        self.token = self.must(
+            "token", "create", "test", "--user", "ada", "--may", "all", "--days", 0, "--json"
+        ).json["token"]
 
     def found_again(self):
         """Erases all nodes, and starts an empty cluster in their place."""
@@ -82,8 +86,13 @@ class Cluster(Deployment):
         self.found()
 
     def call(self, node, method, path, body=None, headers=None):
-        """Sends a request with the token of a cluster admin. A body other than bytes is sent as JSON."""
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json", **(headers or {})}
+        """Sends a request with the token of a cluster admin.
+        A body other than bytes is sent as JSON."""
+        headers = {
+            "Authorization": f"Bearer {self.token}",
+            "Content-Type": "application/json",
+            **(headers or {}),
+        }
         sent = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         status, _, received = self.request(self._nodes[node], method, path, sent, headers)
         answer = Answer(status, received)
@@ -102,20 +111,23 @@ class Cluster(Deployment):
         return [node for node in self.serving if node != self.skewed]
 
     def operate(self, *arguments):
-        """Runs a command. An operator's credential expires, so a majority of good clocks must be running."""
+        """Runs a command.
+        An operator's credential expires, so a majority of good clocks must be running."""
         if self.skewed:
             self.start_node()
         with patch.dict(os.environ, GITQUORUM_NODE=self.reliable[0]):
             return self.run(*arguments)
 
     def command(self, node, secret, *arguments):
-        """Runs a command against one node. With a ``secret``, it runs on a user's machine, and otherwise as the operator."""
+        """Runs a command against one node.
+        With a ``secret``, it runs on a user's machine, and otherwise as the operator."""
         with patch.dict(os.environ, GITQUORUM_NODE=self._nodes[node].url, GITQUORUM_TOKEN=secret):
             folder = self.folder / "laptop" if secret else self.home.folder
             return self.paste(shlex.join(("gitquorum", "-C", str(folder), *map(str, arguments))))
 
     def at_once(self, calls, rng):
-        """Runs functions that each run a command, and returns their results. See ``interleaving.py``."""
+        """Runs functions that each run a command, and returns their results.
+        See ``interleaving.py``."""
         return interleaved(self._simulation.loop, calls, rng)
 
     def check_logs(self):
@@ -155,7 +167,8 @@ class Cluster(Deployment):
             time.sleep(2 * SETTLE_S)
 
     def skip_time(self, seconds):
-        """Advances all clocks at once, because simulating the heartbeats of a year would take a day."""
+        """Advances all clocks at once, because simulating the heartbeats of a year would take a
+        day."""
         self.record(f"{seconds:,} s pass")
         self._simulation.loop.jump(seconds)
         time.sleep(SETTLE_S)
@@ -172,7 +185,8 @@ class Cluster(Deployment):
 
     @contextmanager
     def full_disk(self, folder, free_bytes):
-        """Lets the folder grow by only ``free_bytes``. A file that does not fit fails when it is synced."""
+        """Lets the folder grow by only ``free_bytes``.
+        A file that does not fit fails when it is synced."""
         capacity_bytes = _size_of(folder) + free_bytes
         fsync = os.fsync
 

@@ -1,4 +1,5 @@
-"""The Git objects that the test's clients push, and the requests that push and fetch them. No git process is needed."""
+"""The Git objects that the test's clients push, and the requests that push and fetch them.
+No git process is needed."""
 
 import hashlib
 import io
@@ -30,7 +31,8 @@ class _Immutable:
 
 @dataclass(frozen=True, eq=False, repr=False)
 class Commit(_Immutable):
-    """A commit with one file. ``prefix`` chooses the first digits of its ID, since storage may group commits by them."""
+    """A commit with one file.
+    ``prefix`` chooses the first digits of its ID, since storage may group commits by them."""
 
     number: int
     parent: "Commit | None"
@@ -57,7 +59,10 @@ class Commit(_Immutable):
 
     @cached_property
     def objects(self):
-        pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{self.sha256}\nsize {len(self.content)}\n"
+        pointer = (
+            f"version https://git-lfs.github.com/spec/v1\noid sha256:{self.sha256}\n"
+            f"size {len(self.content)}\n"
+        )
         blob = Blob.from_string(pointer.encode() if self.is_large else self.content)
         tree = Tree()
         tree.add(b"file", 0o100644, blob.id)
@@ -81,7 +86,9 @@ class Tag(_Immutable):
 
     @cached_property
     def objects(self):
-        text = f"object {self.commit.oid}\ntype commit\ntag {self.name}\ntagger {_PERSON}\n\nA tag\n"
+        text = (
+            f"object {self.commit.oid}\ntype commit\ntag {self.name}\ntagger {_PERSON}\n\nA tag\n"
+        )
         return (ShaFile.from_raw_string(_TAG, text.encode()),)
 
 
@@ -89,7 +96,13 @@ def push_request(ref, old, new, objects):
     """Returns the body of a push that moves ``ref``. ``None`` stands for an absent ref."""
     body = io.BytesIO()
     body.write(
-        pkt(f"{old.oid if old else ZERO_OID} {new.oid if new else ZERO_OID} {ref}\0report-status\n".encode()) + FLUSH_PKT
+        pkt(
+            (
+                f"{old.oid if old else ZERO_OID} {new.oid if new else ZERO_OID} "
+                f"{ref}\0report-status\n"
+            ).encode()
+        )
+        + FLUSH_PKT
     )
     if new:
         write_pack_objects(body.write, list(objects), SHA1)
@@ -97,16 +110,20 @@ def push_request(ref, old, new, objects):
 
 
 def fetch_request(targets):
-    """Returns the body of a fetch in protocol version 2, which may ask for a commit that no ref points to."""
+    """Returns the body of a fetch in protocol version 2, which may ask for a commit that no ref
+    points to."""
     wants = b"".join(pkt(f"want {each.oid}\n".encode()) for each in targets)
     return pkt(b"command=fetch\n") + b"0001" + wants + pkt(b"done\n") + FLUSH_PKT
 
 
 def fetched_oids(answer):
-    """Returns the IDs of the objects in the answer to a fetch. They are computed from the content."""
+    """Returns the IDs of the objects in the answer to a fetch.
+    They are computed from the content."""
     lines = Protocol(io.BytesIO(answer).read, None).read_pkt_seq()
     store = MemoryObjectStore()
-    store.add_thin_pack(io.BytesIO(b"".join(line[1:] for line in lines if line.startswith(b"\1"))).read, None)
+    store.add_thin_pack(
+        io.BytesIO(b"".join(line[1:] for line in lines if line.startswith(b"\1"))).read, None
+    )
     return set(store)
 
 

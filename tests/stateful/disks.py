@@ -1,7 +1,9 @@
-"""Extends the simulation of ``tests/longruns/accidents`` with the real journal and real git storage.
+"""Extends the simulation of ``tests/longruns/accidents`` with the real journal and real git
+storage.
 
-Simulated time must stand still while a node works. So every job for a thread or a worker process runs on the event loop, and
-the loop waits for git's processes before it advances the time. A busy machine therefore causes no timeout.
+Simulated time must stand still while a node works. So every job for a thread or a worker process
+runs on the event loop, and the loop waits for git's processes before it advances the time. A busy
+machine therefore causes no timeout.
 """
 
 import asyncio
@@ -57,10 +59,16 @@ class DiskSimulation(Simulation):
             pool.Workers: {"_run_in_process": _run_job},
             git: {"GIT_S": GIT_S},
         }
-        with patch.object(runtime, "SIMULATED_S_MAX", math.inf), super().running(), ExitStack() as stack:
+        with (
+            patch.object(runtime, "SIMULATED_S_MAX", math.inf),
+            super().running(),
+            ExitStack() as stack,
+        ):
             for owner, values in replacements.items():
                 stack.enter_context(patch.multiple(owner, **values))
-            stack.callback(lambda: self._stop([each.local_node for each in self.machines.values()], 0))
+            stack.callback(
+                lambda: self._stop([each.local_node for each in self.machines.values()], 0)
+            )
             yield self
 
     def _wall_s(self):
@@ -92,7 +100,8 @@ class DiskMachine(Machine):
         self._simulation.network.down.add(self.node)
         self.journal.fail("killed")
         for replica in stopping.replication.replicas._loaded.values():
-            replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
+            # Otherwise ``stop`` would write pending changes to the repository.
+            replica._applier._gave_up = True
         with suppress(StorageError):
             await stopping.stop()
 
@@ -107,7 +116,8 @@ class _GitLoop(SerialLoop):
         jump = self._selector.select
 
         def select(timeout):
-            if timeout == 0 or len(selector.get_map()) == 1:  # the loop's own socket is always registered
+            # The loop's own socket is always registered.
+            if timeout == 0 or len(selector.get_map()) == 1:
                 return jump(timeout)
             ready = super(type(selector), selector).select(GIT_S)
             if ready:
@@ -167,5 +177,7 @@ class _JournalWriter:
 
 
 async def _run_job(workers, job, *_):
-    with patch.object(git, "os", SimpleNamespace(**vars(git.os) | {"environ": workers._environment})):
+    with patch.object(
+        git, "os", SimpleNamespace(**vars(git.os) | {"environ": workers._environment})
+    ):
         return worker.run(job)

@@ -1,4 +1,5 @@
-"""The bug fixes that ``--without`` can remove: those of stored data, and those in ``rights/fixes.py``."""
+"""The bug fixes that ``--without`` can remove: those of stored data, and those in
+``rights/fixes.py``."""
 
 from node.maintenance.housekeeping import lfs_gc
 from node.protocol.model import default_branch

@@ -1,7 +1,9 @@
-"""Runs several synchronous commands at once on simulated time, in an order that depends only on a seed.
+"""Runs several synchronous commands at once on simulated time, in an order that depends only on a
+seed.
 
-Each command has a thread, but only one thread runs at any moment. When a command would run the nodes' event loop to wait for an
-answer, it starts a task instead, and lets the caller's thread run the loop. So the commands' requests overlap inside the nodes.
+Each command has a thread, but only one thread runs at any moment. When a command would run the
+nodes' event loop to wait for an answer, it starts a task instead, and lets the caller's thread run
+the loop. So the commands' requests overlap inside the nodes.
 """
 
 import asyncio
@@ -29,15 +31,22 @@ def interleaved(loop, calls, rng):
         return await awaitable
 
     def wait(awaitable):
-        return threading.current_thread().wait_for(loop.create_task(delayed(awaitable, rng.choice(DELAYS_S))))
+        return threading.current_thread().wait_for(
+            loop.create_task(delayed(awaitable, rng.choice(DELAYS_S)))
+        )
 
     with ExitStack() as stack:
         stack.enter_context(patch.object(loop, "run_until_complete", wait))
-        stack.enter_context(patch.object(typer.main, "get_command", typer.main.get_command))  # each command patches it
+        # Each command patches it.
+        stack.enter_context(patch.object(typer.main, "get_command", typer.main.get_command))
         for command in commands:
             command.resume()
         while waiting := [command for command in commands if command.task]:
-            run(asyncio.wait([command.task for command in waiting], return_when=asyncio.FIRST_COMPLETED))
+            run(
+                asyncio.wait(
+                    [command.task for command in waiting], return_when=asyncio.FIRST_COMPLETED
+                )
+            )
             for command in [command for command in waiting if command.task.done()]:
                 command.resume()
     return [command.result() for command in commands]
@@ -87,7 +96,12 @@ class _Command(threading.Thread):
 
 def _process():
     """Returns the global state that each command would have to itself in a real process."""
-    return sys.stdout, sys.stderr, list(rest._wallet), {key: value for key, value in os.environ.items() if "GITQUORUM" in key}
+    return (
+        sys.stdout,
+        sys.stderr,
+        list(rest._wallet),
+        {key: value for key, value in os.environ.items() if "GITQUORUM" in key},
+    )
 
 
 def _swap(state):

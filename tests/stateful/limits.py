@@ -1,4 +1,5 @@
-"""Makes the product's limits so small that a few requests reach eviction, compaction and refusals."""
+"""Makes the product's limits so small that a few requests reach eviction, compaction and
+refusals."""
 
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
@@ -7,7 +8,12 @@ HOOK_ORIGIN = "https://ci.example.org"
 """The simulation delivers events in memory."""
 ISSUER = {"name": "corp", "url": "http://127.0.0.1:1", "audience": "gitquorum"}
 """The issuer is never contacted: the nodes get its keys from ``rights/issuer.py``."""
-SETTINGS = {"issuers": (ISSUER,), "client_requests_per_s": 0, "hook_targets": (HOOK_ORIGIN,), "join_packs": 48}
+SETTINGS = {
+    "issuers": (ISSUER,),
+    "client_requests_per_s": 0,
+    "hook_targets": (HOOK_ORIGIN,),
+    "join_packs": 48,
+}
 
 STATUS_BYTES = 16 * 1024
 """The size of statuses that a repository keeps. The manual promises 100 MB."""

@@ -1,8 +1,9 @@
 """The Hypothesis state machine. Each example is a ``Scenario`` on a new cluster.
 
-Hypothesis chooses among its rules with equal weights, and disables about half of them in each example. That suits thousands of
-cheap examples, but a minute is enough for only a few of these. So the machine has one rule, whose argument is a weighted step.
-A step does not depend on earlier answers, so any part of a sequence can be replayed.
+Hypothesis chooses among its rules with equal weights, and disables about half of them in each
+example. That suits thousands of cheap examples, but a minute is enough for only a few of these. So
+the machine has one rule, whose argument is a weighted step. A step does not depend on earlier
+answers, so any part of a sequence can be replayed.
 """
 
 import importlib
@@ -29,18 +30,25 @@ for _package in (rules, rules_of_rights):
 SUBJECTS = {"data": DataScenario, "rights": RightsScenario}
 """Each subject has its own model, rules and scenarios."""
 BONUS = 15
-"""The additional weight of a rule that has not taken effect, or not reached its situation, in the earlier scenarios."""
+"""The additional weight of a rule that has not taken effect, or not reached its situation, in the
+earlier scenarios."""
 RETRIES = 2
 FIRST_NUMBER = 7_654_321_000_000
-"""Hypothesis mixes constants from the imported source into its draws. None is in this range, so edits do not change a seed."""
+"""Hypothesis mixes constants from the imported source into its draws.
+None is in this range, so edits do not change a seed."""
 
 
 def _step(weights, first, number):
-    """The smallest number stands for no step. Hypothesis always begins with an example that has only that number."""
+    """The smallest number stands for no step.
+    Hypothesis always begins with an example that has only that number."""
     if number == FIRST_NUMBER:
         return None
     rng = random.Random(number)
-    name = first.pop(rng.randrange(len(first))) if first else rng.choices(list(weights), list(weights.values()))[0]
+    name = (
+        first.pop(rng.randrange(len(first)))
+        if first
+        else rng.choices(list(weights), list(weights.values()))[0]
+    )
     return Step(name, rng.randrange(1_000_000))
 
 
@@ -54,7 +62,9 @@ class Machine(RuleBasedStateMachine):
         self._scenario = None
 
     def _steps(self):
-        return strategies.integers(FIRST_NUMBER, FIRST_NUMBER + 2**23).map(partial(_step, self._weights, self._first))
+        return strategies.integers(FIRST_NUMBER, FIRST_NUMBER + 2**23).map(
+            partial(_step, self._weights, self._first)
+        )
 
     @rule(step=strategies.runner().flatmap(_steps))
     def take(self, step):
@@ -86,12 +96,17 @@ def explore(seed, report, *, shrink=False):
     subject = report.subject
     missing = {subject.situations.get(name, name) for name in report.missing} - {None}
     begins_with_missing = subject.begins_with_missing or report.quick
-    first, overdue = (sorted(missing), ()) if begins_with_missing else ((), missing if report.steps else ())
+    first, overdue = (
+        (sorted(missing), ()) if begins_with_missing else ((), missing if report.steps else ())
+    )
     length = max(subject.length, len(first))
     if first and report.steps:  # a short scenario makes up for what is missing
         first = first * RETRIES
         length = len(first)
-    weights = {name: each.weight + BONUS * (name in overdue) for name, each in sorted(subject.rules.items())}
+    weights = {
+        name: each.weight + BONUS * (name in overdue)
+        for name, each in sorted(subject.rules.items())
+    }
     settings = hypothesis.settings(
         max_examples=2,
         stateful_step_count=length,
@@ -103,7 +118,9 @@ def explore(seed, report, *, shrink=False):
         suppress_health_check=list(hypothesis.HealthCheck),
         verbosity=hypothesis.Verbosity.quiet,
     )
-    run_state_machine_as_test(hypothesis.seed(seed)(lambda: Machine(report, weights, first)), settings=settings)
+    run_state_machine_as_test(
+        hypothesis.seed(seed)(lambda: Machine(report, weights, first)), settings=settings
+    )
 
 
 def replay(steps, report):

@@ -1,4 +1,5 @@
-"""What users were told is stored. The model changes only after an acknowledgment, and knows nothing of the storage formats."""
+"""What users were told is stored.
+The model changes only after an acknowledgment, and knows nothing of the storage formats."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -38,7 +39,8 @@ class Repository:
     number: int
     """Identifies the repository across renames. A restored copy gets a new number."""
     writes: set[int]
-    """The serial numbers of the acknowledged writes, including the creation. A copy continues another if it has all of them."""
+    """The serial numbers of the acknowledged writes, including the creation.
+    A copy continues another if it has all of them."""
     head: str = "refs/heads/main"
     refs: dict[str, Commit | Tag] = field(default_factory=dict)
     unreferenced: dict[Commit, float] = field(default_factory=dict)
@@ -65,7 +67,8 @@ class Repository:
         return {target.commit for target in self.refs.values()}
 
     def holds(self, other):
-        """Whether this repository continues ``other``, or has come to the same content in another way."""
+        """Whether this repository continues ``other``, or has come to the same content in another
+        way."""
         return other.writes <= self.writes or self._content == other._content
 
     @property
@@ -76,7 +79,10 @@ class Repository:
     @property
     def commits(self):
         """The reachable commits, oldest first."""
-        return sorted({commit for tip in self.tips for commit in tip.history}, key=lambda commit: commit.number)
+        return sorted(
+            {commit for tip in self.tips for commit in tip.history},
+            key=lambda commit: commit.number,
+        )
 
 
 @dataclass
@@ -86,7 +92,8 @@ class Trashed:
     kept_s: int
     deleted_at: float
     counted_from: float | None = None
-    """When all nodes first ran with right clocks after the deletion. The retention period starts then at the latest."""
+    """When all nodes first ran with right clocks after the deletion.
+    The retention period starts then at the latest."""
     hooks: dict[str, dict[str, Any]] = field(default_factory=dict)
     """The webhooks that resume if the repository is undeleted."""
 
@@ -103,7 +110,8 @@ class Model:
     logins: set[str] = field(default_factory=set)
     """The subjects that are linked to the admin's account."""
     unfinished: dict[str, Repository] = field(default_factory=dict)
-    """The repositories that an interrupted restore has created, with the content that they must end up with."""
+    """The repositories that an interrupted restore has created, with the content that they must end
+    up with."""
 
     @property
     def writes(self):
@@ -123,7 +131,8 @@ class Backups:
     cluster_replaced: bool = False
     """Whether the cluster was rolled back or founded again since the folder's first backup."""
     left_out: list[str] = field(default_factory=list)
-    """What a restore has listed as left out, if it ended before it could be interrupted. Its rerun need not list that again."""
+    """What a restore has listed as left out, if it ended before it could be interrupted.
+    Its rerun need not list that again."""
     restore_interrupted: bool = False
     cold_copy: Model | None = None
 

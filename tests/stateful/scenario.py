@@ -11,7 +11,14 @@ from typing import NamedTuple
 
 from tests.longruns.accidents.deployment import Violation
 from tests.stateful.model import Backups, Model
-from tests.stateful.rules import CLUSTER_CHECKS, REPOSITORY_CHECKS, RULES, SITUATIONS, Rule, writing_rules
+from tests.stateful.rules import (
+    CLUSTER_CHECKS,
+    REPOSITORY_CHECKS,
+    RULES,
+    SITUATIONS,
+    Rule,
+    writing_rules,
+)
 
 RETRY_S = 10.0
 UNAVAILABLE = (429, 503)
@@ -38,12 +45,16 @@ def require(condition, problem):
 def require_equal(shown, stored, what):
     """Compares two dictionaries, and reports only the keys that differ."""
     differing = [key for key in shown.keys() | stored.keys() if shown.get(key) != stored.get(key)]
-    said = (f"{key} is {shown.get(key)!r:.300}, but was stored as {stored.get(key)!r:.300}" for key in differing[:3])
+    said = (
+        f"{key} is {shown.get(key)!r:.300}, but was stored as {stored.get(key)!r:.300}"
+        for key in differing[:3]
+    )
     require(not differing, f"{what}: {'; '.join(said)}")
 
 
 class Scenario:
-    """What all subjects of the test have in common. A subclass sets the attributes below, and implements ``check``."""
+    """What all subjects of the test have in common.
+    A subclass sets the attributes below, and implements ``check``."""
 
     rules: Mapping[str, Rule]
     situations: Mapping[str, str | None]
@@ -53,7 +64,8 @@ class Scenario:
     scenarios_min: int
     """How many scenarios the shortest run has."""
     begins_with_missing = False
-    """Whether the first steps are the rules that the run still lacks. Otherwise those only get more weight."""
+    """Whether the first steps are the rules that the run still lacks.
+    Otherwise those only get more weight."""
 
     def __init__(self, cluster, counts):
         self.cluster = cluster
@@ -95,9 +107,14 @@ class Scenario:
     # ------------------------------------------------------------ requests
 
     def send(self, method, path, body=None, headers=None):
-        """Sends a request. If it is refused as temporary, repeats it later through a node whose clock is right."""
+        """Sends a request.
+        If it is refused as temporary, repeats it later through a node whose clock is right."""
         cluster = self.cluster
-        node = self.entry_node if self.entry_node in cluster.serving else self.rng.choice(cluster.serving)
+        node = (
+            self.entry_node
+            if self.entry_node in cluster.serving
+            else self.rng.choice(cluster.serving)
+        )
         answer = cluster.call(node, method, path, body, headers)
         if answer.status in UNAVAILABLE:
             self.counts["(temporary refusals)"] += 1
@@ -106,8 +123,14 @@ class Scenario:
         cluster.check_logs()
         if answer.status in UNAVAILABLE and method != "GET" and cluster.stopped and cluster.skewed:
             raise NoEffect  # the clocks cannot decide
-        require(answer.status not in UNAVAILABLE, f"a retry does not cure the temporary refusal of {method} {path}: {answer}")
-        require(answer.status not in (0, 202) and answer.status < 500, f"{method} {path} failed: {answer}")
+        require(
+            answer.status not in UNAVAILABLE,
+            f"a retry does not cure the temporary refusal of {method} {path}: {answer}",
+        )
+        require(
+            answer.status not in (0, 202) and answer.status < 500,
+            f"{method} {path} failed: {answer}",
+        )
         return answer
 
     def must(self, method, path, body=None, headers=None):
@@ -122,7 +145,11 @@ class Scenario:
         """Maps the name of each repository to the digest of its history."""
         time.sleep(0.1)  # the list is a local read
         found = self.read("/repos")["repositories"]
-        return {each["repo_id"]: each["digest"] for each in found if not each["repo_id"].startswith("gitquorum/")}
+        return {
+            each["repo_id"]: each["digest"]
+            for each in found
+            if not each["repo_id"].startswith("gitquorum/")
+        }
 
 
 class DataScenario(Scenario):
@@ -159,12 +186,24 @@ class DataScenario(Scenario):
     # ------------------------------------------------------------ requests
 
     def write(
-        self, name, method, path, body=None, headers=None, *, size_bytes=0, invalid=False, too_large=False, accepted=None
+        self,
+        name,
+        method,
+        path,
+        body=None,
+        headers=None,
+        *,
+        size_bytes=0,
+        invalid=False,
+        too_large=False,
+        accepted=None,
     ):
-        """Sends a write to a repository, and returns the answer. Raises ``NoEffect`` after a refusal that is allowed.
+        """Sends a write to a repository, and returns the answer. Raises ``NoEffect`` after a
+        refusal that is allowed.
 
-        ``size_bytes`` is the size of the new content, or 0 if the request makes things smaller. An ``invalid`` request must be
-        refused, and one that is ``too_large`` may be. The callback ``accepted`` recognizes a success, if the status does not.
+        ``size_bytes`` is the size of the new content, or 0 if the request makes things smaller. An
+        ``invalid`` request must be refused, and one that is ``too_large`` may be. The callback
+        ``accepted`` recognizes a success, if the status does not.
         """
         repository = self.model.live[name]
         over_quota = size_bytes and "quota_bytes" in repository.settings
@@ -179,14 +218,23 @@ class DataScenario(Scenario):
             return answer
         require(may_refuse, f"{method} {path} was refused without cause: {answer}")
         after = self._stored(name)
-        require(after["large_files"] <= before["large_files"], f"the refused request {method} {path} left a large file behind")
-        self.counts["an invalid request is refused" if invalid else "a write is refused by a limit"] += 1
+        require(
+            after["large_files"] <= before["large_files"],
+            f"the refused request {method} {path} left a large file behind",
+        )
+        self.counts[
+            "an invalid request is refused" if invalid else "a write is refused by a limit"
+        ] += 1
         raise NoEffect
 
     def require_present(self, timestamp, what):
-        """Checks the date of a new write. While all clocks are right, it must not inherit the error of an earlier write."""
+        """Checks the date of a new write.
+        While all clocks are right, it must not inherit the error of an earlier write."""
         error_s = datetime.fromisoformat(timestamp).timestamp() - time.time()
-        require(self.cluster.skewed or abs(error_s) < 120, f"{what} is dated {timestamp}, which is {error_s:+,.0f} s off")
+        require(
+            self.cluster.skewed or abs(error_s) < 120,
+            f"{what} is dated {timestamp}, which is {error_s:+,.0f} s off",
+        )
 
     def _stored(self, name):
         return self.read(f"/repos/{name}")
@@ -198,22 +246,29 @@ class DataScenario(Scenario):
 
     def doubt(self, name=None):
         """Makes the next check read all content again, of one repository or of all."""
-        self._digests = {each: digest for each, digest in self._digests.items() if name not in (None, each)}
+        self._digests = {
+            each: digest for each, digest in self._digests.items() if name not in (None, each)
+        }
         self._verified = {each for each in self._verified if name not in (None, each[0])}
 
     def is_unverified(self, name, key):
-        """Whether a check must download this content. It does so once, and again after each ``doubt``."""
+        """Whether a check must download this content.
+        It does so once, and again after each ``doubt``."""
         unverified = (name, key) not in self._verified
         self._verified.add((name, key))
         return unverified
 
     def check(self):
-        """Compares the cluster with the model. Skips a repository if neither has changed and no fault has occurred."""
+        """Compares the cluster with the model.
+        Skips a repository if neither has changed and no fault has occurred."""
         self.cluster.check_logs()
         listed = self.listed()
         model = self.model
         names = model.live.keys() | model.unfinished.keys()
-        require(listed.keys() == names, f"the cluster lists {sorted(listed)}, but {sorted(names)} were stored")
+        require(
+            listed.keys() == names,
+            f"the cluster lists {sorted(listed)}, but {sorted(names)} were stored",
+        )
         for check in CLUSTER_CHECKS:
             check(self)
         for name, repository in model.live.items():

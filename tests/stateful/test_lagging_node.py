@@ -1,7 +1,8 @@
 """No write is answered from an outdated copy, whatever the nodes' default consistency is.
 
-In each case, a node misses one change, and then gets a write that its own copy shows as done, or as impossible. If its peers
-are slow, it must perform the write, at the latest on a second try. If it is cut off, it must say that it is unavailable.
+In each case, a node misses one change, and then gets a write that its own copy shows as done, or as
+impossible. If its peers are slow, it must perform the write, at the latest on a second try. If it
+is cut off, it must say that it is unavailable.
 """
 
 import subprocess
@@ -29,7 +30,8 @@ FILE = {"oid": sha256(CONTENT).hexdigest(), "size": len(CONTENT)}
 
 
 class Client:
-    """A cluster admin who uses one node. ``name`` is the case's own name for a repository, an account or a hook."""
+    """A cluster admin who uses one node.
+    ``name`` is the case's own name for a repository, an account or a hook."""
 
     def __init__(self, cluster, node, name):
         self.cluster = cluster
@@ -78,7 +80,8 @@ CASES = []
 
 
 def case(function):
-    """Adds a case. It gets clients of a current and of the lagging node, and ``lag``, after which that node misses changes."""
+    """Adds a case. It gets clients of a current and of the lagging node, and ``lag``, after which
+    that node misses changes."""
     CASES.append(function)
     return function
 
@@ -102,7 +105,10 @@ def remove_a_collaborator(current, lagging, lag):
     current.create()
     lag()
     current.github("PUT", "/collaborators/bob", {})
-    return Write(lambda: lagging.github("DELETE", "/collaborators/bob"), lambda: not current.record(current.repo).get("grants"))
+    return Write(
+        lambda: lagging.github("DELETE", "/collaborators/bob"),
+        lambda: not current.record(current.repo).get("grants"),
+    )
 
 
 @case
@@ -121,7 +127,10 @@ def import_rights(current, lagging, lag):
     file.write_text(current.run("access", "export").out)
     lag()
     current.run("user", "edit", "bob", "--admin")
-    return Write(lambda: lagging.run("access", "import", file, "--yes"), lambda: not current.record("bob").get("admin"))
+    return Write(
+        lambda: lagging.run("access", "import", file, "--yes"),
+        lambda: not current.record("bob").get("admin"),
+    )
 
 
 @case
@@ -140,7 +149,9 @@ def revoke_what_an_account_leaves(current, lagging, lag):
     lag()
     current.cluster.command(CURRENT, secret, "token", "create", "left", "--user", "bob")
     return Write(
-        lambda: lagging.call("POST", f"/-/departures/{current.name}", {"action": "disable", "revoke": True}),
+        lambda: lagging.call(
+            "POST", f"/-/departures/{current.name}", {"action": "disable", "revoke": True}
+        ),
         lambda: "left" not in current.record("bob")["tokens"],
     )
 
@@ -159,7 +170,10 @@ def edit_a_rule(current, lagging, lag):
 def remove_a_hook(current, lagging, lag):
     lag()
     current.call("POST", "/hooks", {"name": "ci", "url": HOOK_ORIGIN, "repos": ["bob/*"]})
-    return Write(lambda: lagging.call("DELETE", "/hooks/ci"), lambda: not current.call("GET", "/hooks").json["hooks"])
+    return Write(
+        lambda: lagging.call("DELETE", "/hooks/ci"),
+        lambda: not current.call("GET", "/hooks").json["hooks"],
+    )
 
 
 # ------------------------------------------------------------ names
@@ -198,7 +212,9 @@ def undelete(current, lagging, lag):
     current.create()
     lag()
     current.rest("DELETE")
-    return Write(lambda: lagging.run("repo", "undelete", current.repo), lambda: current.rest("GET").ok)
+    return Write(
+        lambda: lagging.run("repo", "undelete", current.repo), lambda: current.rest("GET").ok
+    )
 
 
 # ------------------------------------------------------------ refs and contents
@@ -227,7 +243,14 @@ def restore_a_ref(current, lagging, lag):
     current.create()
     first = current.commit("first")
     current.commit("second")
-    restore = "repo", "restore-ref", current.repo, "main", "--before", current.rest("GET").json["version"]
+    restore = (
+        "repo",
+        "restore-ref",
+        current.repo,
+        "main",
+        "--before",
+        current.rest("GET").json["version"],
+    )
     current.run(*restore)
     lag()
     current.commit("third")
@@ -380,7 +403,8 @@ def is_unavailable(answer):
 def wrong_answer_with_slow_peers(write, link):
     link.delay_s = SLOW_S
     answer = write.send()
-    if is_unavailable(answer):  # this is a true answer too, for example while the node still suspects its peers
+    # This is a true answer too, for example while the node still suspects its peers.
+    if is_unavailable(answer):
         link.restore()
         answer = write.send()
     return None if is_success(answer) and write.is_done() else answer
@@ -391,8 +415,14 @@ def wrong_answer_without_peers(write, link):
     return None if is_unavailable(answer) else answer
 
 
-@pytest.mark.parametrize("wrong_answer", [wrong_answer_with_slow_peers, wrong_answer_without_peers], ids=["slow", "cut-off"])
-def test_a_node_that_has_missed_a_change_does_not_answer_a_write_from_its_copy(wrong_answer, monkeypatch, tmp_path):
+@pytest.mark.parametrize(
+    "wrong_answer",
+    [wrong_answer_with_slow_peers, wrong_answer_without_peers],
+    ids=["slow", "cut-off"],
+)
+def test_a_node_that_has_missed_a_change_does_not_answer_a_write_from_its_copy(
+    wrong_answer, monkeypatch, tmp_path
+):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     wrong = []
     with patch.dict(SETTINGS, consistency="local"), new_cluster() as cluster:

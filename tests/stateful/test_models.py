@@ -1,7 +1,8 @@
-"""Runs the property test with every rule once, and checks that it fails without each bug fix. ``make test-stateful`` runs it
-for longer, until every rule and situation has occurred.
+"""Runs the property test with every rule once, and checks that it fails without each bug fix.
+``make test-stateful`` runs it for longer, until every rule and situation has occurred.
 
-A run needs a process of its own: it replaces the clock and the sockets, and fixes the order of sets.
+A run needs a process of its own: it replaces the clock and the sockets, and fixes the order of
+sets.
 """
 
 import re
@@ -33,7 +34,11 @@ def test_the_cluster_keeps_what_users_were_told_is_stored_and_allows_what_the_ma
 
 @pytest.mark.long
 def test_the_same_steps_give_the_same_trace():
-    steps = "change_logins_at_once:1", *(f"two_at_once:{seed}" for seed in range(10)), "restore_one:1"
+    steps = (
+        "change_logins_at_once:1",
+        *(f"two_at_once:{seed}" for seed in range(10)),
+        "restore_one:1",
+    )
     assert run("--replay", *steps) == run("--replay", *steps)
 
 

@@ -37,8 +37,9 @@ async def ask(
     then: str = "silence",
     sent: Callable[[dict[str, Any]], Awaitable[None]] | None = None,
 ) -> Answer:
-    """Sends a request, whose ``body`` may be split into pieces. ``then`` chooses how the body ends: ``silence`` completes it,
-    ``hang up`` disconnects, and ``stall`` announces more data but never sends it."""
+    """Sends a request, whose ``body`` may be split into pieces. ``then`` chooses how the body ends:
+    ``silence`` completes it, ``hang up`` disconnects, and ``stall`` announces more data but never
+    sends it."""
     given = list(headers.items() if isinstance(headers, Mapping) else headers)
     if json_body is not None:
         body = json.dumps(json_body).encode()
@@ -56,7 +57,11 @@ async def ask(
         await asyncio.sleep(0)
         if pieces:
             piece = pieces.pop(0)
-            return {"type": "http.request", "body": piece, "more_body": bool(pieces) or then != "silence"}
+            return {
+                "type": "http.request",
+                "body": piece,
+                "more_body": bool(pieces) or then != "silence",
+            }
         if then != "hang up":
             await finished.wait()
         return {"type": "http.disconnect"}
@@ -65,7 +70,9 @@ async def ask(
         answer.events.append(event)
         if event["type"] == "http.response.start":
             answer.status = event["status"]
-            answer.headers = {name.decode().lower(): value.decode("latin-1") for name, value in event["headers"]}
+            answer.headers = {
+                name.decode().lower(): value.decode("latin-1") for name, value in event["headers"]
+            }
         elif event["type"] == "http.response.zerocopysend":
             answer.body += os.pread(event["file"].fileno(), event["count"], event["offset"])
         else:
@@ -92,7 +99,9 @@ def _scope(method: str, target: str, headers: Iterable[tuple[str, str]]) -> dict
         "raw_path": path.encode(),
         "root_path": "",
         "query_string": query.encode(),
-        "headers": [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers],
+        "headers": [
+            (name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers
+        ],
         "server": ("127.0.0.1", 3001),
         "client": ("127.0.0.1", 9),
     }

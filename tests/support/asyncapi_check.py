@@ -9,7 +9,10 @@ from tools.asyncapi import document
 
 @cache
 def validator(word: str, part: str) -> Draft7Validator:
-    """Returns a validator for a message's ``payload`` or ``headers``. References are resolved within the document."""
+    """Returns a validator for a message's ``payload`` or ``headers``.
+    References are resolved within the document."""
     page = document()
     reference = {"$ref": f"#/components/messages/{word}/{part}"}
-    return Draft7Validator({"components": page["components"], "allOf": [reference]}, validate_formats=True)
+    return Draft7Validator(
+        {"components": page["components"], "allOf": [reference]}, validate_formats=True
+    )

@@ -35,7 +35,9 @@ async def keep(entries: Iterable[HistoryEntry], folder: Path) -> None:
     journal = SqliteJournal.open(folder, node=A, cluster="test")
     for entry in entries:
         change = entry.change
-        await journal.write(CommitOp(change.repository, change), at_ms=1, certificate=entry.certificate)
+        await journal.write(
+            CommitOp(change.repository, change), at_ms=1, certificate=entry.certificate
+        )
     await journal.close()
 
 
@@ -43,7 +45,14 @@ def run(recorded: Recorded, disk: Path, writer: Writer, **wanted: Any) -> int:
     """Runs the audit and returns the number of entries that fail verification."""
     with copied(disk) as db:
         encryption = {"node": A, "encrypted": True}
-        return write(db, Proofs(recorded.config), lambda oids: recorded.blobs, AuditFilter(**wanted), writer, encryption)
+        return write(
+            db,
+            Proofs(recorded.config),
+            lambda oids: recorded.blobs,
+            AuditFilter(**wanted),
+            writer,
+            encryption,
+        )
 
 
 def lines(recorded: Recorded, disk: Path, capsys: Capture, **wanted: Any) -> list[dict[str, Any]]:

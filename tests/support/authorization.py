@@ -20,8 +20,15 @@ WORLD = access(
         "bob": user("bob"),
         "eve": user("eve"),
         "gone": user("gone", disabled=True),
-        "late": {"kind": "user", "tokens": {"old": tokens("late", "all")["all"] | {"ends": "2027-05-31"}}},
-        "job": {"kind": "user", "admin": True, "tokens": {"t": tokens("job", "write")["write"] | {"refs": ["refs/heads/x"]}}},
+        "late": {
+            "kind": "user",
+            "tokens": {"old": tokens("late", "all")["all"] | {"ends": "2027-05-31"}},
+        },
+        "job": {
+            "kind": "user",
+            "admin": True,
+            "tokens": {"t": tokens("job", "write")["write"] | {"refs": ["refs/heads/x"]}},
+        },
         "acme": group(ada="admin", bob="write"),
         "rivals": group(eve="admin"),
         "acme/web": {"tokens": tokens("acme/web", "read")},
@@ -44,7 +51,13 @@ COLUMNS = {
 }
 """Maps each kind of caller to its secret."""
 
-PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9", "{hook}": "ci"}
+PATHS = {
+    "{owner}": "acme",
+    "{repo}": "web",
+    "{slug}": "busy",
+    "{transaction_id}": "tx-9",
+    "{hook}": "ci",
+}
 PATHS |= {"{member}": ME, "{pack}": "pack-0", "{region}": "eu"}
 OK = 0
 NO = 403
@@ -55,7 +68,8 @@ ACCOUNT = 401
 def expected(line: str) -> dict[str, int]:
     words = {".": OK, "401": ACCOUNT, "403": NO, "404": HIDDEN}
     row = [words[word] for word in line.split()]
-    return dict(zip(COLUMNS, (*row, row[2]), strict=True))  # the authorizer treats a limited token like a writer
+    # The authorizer treats a limited token like a writer.
+    return dict(zip(COLUMNS, (*row, row[2]), strict=True))
 
 
 # The authorizer's answers. "." admits the request; the handler may still refuse it.

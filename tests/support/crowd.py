@@ -19,7 +19,8 @@ HOPS = 600
 
 
 class Uneven(Conditions):
-    """A message takes about ``hop_s``, and a write ``sync_s`` or else half as long. Messages stay in order."""
+    """A message takes about ``hop_s``, and a write ``sync_s`` or else half as long.
+    Messages stay in order."""
 
     fragile = False
 
@@ -34,9 +35,13 @@ class Uneven(Conditions):
     def about(self, time_s: float) -> float:
         return time_s * self.random.lognormvariate(-0.125, 0.5)
 
-    def deliveries(self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+    def deliveries(
+        self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope
+    ) -> list[float]:
         self.sent.update(type(tagged).__name__ for tagged in envelope.messages)
-        at = self._arrives_at[sender, to] = max(self._arrives_at.get((sender, to), 0.0), sim.now + self.about(self.hop_s))
+        at = self._arrives_at[sender, to] = max(
+            self._arrives_at.get((sender, to), 0.0), sim.now + self.about(self.hop_s)
+        )
         return [at - sim.now]
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:

@@ -1,4 +1,5 @@
-"""A client of ``/api/v3`` for in-process nodes, and a function that validates responses against GitHub's own schemas."""
+"""A client of ``/api/v3`` for in-process nodes, and a function that validates responses against
+GitHub's own schemas."""
 
 from base64 import b64encode
 
@@ -15,13 +16,23 @@ class Api:
         self.headers = {"Authorization": f"token {token}"} if token else {}
 
     async def __call__(self, method, path, body=None, status=None, **headers):
-        """Sends a request. Relative paths are resolved against ``WEB``. Expects success unless ``status`` is given."""
+        """Sends a request. Relative paths are resolved against ``WEB``.
+        Expects success unless ``status`` is given."""
         target = path if path.startswith("/") else f"/api/v3/repos/{WEB}/{path}"
         headers = self.headers | {name.replace("_", "-"): value for name, value in headers.items()}
         answer = await ask(
-            self.app, method, target, headers=headers, **{"body" if isinstance(body, bytes) else "json_body": body}
+            self.app,
+            method,
+            target,
+            headers=headers,
+            **{"body" if isinstance(body, bytes) else "json_body": body},
         )
-        assert answer.status == status if status else answer.status < 300, (method, path, answer.status, answer.body[:500])
+        assert answer.status == status if status else answer.status < 300, (
+            method,
+            path,
+            answer.status,
+            answer.body[:500],
+        )
         return answer
 
     async def get(self, path):
@@ -38,7 +49,11 @@ def file(text="x", **more):
 
 def files(contents, **more):
     """Returns the body of a commit request to the native API."""
-    return {"message": "Work", "files": [{"path": path, "content": content} for path, content in contents.items()], **more}
+    return {
+        "message": "Work",
+        "files": [{"path": path, "content": content} for path, content in contents.items()],
+        **more,
+    }
 
 
 def validate(model, answer):

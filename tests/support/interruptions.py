@@ -1,8 +1,8 @@
 """Kills a command at each of its steps, within the test's process.
 
-A step is a change to a file, the start of a process, or a write request. The chosen step and all later steps raise ``Killed``,
-so the command's own cleanup has no effect, as after SIGKILL. Only the calling thread is affected, and not the simulated nodes
-whose event loop it runs.
+A step is a change to a file, the start of a process, or a write request. The chosen step and all
+later steps raise ``Killed``, so the command's own cleanup has no effect, as after SIGKILL. Only the
+calling thread is affected, and not the simulated nodes whose event loop it runs.
 """
 
 import asyncio
@@ -24,10 +24,11 @@ class Killed(BaseException):
 
 
 def killed_at_each_step(command, *, prepare=lambda step: None, steps_min=2, files=True):
-    """Runs ``command(step)`` repeatedly, killing it before step 0, 1, 2 and so on. Yields ``step`` after each killed run.
+    """Runs ``command(step)`` repeatedly, killing it before step 0, 1, 2 and so on. Yields ``step``
+    after each killed run.
 
-    ``prepare(step)`` sets up the state for each run. Unless ``files`` is set, changes to files do not count as steps. The
-    iteration ends when a run completes without being killed.
+    ``prepare(step)`` sets up the state for each run. Unless ``files`` is set, changes to files do
+    not count as steps. The iteration ends when a run completes without being killed.
     """
     for step in itertools.count():
         prepare(step)
@@ -38,8 +39,9 @@ def killed_at_each_step(command, *, prepare=lambda step: None, steps_min=2, file
 
 
 def killed_before(step, command, *, files=True, processes=True):
-    """Runs the command and kills it before ``step``. Returns False if the command finished before reaching that step.
-    ``files`` and ``processes`` choose whether changes to files and starts of processes count as steps."""
+    """Runs the command and kills it before ``step``. Returns False if the command finished before
+    reaching that step. ``files`` and ``processes`` choose whether changes to files and starts of
+    processes count as steps."""
     with _dying(step, files, processes) as taken:
         try:
             command()
@@ -74,5 +76,6 @@ def _dying(step, files, processes):
         request = guarded(HTTPConnection.putrequest, lambda _, method, *rest: method != "GET")
         stack.enter_context(patch.object(HTTPConnection, "putrequest", request))
         stack.enter_context(patch.object(Output, "result", guarded(Output.result)))
-        stack.enter_context(patch.object(os, "fsync", lambda _: None))  # only the process is killed, so no fsync is needed
+        # Only the process is killed, so no fsync is needed.
+        stack.enter_context(patch.object(os, "fsync", lambda _: None))
         yield taken

@@ -1,6 +1,8 @@
-"""Lists the JSON type of each log field. Elasticsearch rejects a line that changes a field's type, so types must be stable.
+"""Lists the JSON type of each log field. Elasticsearch rejects a line that changes a field's type,
+so types must be stable.
 
-Every test cluster's logs are checked when the cluster stops. Unlisted fields must be strings or lists of strings.
+Every test cluster's logs are checked when the cluster stops. Unlisted fields must be strings or
+lists of strings.
 """
 
 import json
@@ -11,7 +13,11 @@ from pathlib import Path
 NUMBERS = """again_in_s behind_s bytes bytes_before bytes_per_s connections count incarnation members ms pause_s refs
 repositories requests seconds status times together together_max tries unsynced version"""
 
-TYPES = dict.fromkeys(NUMBERS.split(), "number") | dict.fromkeys(("rejoins", "set_aside", "up"), "truth") | {"swept": "object"}
+TYPES = (
+    dict.fromkeys(NUMBERS.split(), "number")
+    | dict.fromkeys(("rejoins", "set_aside", "up"), "truth")
+    | {"swept": "object"}
+)
 
 _SECRET = re.compile(r"gq[a-z]_[\w.-]{20}|whsec_\w|eyJ[\w-]{10,}\.eyJ|://[^/\s:@]+:[^/\s@*…]+@")
 """Matches a token, a webhook's secret, a JWT, or a password in a URL."""
@@ -28,6 +34,10 @@ def flaws(log: Path) -> Iterator[str]:
         except ValueError:
             continue  # skip the output of a crashing process, or a line truncated by a full disk
         for name, value in line.items() if isinstance(line, dict) else ():
-            found = {_NAMES[type(each)] for each in (value if isinstance(value, list) else [value]) if each is not None}
+            found = {
+                _NAMES[type(each)]
+                for each in (value if isinstance(value, list) else [value])
+                if each is not None
+            }
             if found - {wanted := TYPES.get(name, "text")}:
                 yield f"{name} is no {wanted} (tests/support/log_fields.py): {text}"

@@ -1,6 +1,8 @@
-"""Divides the ``long`` tests into shares of about equal cost, so that each CI run can afford one of them.
+"""Divides the ``long`` tests into shares of about equal cost, so that each CI run can afford one of
+them.
 
-``long_seconds.txt`` has the mean duration of each test function's cases. ``make test-long`` measures and rewrites it.
+``long_seconds.txt`` has the mean duration of each test function's cases. ``make test-long``
+measures and rewrites it.
 """
 
 from collections import defaultdict
@@ -9,14 +11,17 @@ from statistics import mean
 
 SECONDS_FILE = Path(__file__).with_name("long_seconds.txt")
 SHARE_S = 240
-"""The most that the tests of a share may take together, in seconds of one worker. A longer test is in no share."""
+"""The most that the tests of a share may take together, in seconds of one worker.
+A longer test is in no share."""
 UNMEASURED_S = 60
 WORKERS = 4
-"""A test that is marked ``alone`` keeps this many workers waiting, so it may need a share of its own."""
+"""A test that is marked ``alone`` keeps this many workers waiting, so it may need a share of its
+own."""
 
 
 def shares(items, seconds):
-    """Returns the tests in shares. Neighbors stay together, because they often use the same cluster."""
+    """Returns the tests in shares.
+    Neighbors stay together, because they often use the same cluster."""
     found = []
     room_s = 0
     for item in sorted(items, key=lambda item: item.nodeid):
@@ -33,7 +38,8 @@ def shares(items, seconds):
 
 
 def keep_share(items, commit):
-    """Removes from ``items`` the long tests outside the commit's share. Returns lines that name the tests of that share."""
+    """Removes from ``items`` the long tests outside the commit's share.
+    Returns lines that name the tests of that share."""
     every = shares([item for item in items if item.get_closest_marker("long")], read_seconds())
     if not every:
         return []
@@ -41,23 +47,34 @@ def keep_share(items, commit):
     chosen = set(every[number])
     items[:] = [item for item in items if item in chosen or not item.get_closest_marker("long")]
     return [
-        f"long tests: share {number + 1} of {len(every)}; to repeat it: .venv/bin/pytest -m long --long-share {commit}",
+        (
+            f"long tests: share {number + 1} of {len(every)}; to repeat it: "
+            f".venv/bin/pytest -m long --long-share {commit}"
+        ),
         *(f"  {item.nodeid}" for item in every[number]),
     ]
 
 
 def read_seconds():
-    return {name: int(seconds) for seconds, name in map(str.split, SECONDS_FILE.read_text().splitlines())}
+    return {
+        name: int(seconds)
+        for seconds, name in map(str.split, SECONDS_FILE.read_text().splitlines())
+    }
 
 
 def write_seconds(reports):
-    """Updates the durations of the long tests in these reports, and drops those of test functions that no longer exist."""
+    """Updates the durations of the long tests in these reports, and drops those of test functions
+    that no longer exist."""
     cases = defaultdict(lambda: defaultdict(float))
     for report in reports:
         if "long" in report.keywords:
             cases[function_of(report.nodeid)][report.nodeid] += report.duration
-    seconds = read_seconds() | {name: max(1, round(mean(each.values()))) for name, each in cases.items()}
-    SECONDS_FILE.write_text("".join(f"{seconds[name]} {name}\n" for name in sorted(seconds) if _exists(name)))
+    seconds = read_seconds() | {
+        name: max(1, round(mean(each.values()))) for name, each in cases.items()
+    }
+    SECONDS_FILE.write_text(
+        "".join(f"{seconds[name]} {name}\n" for name in sorted(seconds) if _exists(name))
+    )
 
 
 def function_of(nodeid):

@@ -1,4 +1,5 @@
-"""A harness for one state machine. It applies the machine's writes to an in-memory record, and returns all other effects."""
+"""A harness for one state machine.
+It applies the machine's writes to an in-memory record, and returns all other effects."""
 
 from dataclasses import replace
 
@@ -25,11 +26,22 @@ from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId, Position, RefName
 from node.protocol.recovery.incarnations import Incarnations
 from tests.simulation.scenarios.values import REPOSITORY, founding_certificate
-from tests.support.values.machines import ACCESS_REPOSITORY, BASE, RECORD, TIMING, VOTERS, A, B, ballot, change
+from tests.support.values.machines import (
+    ACCESS_REPOSITORY,
+    BASE,
+    RECORD,
+    TIMING,
+    VOTERS,
+    A,
+    B,
+    ballot,
+    change,
+)
 
 
 class Harness:
-    """Wraps ``machine`` and its journal. If ``slow`` is set, writes are queued until ``write`` is called."""
+    """Wraps ``machine`` and its journal.
+    If ``slow`` is set, writes are queued until ``write`` is called."""
 
     def __init__(self, machine: Voter | Coordinator, record: AcceptorRecord = RECORD) -> None:
         self.machine = machine
@@ -74,18 +86,27 @@ class Harness:
         return self.feed(Committed(change, self.register, certificate))
 
     def foreign(self, op: Op) -> list[Effect]:
-        """Simulates a journal write by this node's voter, and notifies the coordinator of the write."""
+        """Simulates a journal write by this node's voter, and notifies the coordinator of the
+        write."""
         self.record, verdict = op.on(self.record)
         return self.feed(Written(op, verdict, self.record))
 
-    def request(self, message: TransportRequest, sender: NodeId = A, now: float | None = None) -> list[Effect]:
+    def request(
+        self, message: TransportRequest, sender: NodeId = A, now: float | None = None
+    ) -> list[Effect]:
         self.requests += 1
         return self.feed(Requested(self.requests, sender, message), now)
 
     def receive(
-        self, message: TransportReply, sender: NodeId = B, now: float | None = None, *, known: Incarnations = ()
+        self,
+        message: TransportReply,
+        sender: NodeId = B,
+        now: float | None = None,
+        *,
+        known: Incarnations = (),
     ) -> list[Effect]:
-        """Delivers a reply to the machine. ``known`` lists the node incarnations that the sender reports."""
+        """Delivers a reply to the machine.
+        ``known`` lists the node incarnations that the sender reports."""
         return self.feed(Received(sender, message, known), now)
 
     def tick(self, now: float) -> list[Effect]:
@@ -97,13 +118,18 @@ def voter_harness(record: AcceptorRecord = RECORD, me: NodeId = B) -> Harness:
 
 
 def coordinator_harness(record: AcceptorRecord = RECORD, quorum: str = "majority") -> Harness:
-    return Harness(Coordinator(A, record, ACCESS_REPOSITORY, TIMING, quorum_rule=quorum, spread=0.5), record)
+    return Harness(
+        Coordinator(A, record, ACCESS_REPOSITORY, TIMING, quorum_rule=quorum, spread=0.5), record
+    )
 
 
 def made(txn: str) -> Change:
-    """Returns the change that the coordinator proposes for ``submitted(txn)``. The first branch also becomes HEAD."""
+    """Returns the change that the coordinator proposes for ``submitted(txn)``.
+    The first branch also becomes HEAD."""
     plain = change(txn)
-    first = replace(plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),))
+    first = replace(
+        plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),)
+    )
     return replace(first, value=ACCESS_REPOSITORY.value_after(first))
 
 
@@ -117,9 +143,22 @@ def claim(round_: int, node: NodeId = A) -> Claim:
 
 
 def prepare(
-    change: Change, round_: int = 1, attempt: int = 1, node: NodeId = A, quorum: int = 2, deadline_s: float = 2.0
+    change: Change,
+    round_: int = 1,
+    attempt: int = 1,
+    node: NodeId = A,
+    quorum: int = 2,
+    deadline_s: float = 2.0,
 ) -> Prepare:
-    return Prepare(REPOSITORY, VOTERS.digest, ballot(round_, node, attempt), change, quorum, deadline_s, holders=(node,))
+    return Prepare(
+        REPOSITORY,
+        VOTERS.digest,
+        ballot(round_, node, attempt),
+        change,
+        quorum,
+        deadline_s,
+        holders=(node,),
+    )
 
 
 def abort(round_: int = 1, attempt: int = 2, base: Position = BASE, node: NodeId = A) -> Abort:
@@ -131,17 +170,38 @@ def commit(change: Change) -> Commit:
 
 
 def promise(record: AcceptorRecord = RECORD, round_: int = 1) -> Promise:
-    return Promise(REPOSITORY, VOTERS.digest, ballot(round_, A, 0), 1, record.accepted, record.committed, staged=True)
+    return Promise(
+        REPOSITORY,
+        VOTERS.digest,
+        ballot(round_, A, 0),
+        1,
+        record.accepted,
+        record.committed,
+        staged=True,
+    )
 
 
-def vote(change: Change | None, round_: int = 1, attempt: int = 1, kind: VoteKind = VoteKind.YES, reason: str = "") -> Vote:
+def vote(
+    change: Change | None,
+    round_: int = 1,
+    attempt: int = 1,
+    kind: VoteKind = VoteKind.YES,
+    reason: str = "",
+) -> Vote:
     position = change.position if change else BASE
     at = ballot(round_, A, attempt)
-    return Vote(REPOSITORY, VOTERS.digest, at, 2, kind, position, BASE, 1, change is None, reason, b"signed")
+    return Vote(
+        REPOSITORY, VOTERS.digest, at, 2, kind, position, BASE, 1, change is None, reason, b"signed"
+    )
 
 
 def refused(
-    round_: int, attempt: int, promised_round: int, promised_node: NodeId, promised_attempt: int = 0, reason: str = ""
+    round_: int,
+    attempt: int,
+    promised_round: int,
+    promised_node: NodeId,
+    promised_attempt: int = 0,
+    reason: str = "",
 ) -> Refused:
     promised = ballot(promised_round, promised_node, promised_attempt)
     return Refused(REPOSITORY, ballot(round_, A, attempt), promised, reason)
@@ -152,7 +212,11 @@ def replies(effects: list[Effect]) -> list[TransportReply]:
 
 
 def sent(effects: list[Effect]) -> list[tuple[str, NodeId]]:
-    return [(type(effect.message).__name__.lower(), effect.to) for effect in effects if isinstance(effect, Send)]
+    return [
+        (type(effect.message).__name__.lower(), effect.to)
+        for effect in effects
+        if isinstance(effect, Send)
+    ]
 
 
 def wake_times(effects: list[Effect]) -> list[float]:

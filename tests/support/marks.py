@@ -4,4 +4,6 @@ import pytest
 
 from tests.longruns.crash import seccomp
 
-needs_seccomp = pytest.mark.skipif(bool(seccomp.why_not()), reason=f"system calls cannot be watched: {seccomp.why_not()}")
+needs_seccomp = pytest.mark.skipif(
+    bool(seccomp.why_not()), reason=f"system calls cannot be watched: {seccomp.why_not()}"
+)

@@ -14,7 +14,11 @@ class Figures:
 
     def __init__(self, text: bytes) -> None:
         self.text = text.decode()
-        self.samples = [sample for family in text_string_to_metric_families(self.text) for sample in family.samples]
+        self.samples = [
+            sample
+            for family in text_string_to_metric_families(self.text)
+            for sample in family.samples
+        ]
 
     @classmethod
     def of(cls, runtime: Runtime) -> "Figures":
@@ -27,8 +31,13 @@ class Figures:
             return cls(answer.read())
 
     def __call__(self, name: str, **labels: str) -> float:
-        """Returns the sum of the series that have these labels. At least one such series must exist."""
-        found = [each.value for each in self.samples if each.name == PREFIX + name and labels.items() <= each.labels.items()]
+        """Returns the sum of the series that have these labels.
+        At least one such series must exist."""
+        found = [
+            each.value
+            for each in self.samples
+            if each.name == PREFIX + name and labels.items() <= each.labels.items()
+        ]
         assert found, f"no series {name} {labels}"
         return sum(found)
 

@@ -6,7 +6,8 @@ import psutil
 
 
 def is_alive(pid: int) -> bool:
-    """A zombie counts as alive while it has other threads, because those threads keep its files and ports open."""
+    """A zombie counts as alive while it has other threads, because those threads keep its files and
+    ports open."""
     try:
         process = psutil.Process(pid)
         return process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1

@@ -31,7 +31,8 @@ def world(protect: dict[str, Any]) -> AccessState:
 
 
 def judged(protect: dict[str, Any], who: str, *wanted: str) -> RefusedUpdates:
-    """Returns the refusals for the user ``who``. Each item of ``wanted`` is an update such as ``push heads/main``."""
+    """Returns the refusals for the user ``who``.
+    Each item of ``wanted`` is an update such as ``push heads/main``."""
     updates = []
     for each in wanted:
         how, ref = each.split()
@@ -42,4 +43,6 @@ def judged(protect: dict[str, Any], who: str, *wanted: str) -> RefusedUpdates:
 
 def told(protect: dict[str, Any], who: str, wanted: str) -> str:
     found = judged(protect, who, wanted)
-    return "".join(found.anyway.values()) or "".join(f"if rewound, {why}" for why in found.if_rewound.values())
+    return "".join(found.anyway.values()) or "".join(
+        f"if rewound, {why}" for why in found.if_rewound.values()
+    )

@@ -1,10 +1,12 @@
 """Shares route validators between all FastAPI applications in a process.
 
-FastAPI builds a validator for each parameter and each response of each route, which is most of the cost of ``create_app``.
-A node pays that cost once, but the tests build more than a thousand applications. A validator depends only on the route's
-declaration, and FastAPI does not change a validator after building it.
+FastAPI builds a validator for each parameter and each response of each route, which is most of the
+cost of ``create_app``. A node pays that cost once, but the tests build more than a thousand
+applications. A validator depends only on the route's declaration, and FastAPI does not change a
+validator after building it.
 
-Most applications in tests serve only git, pages or GitHub's API. So a route is also built only when it is first used.
+Most applications in tests serve only git, pages or GitHub's API. So a route is also built only when
+it is first used.
 """
 
 import threading
@@ -17,7 +19,8 @@ from unittest.mock import patch
 
 @contextmanager
 def sharing_route_fields() -> Iterator[None]:
-    from fastapi import routing  # pytest's main process runs no tests, so it need not import FastAPI
+    # pytest's main process runs no tests, so it need not import FastAPI.
+    from fastapi import routing
     from fastapi.dependencies import utils
 
     with (
@@ -52,14 +55,16 @@ def _memoized(build: Callable[..., Any]) -> Callable[..., Any]:
     def shared(**arguments: Any) -> Any:
         key = tuple((name, _key_of(value)) for name, value in arguments.items())
         if key not in built:
-            built[key] = build(**arguments), arguments  # keep the arguments alive, so that Python cannot reuse their ids
+            # Keep the arguments alive, so that Python cannot reuse their ids.
+            built[key] = build(**arguments), arguments
         return built[key][0]
 
     return shared
 
 
 def _key_of(value: object) -> object:
-    """Compares types and defaults by identity. Equality is too loose: ``0 == False``, and ``A | B == B | A``."""
+    """Compares types and defaults by identity.
+    Equality is too loose: ``0 == False``, and ``A | B == B | A``."""
     if isinstance(value, set):
         return frozenset(value)
     return value if type(value) is str else id(value)

@@ -1,22 +1,26 @@
-"""Tests a console transcript in a Markdown page: runs its commands, and compares their output with the page.
+"""Tests a console transcript in a Markdown page: runs its commands, and compares their output with
+the page.
 
     ```console
     $ gitquorum kill node-3
     node-3: killed (pid 2144)
     ```
 
-``steps`` reads the ``console`` blocks, ``Shell`` runs all commands in one bash, and ``Comparer`` checks the output. In the
-page, ``…`` alone on a line matches any lines, and ``…`` inside a line matches any text. Everything else must match exactly,
-except for ``VARYING`` values, which may differ but must be present and of the same kind. A transaction ID that appears twice in
-the page must be the same both times. If a command contains such an ID, it is replaced with the ID that was really printed, as
-a reader would do.
+``steps`` reads the ``console`` blocks, ``Shell`` runs all commands in one bash, and ``Comparer``
+checks the output. In the page, ``…`` alone on a line matches any lines, and ``…`` inside a line
+matches any text. Everything else must match exactly, except for ``VARYING`` values, which may
+differ but must be present and of the same kind. A transaction ID that appears twice in the page
+must be the same both times. If a command contains such an ID, it is replaced with the ID that was
+really printed, as a reader would do.
 
-Two rules apply to every page. A command must exit with 0, unless its expected output contains ``error:`` or ``rejected``, in
-which case it must fail. And ``…`` never matches a line that contains ``Traceback`` or begins with ``warning:`` or ``error:``,
-because the page must show anything that would surprise a reader.
+Two rules apply to every page. A command must exit with 0, unless its expected output contains
+``error:`` or ``rejected``, in which case it must fail. And ``…`` never matches a line that contains
+``Traceback`` or begins with ``warning:`` or ``error:``, because the page must show anything that
+would surprise a reader.
 
-Existing tools do not fit: cram and prysk need ``.t`` files, scrut is not a Python package, clitest and byexample cannot
-substitute output into a later command, and the pytest plugins for Markdown run Python.
+Existing tools do not fit: cram and prysk need ``.t`` files, scrut is not a Python package, clitest
+and byexample cannot substitute output into a later command, and the pytest plugins for Markdown run
+Python.
 """
 
 import os
@@ -49,16 +53,20 @@ VARYING: dict[str, str] = {
     "temporary folder": r"/tmp/[\w./-]+",
     "answers in time": r"(?<=committed on )3(?=/3 )",
 }
-"""Named patterns for values that change from run to run. Real node ports are replaced with 3001-3003 before the comparison."""
+"""Named patterns for values that change from run to run.
+Real node ports are replaced with 3001-3003 before the comparison."""
 
 _SEEN_INSTEAD = {
     "object name": r"\b[0-9a-f]{7,64}\b",  # one abbreviated ID in a thousand contains no digit
     "temporary folder": r"/[\w./-]+",
     "answers in time": "[23]",  # the quorum is two of three, so a slow node may be missing
 }
-"""These looser patterns replace their ``VARYING`` counterparts when the actual output is matched."""
+"""These looser patterns replace their ``VARYING`` counterparts when the actual output is
+matched."""
 
-_VARYING = re.compile("|".join(f"(?P<v{number}>{pattern})" for number, pattern in enumerate(VARYING.values())))
+_VARYING = re.compile(
+    "|".join(f"(?P<v{number}>{pattern})" for number, pattern in enumerate(VARYING.values()))
+)
 
 
 _FAILS = re.compile("error:|rejected")
@@ -76,7 +84,8 @@ class Step:
 
 
 def steps(page: str) -> list[Step]:
-    """Returns the steps of all ``console`` blocks, in order. Each block must begin with a command."""
+    """Returns the steps of all ``console`` blocks, in order.
+    Each block must begin with a command."""
     found: list[Step] = []
     inside = False
     for number, line in enumerate(page.splitlines(), 1):
@@ -100,7 +109,8 @@ class Ended:
 
 @dataclass
 class Comparer:
-    """Compares the page with the actual output, and maps the page's transaction IDs to the real ones."""
+    """Compares the page with the actual output, and maps the page's transaction IDs to the real
+    ones."""
 
     ports: Mapping[str, str] = field(default_factory=dict)
     """Maps each node port in the page to the node's real port."""
@@ -109,29 +119,38 @@ class Comparer:
 
     def command(self, step: Step) -> str:
         """Returns the step's command with the real transaction IDs and ports."""
-        typed = TRANSACTION.sub(lambda found: self.transactions.get(found[0], found[0]), step.command)
+        typed = TRANSACTION.sub(
+            lambda found: self.transactions.get(found[0], found[0]), step.command
+        )
         return _replaced(typed, self.ports)
 
     def check(self, step: Step, ended: Ended) -> None:
-        """Raises ``AssertionError`` if the output does not match. The error shows the command and both outputs."""
+        """Raises ``AssertionError`` if the output does not match.
+        The error shows the command and both outputs."""
         seen = _lines(_replaced(ended.output, {real: page for page, real in self.ports.items()}))
         words = _lines("\n".join(step.words))
         pattern, names = self._pattern(words)
         found = re.fullmatch(pattern, "".join(f"{line}\n" for line in seen))
         told = (
-            f"line {step.line} of the page\n$ {step.command}\n--- the page says:\n{_block(words)}\n--- seen:\n{_block(seen)}\n"
+            f"line {step.line} of the page\n$ {step.command}\n--- the page says:\n{_block(words)}\n"
+            f"--- seen:\n{_block(seen)}\n"
         )
         assert found, told
         fails = any(_FAILS.search(line) for line in words)
-        assert (ended.code != 0) == fails, f"{told}--- exit code {ended.code}, and the page says that it {_exits(fails)}\n"
+        assert (ended.code != 0) == fails, (
+            f"{told}--- exit code {ended.code}, and the page says that it {_exits(fails)}\n"
+        )
         self.transactions.update({name: found[group] for name, group in names.items()})
 
     def _pattern(self, words: list[str]) -> tuple[str, dict[str, str]]:
-        """Compiles the expected lines into a regex string. Also returns a map from transaction IDs to capture group names."""
+        """Compiles the expected lines into a regex string.
+        Also returns a map from transaction IDs to capture group names."""
         parts: list[str] = []
         names: dict[str, str] = {}
         for line in words:
-            parts.append(rf"(?:{_QUIET}.*\n)*?" if line == ANYTHING else self._line(line, names) + r"\n")
+            parts.append(
+                rf"(?:{_QUIET}.*\n)*?" if line == ANYTHING else self._line(line, names) + r"\n"
+            )
         return "".join(parts), names
 
     def _line(self, line: str, names: dict[str, str]) -> str:
@@ -163,7 +182,8 @@ def _exits(fails: bool) -> str:
 
 
 def _literal(text: str) -> str:
-    """Escapes the text except for ``…``. Gaps between table columns match any width, because widths depend on the values."""
+    """Escapes the text except for ``…``.
+    Gaps between table columns match any width, because widths depend on the values."""
     parts = [re.escape(part) for part in text.split(ANYTHING)]
     return re.sub(r"(?:\\ ){2,}", " {2,}", ".*?".join(parts))
 
@@ -182,7 +202,8 @@ def _replaced(text: str, by: Mapping[str, str]) -> str:
 
 
 class Shell:
-    """Runs all commands in one bash, so that ``cd`` and ``export`` persist. There is no terminal and no input."""
+    """Runs all commands in one bash, so that ``cd`` and ``export`` persist.
+    There is no terminal and no input."""
 
     def __init__(self, cwd: Path, env: Mapping[str, str]) -> None:
         self._bash = subprocess.Popen(
@@ -203,16 +224,24 @@ class Shell:
         """
         assert self._bash.stdin is not None
         mark = f"--- {token_hex(8)}"
-        self._bash.stdin.write(f"{{ {command}\n}} </dev/null\nprintf '%s %d\\n' '{mark}' $?\n".encode())
+        self._bash.stdin.write(
+            f"{{ {command}\n}} </dev/null\nprintf '%s %d\\n' '{mark}' $?\n".encode()
+        )
         self._bash.stdin.flush()
-        return self._read_until(re.compile(rb"%s (\d+)\n\Z" % mark.encode()), command, time.monotonic() + timeout_s)
+        return self._read_until(
+            re.compile(rb"%s (\d+)\n\Z" % mark.encode()), command, time.monotonic() + timeout_s
+        )
 
     def _read_until(self, end: re.Pattern[bytes], command: str, give_up_at: float) -> Ended:
         assert self._bash.stdout is not None
         output = b""
         while (found := end.search(output)) is None:
-            ready, _, _ = select.select([self._bash.stdout], [], [], max(0.0, give_up_at - time.monotonic()))
-            assert ready, f"$ {command}\ndid not end in time; until then it printed:\n{output.decode()}"
+            ready, _, _ = select.select(
+                [self._bash.stdout], [], [], max(0.0, give_up_at - time.monotonic())
+            )
+            assert ready, (
+                f"$ {command}\ndid not end in time; until then it printed:\n{output.decode()}"
+            )
             read = os.read(self._bash.stdout.fileno(), 65536)
             assert read, f"$ {command}\nended the shell; it printed:\n{output.decode()}"
             output += read

@@ -1,8 +1,9 @@
-"""Low-level helpers for raw pushes, response headers and peer envelopes. Stock git and the REST client hide these details.
+"""Low-level helpers for raw pushes, response headers and peer envelopes. Stock git and the REST
+client hide these details.
 
-A raw push can contain arbitrary commands and pack bytes, so it can imitate an old, broken or hostile client. Like git, this
-module splits the response into the report-status and the ``remote:`` lines. Tests that send the bytes themselves can use
-``push_body`` and ``report_of``.
+A raw push can contain arbitrary commands and pack bytes, so it can imitate an old, broken or
+hostile client. Like git, this module splits the response into the report-status and the ``remote:``
+lines. Tests that send the bytes themselves can use ``push_body`` and ``report_of``.
 """
 
 import gzip
@@ -38,7 +39,8 @@ class Reply:
 
 @dataclass(frozen=True)
 class Report:
-    """The response to a push: the ``unpack`` line, each ref's status (``ok`` or a reason), and messages for the user."""
+    """The response to a push: the ``unpack`` line, each ref's status (``ok`` or a reason), and
+    messages for the user."""
 
     unpack: str
     refs: Mapping[str, str]
@@ -59,13 +61,20 @@ def call(
     try:
         connection.request(method, path, body, dict(headers or {}))
         answer = connection.getresponse()
-        return Reply(answer.status, {name.lower(): value for name, value in answer.getheaders()}, answer.read())
+        return Reply(
+            answer.status,
+            {name.lower(): value for name, value in answer.getheaders()},
+            answer.read(),
+        )
     finally:
         connection.close()
 
 
 def call_json(base_url: str, method: str, path: str, body: object, **headers: str) -> Reply:
-    given = {"Content-Type": "application/json", **{name.replace("_", "-"): value for name, value in headers.items()}}
+    given = {
+        "Content-Type": "application/json",
+        **{name.replace("_", "-"): value for name, value in headers.items()},
+    }
     return call(base_url, method, path, json.dumps(body).encode(), given)
 
 
@@ -89,13 +98,22 @@ def push(
     return report_of(answer.data)
 
 
-def push_body(commands: Iterable[tuple[str, str, str]], pack: bytes = EMPTY_PACK, capabilities: str = CAPABILITIES) -> bytes:
-    """Builds the body of a push request. Each command is a tuple (old, new, ref). ``ZERO`` and the capabilities are adapted
-    to the object format of the first command."""
+def push_body(
+    commands: Iterable[tuple[str, str, str]],
+    pack: bytes = EMPTY_PACK,
+    capabilities: str = CAPABILITIES,
+) -> bytes:
+    """Builds the body of a push request. Each command is a tuple (old, new, ref). ``ZERO`` and the
+    capabilities are adapted to the object format of the first command."""
     commands = list(commands)
     object_format = ObjectFormat.of(max(commands[0][:2], key=len))
-    capabilities = capabilities.replace("object-format=sha1", f"object-format={object_format.value}")
-    lines = [f"{object_format.spelled(old)} {object_format.spelled(new)} {ref}" for old, new, ref in commands]
+    capabilities = capabilities.replace(
+        "object-format=sha1", f"object-format={object_format.value}"
+    )
+    lines = [
+        f"{object_format.spelled(old)} {object_format.spelled(new)} {ref}"
+        for old, new, ref in commands
+    ]
     lines[0] += f"\0 {capabilities}"
     return b"".join(pkt(line.encode()) for line in lines) + FLUSH_PKT + pack
 
@@ -103,7 +121,10 @@ def push_body(commands: Iterable[tuple[str, str, str]], pack: bytes = EMPTY_PACK
 def push_request(name: str, body: bytes, announced: int | None = None) -> bytes:
     """Returns the raw HTTP request of a push. ``announced`` overrides its Content-Length."""
     length = len(body) if announced is None else announced
-    head = f"POST /{name}.git/git-receive-pack HTTP/1.1\r\nHost: localhost\r\nContent-Type: {PUSH_TYPE}"
+    head = (
+        f"POST /{name}.git/git-receive-pack HTTP/1.1\r\nHost: localhost\r\nContent-Type: "
+        f"{PUSH_TYPE}"
+    )
     return f"{head}\r\nContent-Length: {length}\r\n\r\n".encode() + body
 
 
@@ -118,7 +139,8 @@ def packets(data: bytes) -> list[bytes]:
 
 
 def bands_of(data: bytes) -> dict[int, bytes]:
-    """Returns the content of each side band. Band 1 carries the report, band 2 user messages, and band 3 a fatal error."""
+    """Returns the content of each side band.
+    Band 1 carries the report, band 2 user messages, and band 3 a fatal error."""
     bands: dict[int, bytes] = {1: b"", 2: b"", 3: b""}
     for packet in packets(data):
         bands[packet[0]] += packet[1:]

@@ -1,4 +1,5 @@
-"""Advice names commands that exist and says who may run them. A refusal for a limit gives the number."""
+"""Advice names commands that exist and says who may run them.
+A refusal for a limit gives the number."""
 
 import re
 from functools import cache
@@ -13,13 +14,25 @@ from node.command.lazy import LazyGroup
 
 ROOT = Path(__file__).parents[2]
 CLIENTS = ("node/command/", "node/client/", "node/backup/", "node/importing/")
-ADVICE = ("node/command/doctor/*.py", "node/command/cluster/copies.py", "node/crypto/validity.py", "docs/run/monitoring.md")
-CALL = re.compile(r"""(?:[`"(]|[:;&] |run )gitquorum (?:-C \S+ )?([a-z][a-z-]+)(?: ([a-z][a-z-]+))?""")
+ADVICE = (
+    "node/command/doctor/*.py",
+    "node/command/cluster/copies.py",
+    "node/crypto/validity.py",
+    "docs/run/monitoring.md",
+)
+CALL = re.compile(
+    r"""(?:[`"(]|[:;&] |run )gitquorum (?:-C \S+ )?([a-z][a-z-]+)(?: ([a-z][a-z-]+))?"""
+)
 
 
 def test_advice_names_only_commands_that_exist():
     commands = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
-    calls = {call for pattern in ADVICE for path in ROOT.glob(pattern) for call in CALL.findall(path.read_text())}
+    calls = {
+        call
+        for pattern in ADVICE
+        for path in ROOT.glob(pattern)
+        for call in CALL.findall(path.read_text())
+    }
     assert ("renew-certificate", "") in calls
     for name, verb in calls:
         assert name in commands, f"gitquorum {name}"
@@ -27,13 +40,38 @@ def test_advice_names_only_commands_that_exist():
             assert verb in commands[name].list_commands(None), f"gitquorum {name} {verb}"
 
 
-COMMAND = re.compile(r"""(?:^|[`'(]|[:;,] |(?:run|with|or|see|See) )gitquorum ((?:[^\s;,.()'`]|\.\w| (?!gitquorum))+)""")
+COMMAND = re.compile(
+    r"""(?:^|[`'(]|[:;,] |(?:run|with|or|see|See) )gitquorum ((?:[^\s;,.()'`]|\.\w| (?!gitquorum))+)"""
+)
 DOCSTRING = re.compile(r'""".*?"""', re.DOTALL)
 STRING = re.compile(r'"([^"\n]*)"')
-PROSE = ["does", "has", "is", "offers", "supports", "needs", "and", "or", "cannot", "can", "webhook", "node", "nodes"]
+PROSE = [
+    "does",
+    "has",
+    "is",
+    "offers",
+    "supports",
+    "needs",
+    "and",
+    "or",
+    "cannot",
+    "can",
+    "webhook",
+    "node",
+    "nodes",
+]
 """The words that follow the product's name in a sentence."""
-FOR_ANYONE = ("node/access", "node/service/admin", "node/service/write", "node/service/repositories", "api/git", "api/github")
-PRIVILEGED = re.compile(r"gitquorum (doctor|audit|upgrade|node|verify|access export|user (add|link)|group (add|rename|remove))")
+FOR_ANYONE = (
+    "node/access",
+    "node/service/admin",
+    "node/service/write",
+    "node/service/repositories",
+    "api/git",
+    "api/github",
+)
+PRIVILEGED = re.compile(
+    r"gitquorum (doctor|audit|upgrade|node|verify|access export|user (add|link)|group (add|rename|remove))"
+)
 ONLY_ADMINS_SEE = "there is no account or group", "check the spelling, or add it with"
 LIMIT = re.compile(r"(?i)too (many|large|long)\b|is full\b")
 WITHOUT_NUMBER = (
@@ -47,10 +85,13 @@ WITHOUT_NUMBER = (
 
 @cache
 def messages():
-    """Returns the file and the text of every string in the source, except docstrings. A value is written as its code."""
+    """Returns the file and the text of every string in the source, except docstrings.
+    A value is written as its code."""
     paths = (path for folder in ("node", "api") for path in (ROOT / folder).rglob("*.py"))
     sources = ((str(path.relative_to(ROOT)), DOCSTRING.sub("", path.read_text())) for path in paths)
-    return [(file, text) for file, source in sources for text in STRING.findall(source) if " " in text]
+    return [
+        (file, text) for file, source in sources for text in STRING.findall(source) if " " in text
+    ]
 
 
 @pytest.mark.slow
@@ -67,26 +108,48 @@ def test_messages_name_only_commands_and_options_that_exist():
                 command = load(command, words.pop(0))
             if hasattr(command, "list_commands"):
                 is_open = command is root and words and words[0] in PROSE
-                wrong += [(file, call)] * bool(words and re.fullmatch("[a-z][a-z-]+", words[0]) and not is_open)
+                wrong += [(file, call)] * bool(
+                    words and re.fullmatch("[a-z][a-z-]+", words[0]) and not is_open
+                )
                 continue
-            options = {"--help", *(name for each in command.params for name in (*each.opts, *each.secondary_opts))}
-            wrong += [(file, call) for word in words if re.fullmatch("--[a-z-]+", word) and word not in options]
+            options = {
+                "--help",
+                *(name for each in command.params for name in (*each.opts, *each.secondary_opts)),
+            }
+            wrong += [
+                (file, call)
+                for word in words
+                if re.fullmatch("--[a-z-]+", word) and word not in options
+            ]
             checked += 1
     assert checked > 200
     assert wrong == []
 
 
 def test_a_message_for_any_user_says_who_may_run_a_privileged_command():
-    privileged = [text for file, text in messages() if file.startswith(FOR_ANYONE) and PRIVILEGED.search(text)]
+    privileged = [
+        text for file, text in messages() if file.startswith(FOR_ANYONE) and PRIVILEGED.search(text)
+    ]
     assert len(privileged) > 3
-    assert [text for text in privileged if not re.search("admin|operator", text) and not text.startswith(ONLY_ADMINS_SEE)] == []
+    assert [
+        text
+        for text in privileged
+        if not re.search("admin|operator", text) and not text.startswith(ONLY_ADMINS_SEE)
+    ] == []
 
 
 def test_a_refusal_for_a_limit_gives_the_number():
-    refusals = [(file, text) for file, text in messages() if LIMIT.search(text) and not file.startswith(CLIENTS)]
-    refusals = [(file, text) for file, text in refusals if re.search("[:;.,(]|oo many", text)]  # the others are titles
+    refusals = [
+        (file, text)
+        for file, text in messages()
+        if LIMIT.search(text) and not file.startswith(CLIENTS)
+    ]
+    # The others are titles.
+    refusals = [(file, text) for file, text in refusals if re.search("[:;.,(]|oo many", text)]
     vague = [each for each in refusals if not re.search(r"(?i)\{[^}]*(max|most|limit)|\d", each[1])]
     assert len(refusals) > 15
     assert [
-        (file, text) for file, text in vague if file != "api/problems.py" and not any(map(text.count, WITHOUT_NUMBER))
+        (file, text)
+        for file, text in vague
+        if file != "api/problems.py" and not any(map(text.count, WITHOUT_NUMBER))
     ] == []

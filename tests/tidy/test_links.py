@@ -11,7 +11,8 @@ MANUAL = sorted(ROOT.glob("docs/*/*.md"))
 READMES = [ROOT / each / "README.md" for each in (".", "docs", "tests")]
 PAGES = [*MANUAL, *READMES, *ROOT.glob("node/protocol/*.md"), ROOT / "SECURITY.md"]
 REFERENCE = re.compile(r"(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+)|, ['\"]?([A-Z][a-z ][\w -]*))?")
-"""Matches references such as ``docs/<page>.md``, ``docs/<page>.md#anchor`` and ``docs/<page>.md, "Heading"``."""
+"""Matches references such as ``docs/<page>.md``, ``docs/<page>.md#anchor`` and
+``docs/<page>.md, "Heading"``."""
 
 
 @cache
@@ -25,7 +26,9 @@ def anchor_of(heading):
 
 
 def resolves(page, anchor):
-    return page.exists() and (not anchor or anchor in map(anchor_of, re.findall(r"<h\d>(.*?)</h\d>", rendered(page))))
+    return page.exists() and (
+        not anchor or anchor in map(anchor_of, re.findall(r"<h\d>(.*?)</h\d>", rendered(page)))
+    )
 
 
 def links(page):
@@ -35,7 +38,11 @@ def links(page):
 
 
 def broken(page):
-    return [f"{page.name}: {target.name}#{anchor}" for target, anchor in links(page) if not resolves(target, anchor)]
+    return [
+        f"{page.name}: {target.name}#{anchor}"
+        for target, anchor in links(page)
+        if not resolves(target, anchor)
+    ]
 
 
 def test_every_link_and_anchor_resolves():
@@ -47,9 +54,16 @@ def test_the_index_links_to_every_page():
 
 
 def test_code_and_alert_rules_refer_to_pages_and_headings_that_exist():
-    files = [ROOT / "Dockerfile", ROOT / "compose.yaml", ROOT / "chart/values.yaml", *ROOT.glob("docs/*.json")]
+    files = [
+        ROOT / "Dockerfile",
+        ROOT / "compose.yaml",
+        ROOT / "chart/values.yaml",
+        *ROOT.glob("docs/*.json"),
+    ]
     for folder in ("node", "api", "broker", "bench"):
-        files += (path for path in (ROOT / folder).rglob("*") if path.suffix in (".py", ".yml", ".html"))
+        files += (
+            path for path in (ROOT / folder).rglob("*") if path.suffix in (".py", ".yml", ".html")
+        )
     found = [(path, match) for path in files for match in REFERENCE.finditer(path.read_text())]
     assert found
     assert [

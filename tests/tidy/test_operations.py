@@ -1,4 +1,5 @@
-"""Every field of /health is documented in docs/run/monitoring.md, and every log event in docs/reference/log.md."""
+"""Every field of /health is documented in docs/run/monitoring.md, and every log event in
+docs/reference/log.md."""
 
 import ast
 import re
@@ -8,13 +9,17 @@ from pathlib import Path
 from node.answers.nodes import Health
 
 ROOT = Path(__file__).parents[2]
-PAGES = "".join((ROOT / "docs" / page).read_text() for page in ("run/deploy.md", "run/monitoring.md", "reference/log.md"))
+PAGES = "".join(
+    (ROOT / "docs" / page).read_text()
+    for page in ("run/deploy.md", "run/monitoring.md", "reference/log.md")
+)
 
 WRITTEN = {
     "log": ("info", "warning", "error", "exception"),
     "_log": ("warning", "error", "exception"),
 }
-"""The levels that reach the log (node/common/logs.py). structlog starts at info, and the standard library at warning."""
+"""The levels that reach the log (node/common/logs.py). structlog starts at info, and the standard
+library at warning."""
 
 
 def rows(part: str) -> Iterator[tuple[list[str], str]]:
@@ -36,16 +41,32 @@ def emitted() -> Iterator[tuple[str, str]]:
             for call in ast.walk(ast.parse(source)):
                 match call:
                     case ast.Call(
-                        func=ast.Attribute(value=ast.Name(id=("log" | "_log") as logger), attr=level),
+                        func=ast.Attribute(
+                            value=ast.Name(id=("log" | "_log") as logger), attr=level
+                        ),
                         args=[ast.Constant(value=str(event)), *_],
                     ) if level in WRITTEN[logger]:
-                        yield re.sub(r"%(\.\d+)?[a-z]", "…", event), "error" if level == "exception" else level
-                    case ast.Call(func=ast.Attribute(value=ast.Name(id=("log" | "_log") as logger), attr=level)):
-                        assert level not in WRITTEN[logger], f"{path}:{call.lineno}: an event's name is a constant"
+                        yield (
+                            re.sub(r"%(\.\d+)?[a-z]", "…", event),
+                            "error" if level == "exception" else level,
+                        )
+                    case ast.Call(
+                        func=ast.Attribute(
+                            value=ast.Name(id=("log" | "_log") as logger), attr=level
+                        )
+                    ):
+                        assert level not in WRITTEN[logger], (
+                            f"{path}:{call.lineno}: an event's name is a constant"
+                        )
 
 
 def test_the_documented_log_events_and_levels_match_the_code() -> None:
-    explained = {(name, level) for names, levels in rows("log events") for name in names for level in levels.split(", ")}
+    explained = {
+        (name, level)
+        for names, levels in rows("log events")
+        for name in names
+        for level in levels.split(", ")
+    }
     assert explained == set(emitted())
 
 

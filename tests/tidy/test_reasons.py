@@ -1,4 +1,5 @@
-"""Programs decide by codes, and people read sentences. Only the adapters that are listed here test the text of a message."""
+"""Programs decide by codes, and people read sentences.
+Only the adapters that are listed here test the text of a message."""
 
 import ast
 import re
@@ -11,20 +12,25 @@ ROOT = Path(__file__).parents[2]
 
 ADAPTERS = {
     "the messages of git": (
-        "node/storage/errors.py node/storage/git/process.py node/storage/git/packs/scratch_repository.py node/workers/git.py "
-        "node/storage/git/read/upload_pack.py node/storage/git/receive/index_pack.py node/storage/git/receive/quarantine.py "
-        "node/storage/git/receive/pack_validator.py node/maintenance/repair/read_repair.py node/workers/objects/merge.py "
-        "api/web/downloads.py node/command/local/git_credentials.py"
+        "node/storage/errors.py node/storage/git/process.py "
+        "node/storage/git/packs/scratch_repository.py node/workers/git.py "
+        "node/storage/git/read/upload_pack.py node/storage/git/receive/index_pack.py "
+        "node/storage/git/receive/quarantine.py node/storage/git/receive/pack_validator.py "
+        "node/maintenance/repair/read_repair.py node/workers/objects/merge.py api/web/downloads.py "
+        "node/command/local/git_credentials.py"
     ),
     "those of SQLite, Docker and graphql-core": (
-        "node/storage/journal/errors.py node/command/local/docker.py api/github/graphql/execution.py"
+        "node/storage/journal/errors.py node/command/local/docker.py "
+        "api/github/graphql/execution.py"
     ),
     "sentences that releases send or store without a code": (
-        "node/client/push_report.py node/backup/protection.py broker/http_peer.py node/protocol/model/released_text.py"
+        "node/client/push_report.py node/backup/protection.py broker/http_peer.py "
+        "node/protocol/model/released_text.py"
     ),
     "the format of a file, a Git commit or a line of output": (
-        "node/access/ssh_keys.py node/command/local/replace.py node/storage/journal/startup/recovery.py "
-        "node/service/metadata/trees.py node/importing/repository.py node/client/trust.py"
+        "node/access/ssh_keys.py node/command/local/replace.py "
+        "node/storage/journal/startup/recovery.py node/service/metadata/trees.py "
+        "node/importing/repository.py node/client/trust.py"
     ),
 }
 MESSAGE = re.compile(r"(\w+_)?(reason|detail|problem|said|stderr|errors|complaint|verdict)")
@@ -35,30 +41,39 @@ def is_message(node):
     match node:
         case ast.Call(ast.Name("str"), [ast.Name(name)]):
             return name.startswith(("err", "refus", "fail"))
-        case ast.Call(ast.Attribute(text, "lower" | "strip" | "decode")) | ast.BoolOp(values=[text, *_]):
+        case (
+            ast.Call(ast.Attribute(text, "lower" | "strip" | "decode"))
+            | ast.BoolOp(values=[text, *_])
+        ):
             return is_message(text)
         case ast.Attribute(attr="message"):
             return True
-        case ast.Attribute(attr=name) | ast.Name(name) | ast.Subscript(slice=ast.Constant(str(name))):
+        case (
+            ast.Attribute(attr=name) | ast.Name(name) | ast.Subscript(slice=ast.Constant(str(name)))
+        ):
             return MESSAGE.fullmatch(name)
         case ast.Call(ast.Attribute(attr="get"), [ast.Constant(str(name)), *_]):
             return MESSAGE.fullmatch(name)
 
 
 def strings(node, constants):
-    """Returns the strings that an expression spells out, or names as constants. An enum's value counts as a sentence."""
+    """Returns the strings that an expression spells out, or names as constants.
+    An enum's value counts as a sentence."""
     match node:
         case ast.Constant(str() | bytes() as text):
             return [str(text)]
         case ast.Tuple() | ast.Set() | ast.JoinedStr() | ast.MatchValue() | ast.MatchOr():
-            return [text for each in ast.iter_child_nodes(node) for text in strings(each, constants)]
+            return [
+                text for each in ast.iter_child_nodes(node) for text in strings(each, constants)
+            ]
         case ast.Attribute(attr="value") | ast.Call(ast.Attribute(attr="sentence")):
             return ["a sentence"]
     return constants.get(getattr(node, "id", ""), [])
 
 
 def decisions(sources):
-    """Yields the file and line of each test that searches a message, or that compares anything with a sentence."""
+    """Yields the file and line of each test that searches a message, or that compares anything with
+    a sentence."""
     nodes = []
     codes = set()
     own = {}
@@ -77,7 +92,9 @@ def decisions(sources):
     shared = {name: texts for each in own.values() for name, texts in each.items() if texts}
     for name, node in nodes:
         match node:
-            case ast.Compare(left, [ast.In() | ast.NotIn() | ast.Eq() | ast.NotEq() as test], [right]):
+            case ast.Compare(
+                left, [ast.In() | ast.NotIn() | ast.Eq() | ast.NotEq() as test], [right]
+            ):
                 operands = [left, right]
                 searched = [right] if isinstance(test, ast.In | ast.NotIn) else []
             case ast.Call(ast.Attribute(text), arguments):
@@ -87,7 +104,9 @@ def decisions(sources):
                 searched = []
             case _:
                 continue
-        texts = {text for each in operands for text in strings(each, ChainMap(own[name], shared))} - codes
+        texts = {
+            text for each in operands for text in strings(each, ChainMap(own[name], shared))
+        } - codes
         words = max((len(text.split()) for text in texts), default=0)
         if any(map(is_message, searched)) or words > (1 if any(map(is_message, operands)) else 2):
             yield name, node.lineno
@@ -97,7 +116,9 @@ def decisions(sources):
 def test_only_the_listed_adapters_test_the_text_of_a_message():
     files = (path for folder in ("api", "broker", "node") for path in (ROOT / folder).rglob("*.py"))
     found = dict(decisions({str(path.relative_to(ROOT)): path.read_text() for path in files}))
-    assert found.keys() == set(" ".join(ADAPTERS.values()).split()), f"decide by a Reason or an error's type: {found}"
+    assert found.keys() == set(" ".join(ADAPTERS.values()).split()), (
+        f"decide by a Reason or an error's type: {found}"
+    )
 
 
 def test_the_check_finds_each_way_to_test_a_message():
@@ -111,5 +132,8 @@ outcome.reason != MEANWHILE
 reason in (Abstention.NO_VOTER.value, Abstention.SUPERSEDED.value)
 re.search(pattern, body.get("detail"))
 match error.message:\n case "too late": pass"""
-    codes = 'STALE = ("fetch first", "it does not exist")\nMEANWHILE = "try again"\nreason == "oversize"\nkind is Kind.ABORTED'
+    codes = (
+        'STALE = ("fetch first", "it does not exist")\nMEANWHILE = "try again"\n'
+        'reason == "oversize"\nkind is Kind.ABORTED'
+    )
     assert sorted(decisions({"a": tests, "b": codes})) == [("a", line) for line in range(1, 11)]

@@ -1,4 +1,5 @@
-"""Checks that nothing imports a test file. Helpers that several files use live in ``tests/support``."""
+"""Checks that nothing imports a test file.
+Helpers that several files use live in ``tests/support``."""
 
 import grimp
 

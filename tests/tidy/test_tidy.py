@@ -1,4 +1,5 @@
-"""Checks that generated documents are current, and that the source tree is consistent. ``make lint`` runs the linters."""
+"""Checks that generated documents are current, and that the source tree is consistent.
+``make lint`` runs the linters."""
 
 import re
 import subprocess
@@ -14,9 +15,13 @@ ROOT = Path(__file__).parents[2]
 
 
 def run(*command: str) -> None:
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=600, check=False)
+    done = subprocess.run(
+        command, cwd=ROOT, capture_output=True, text=True, timeout=600, check=False
+    )
     if done.returncode:
-        pytest.fail(f"{' '.join(command)}\n{done.stdout[-6000:]}{done.stderr[-2000:]}", pytrace=False)
+        pytest.fail(
+            f"{' '.join(command)}\n{done.stdout[-6000:]}{done.stderr[-2000:]}", pytrace=False
+        )
 
 
 @pytest.mark.parametrize("part", ["settings", "metrics", "levels", "asyncapi", "architecture"])
@@ -25,8 +30,12 @@ def test_the_generated_parts_of_the_manual_are_up_to_date(part) -> None:
 
 
 def test_only_the_table_of_features_names_cluster_levels() -> None:
-    level = re.compile(r"[A-Z]_LEVEL(, \w+)* = \d|(\.active|\.sending|\blevel\)?) [<>]=? (\d|LOWEST)")
-    sources = [path for folder in ("node", "api", "broker") for path in (ROOT / folder).rglob("*.py")]
+    level = re.compile(
+        r"[A-Z]_LEVEL(, \w+)* = \d|(\.active|\.sending|\blevel\)?) [<>]=? (\d|LOWEST)"
+    )
+    sources = [
+        path for folder in ("node", "api", "broker") for path in (ROOT / folder).rglob("*.py")
+    ]
     assert [str(path.relative_to(ROOT)) for path in sources if level.search(path.read_text())] == []
 
 
@@ -34,7 +43,8 @@ def test_every_referenced_document_exists() -> None:
     missing = []
     for page in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]:
         for name in re.findall(
-            r"`((?:docs|tests|node|broker|api|bench|tools)/[\w./-]+\.(?:md|py|json|txt))`", page.read_text()
+            r"`((?:docs|tests|node|broker|api|bench|tools)/[\w./-]+\.(?:md|py|json|txt))`",
+            page.read_text(),
         ):
             if not (ROOT / name).exists():
                 missing.append(f"{page.relative_to(ROOT)} names {name}")
@@ -42,26 +52,47 @@ def test_every_referenced_document_exists() -> None:
 
 
 def test_every_referenced_test_exists() -> None:
-    tests = {name for file in (ROOT / "tests").rglob("test_*.py") for name in re.findall(r"def (test_\w+)", file.read_text())}
-    named = {name for page in (ROOT / "docs").rglob("*.md") for name in re.findall(r"`(test_\w+)`", page.read_text())}
+    tests = {
+        name
+        for file in (ROOT / "tests").rglob("test_*.py")
+        for name in re.findall(r"def (test_\w+)", file.read_text())
+    }
+    named = {
+        name
+        for page in (ROOT / "docs").rglob("*.md")
+        for name in re.findall(r"`(test_\w+)`", page.read_text())
+    }
     assert named - tests == set()
 
 
 def test_no_modules_import_each_other_in_a_circle() -> None:
-    """Imports inside functions and for type checking count too. ``prepare`` raises an error that lists the circle."""
+    """Imports inside functions and for type checking count too.
+    ``prepare`` raises an error that lists the circle."""
     graph = grimp.build_graph("node", "api", "broker", cache_dir=None)
-    TopologicalSorter({each: graph.find_modules_directly_imported_by(each) for each in graph.modules}).prepare()
+    TopologicalSorter(
+        {each: graph.find_modules_directly_imported_by(each) for each in graph.modules}
+    ).prepare()
 
 
 def test_no_other_package_uses_our_top_level_names() -> None:
     """``node`` and ``api`` are common names, so no other installed package may use them."""
-    wanted = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"])
+    wanted = set(
+        tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"][
+            "wheel"
+        ]["packages"]
+    )
     site = next(Path(path) for path in sys.path if path.endswith("site-packages"))
-    strangers = {path.name for path in site.iterdir() if path.name in wanted or (path.stem in wanted and path.suffix == ".py")}
+    strangers = {
+        path.name
+        for path in site.iterdir()
+        if path.name in wanted or (path.stem in wanted and path.suffix == ".py")
+    }
     assert not strangers
 
 
 def test_the_everyday_commands_do_not_import_the_nodes_settings() -> None:
     """They would start more slowly."""
-    commands = "node.command.repo.repositories, node.command.access.tokens, node.command.access.protect"
+    commands = (
+        "node.command.repo.repositories, node.command.access.tokens, node.command.access.protect"
+    )
     run(sys.executable, "-c", f"import sys, {commands}; assert 'node.config' not in sys.modules")

@@ -1,4 +1,5 @@
-"""Only ``ClusterClock`` tells a node the time. Every other reader of the wall clock is listed here with its reason."""
+"""Only ``ClusterClock`` tells a node the time.
+Every other reader of the wall clock is listed here with its reason."""
 
 import re
 from pathlib import Path
@@ -12,33 +13,40 @@ READS = re.compile(
 
 EXCEPTIONS = {
     "the source, and the report of this clock to peers and monitors": (
-        "node/common/platform/system.py node/peers/clocks.py node/serve.py node/service/access/age.py "
-        "node/service/cluster/peer_heartbeats.py node/telemetry/readings.py api/rest/operations/health.py"
+        "node/common/platform/system.py node/peers/clocks.py node/serve.py "
+        "node/service/access/age.py node/service/cluster/peer_heartbeats.py "
+        "node/telemetry/readings.py api/rest/operations/health.py"
     ),
     "display only": (
-        "api/server/server.py api/web/frame.py broker/codec.py node/common/logs.py node/common/platform/machine.py "
-        "node/workers/html/formatting.py node/command/audit/audit.py node/backup/backup.py "
-        "node/command/doctor/machine.py node/storage/journal/tables/epochs.py"
+        "api/server/server.py api/web/frame.py broker/codec.py node/common/logs.py "
+        "node/common/platform/machine.py node/workers/html/formatting.py "
+        "node/command/audit/audit.py node/backup/backup.py node/command/doctor/machine.py "
+        "node/storage/journal/tables/epochs.py"
     ),
     "the default date of a Git commit": (
-        "node/workers/objects/builder.py node/command/cluster/selfcheck.py node/command/drill/load.py "
-        "node/command/drill/push.py"
+        "node/workers/objects/builder.py node/command/cluster/selfcheck.py "
+        "node/command/drill/load.py node/command/drill/push.py"
     ),
     "a unique name": (
-        "node/storage/git/repair/rescue.py node/storage/journal/startup/recovery.py node/storage/reset.py "
-        "node/command/drill/drill.py"
+        "node/storage/git/repair/rescue.py node/storage/journal/startup/recovery.py "
+        "node/storage/reset.py node/command/drill/drill.py"
     ),
     "the age of a local file that holds no needed data": (
         "node/storage/git/packs/obsolete_packs.py node/storage/git/repair/cleanup.py"
     ),
-    "a claim that a node checks against the cluster's time": "node/command/credential_store.py node/command/deploy/join.py",
-    "a comparison with the cluster's time": "node/command/doctor/clocks.py node/command/setup/checks.py",
+    "a claim that a node checks against the cluster's time": (
+        "node/command/credential_store.py node/command/deploy/join.py"
+    ),
+    "a comparison with the cluster's time": (
+        "node/command/doctor/clocks.py node/command/setup/checks.py"
+    ),
     "TLS, where each end checks dates by its own clock": (
-        "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py node/command/local/authority.py "
-        "node/command/setup/names.py"
+        "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py "
+        "node/command/local/authority.py node/command/setup/names.py"
     ),
     "the age of this machine's backup, which only raises a warning": (
-        "node/common/platform/operator_files.py node/command/backup/machine.py node/command/setup/schedule.py"
+        "node/common/platform/operator_files.py node/command/backup/machine.py "
+        "node/command/setup/schedule.py"
     ),
     "a pause that another server requests": "node/hooks/receivers.py node/importing/hosts/api.py",
 }
@@ -47,4 +55,6 @@ EXCEPTIONS = {
 def test_product_code_reads_the_wall_clock_only_in_the_listed_files():
     files = (path for folder in ("api", "broker", "node") for path in (ROOT / folder).rglob("*.py"))
     readers = {str(path.relative_to(ROOT)) for path in files if READS.search(path.read_text())}
-    assert readers == set(" ".join(EXCEPTIONS.values()).split()), "use env.clock, or state why this clock may be wrong"
+    assert readers == set(" ".join(EXCEPTIONS.values()).split()), (
+        "use env.clock, or state why this clock may be wrong"
+    )

@@ -1,4 +1,5 @@
-"""``make install`` and ``make rollback``. They run before any dependency is installed, so they use only the standard library.
+"""``make install`` and ``make rollback``. They run before any dependency is installed, so they use
+only the standard library.
 
     releases     the folders in /opt/gitquorum, and which of them is active
     build        makes a release from the checkout
@@ -7,5 +8,6 @@
     cluster      reads ``gitquorum status``, and waits for the cluster
     switch       the order of the steps
 
-Each step looks at the machine instead of remembering what was done, so an interrupted run is finished by running it again.
+Each step looks at the machine instead of remembering what was done, so an interrupted run is
+finished by running it again.
 """

@@ -1,7 +1,9 @@
-"""Builds a release from a checkout: the locked dependencies, as wheels that match their hashes, and the project's own wheel.
+"""Builds a release from a checkout: the locked dependencies, as wheels that match their hashes, and
+the project's own wheel.
 
-A release is named after its version and a digest of everything that it is built from. The same checkout therefore finds its
-release again, and a changed one gets another, even if the version is the same.
+A release is named after its version and a digest of everything that it is built from. The same
+checkout therefore finds its release again, and a changed one gets another, even if the version is
+the same.
 """
 
 import hashlib
@@ -22,7 +24,8 @@ STEP_TIMEOUT_S = 1800.0
 HIDDEN_FOLDERS = ("/root", "/home", "/run/user", "/tmp")
 """The unit's ``ProtectHome`` and ``PrivateTmp`` hide these from the node."""
 _REDIRECTS = ("PYTHON", "PIP_TARGET", "PIP_PREFIX", "PIP_ROOT", "PIP_USER", "HATCH_")
-"""Variables with these prefixes would change what is installed, or where. Those that choose a package index are kept."""
+"""Variables with these prefixes would change what is installed, or where.
+Those that choose a package index are kept."""
 
 
 def build(checkout: Path, releases: Releases, lock: int) -> Release:
@@ -35,10 +38,15 @@ def build(checkout: Path, releases: Releases, lock: int) -> Release:
         return release
     say(f"building {release} with {python} …")
     if sys.version_info.releaselevel != "final":
-        say(f"{python} is a prerelease, which may lack security fixes; to use another: make install PYTHON=/path/to/python3")
+        say(
+            f"{python} is a prerelease, which may lack security fixes; to use another: "
+            "make install PYTHON=/path/to/python3"
+        )
     release.remove()
     try:
-        _fill(release, python, {**sources, "README.md": (checkout / "README.md").read_bytes()}, lock)
+        _fill(
+            release, python, {**sources, "README.md": (checkout / "README.md").read_bytes()}, lock
+        )
     except BaseException:
         release.remove()
         raise
@@ -48,11 +56,18 @@ def build(checkout: Path, releases: Releases, lock: int) -> Release:
 
 
 def read_sources(checkout: Path) -> dict[str, bytes]:
-    """Reads the files once, so that the release matches its name even if the checkout changes during the build."""
+    """Reads the files once, so that the release matches its name even if the checkout changes
+    during the build."""
     paths = [checkout / name for name in ("pyproject.toml", RUNTIME_LOCK, BUILD_LOCK)]
-    paths += [path for package in PACKAGES for path in (checkout / package).rglob("*") if path.is_file()]
+    paths += [
+        path for package in PACKAGES for path in (checkout / package).rglob("*") if path.is_file()
+    ]
     names = sorted(path.relative_to(checkout) for path in paths)
-    return {str(name): (checkout / name).read_bytes() for name in names if not any(map(_is_leftover, name.parts))}
+    return {
+        str(name): (checkout / name).read_bytes()
+        for name in names
+        if not any(map(_is_leftover, name.parts))
+    }
 
 
 def _is_leftover(name: str) -> bool:
@@ -67,10 +82,16 @@ def digest(sources: Mapping[str, bytes], python: Path) -> str:
 
 
 def _python() -> Path:
-    """Returns the real interpreter. A link to it may belong to a virtual environment, or later point to another version."""
+    """Returns the real interpreter.
+    A link to it may belong to a virtual environment, or later point to another version."""
     python = Path(sys.executable).resolve()
-    if any(map(python.is_relative_to, HIDDEN_FOLDERS)) or not all(each.stat().st_mode & 0o001 for each in python.parents):
-        raise InstallError(f"the node's user could not run {python}; name a Python in /usr or /opt: make install PYTHON=PATH")
+    if any(map(python.is_relative_to, HIDDEN_FOLDERS)) or not all(
+        each.stat().st_mode & 0o001 for each in python.parents
+    ):
+        raise InstallError(
+            f"the node's user could not run {python}; name a Python in /usr or /opt: "
+            "make install PYTHON=PATH"
+        )
     return python
 
 
@@ -82,14 +103,25 @@ def _fill(release: Release, python: Path, sources: Mapping[str, bytes], lock: in
     for name, content in sources.items():
         (source / name).parent.mkdir(parents=True, exist_ok=True)
         (source / name).write_bytes(content)
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(_REDIRECTS)}
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith(_REDIRECTS)
+    }
 
     def step(what: str, *command: str | Path, **variables: str) -> None:
         say(f"  {what}")
-        # The step inherits the lock. If this process is killed, no other run can begin until the step has ended too.
-        run(f"cannot {what}", command, STEP_TIMEOUT_S, cwd=source, env=environment | variables, pass_fds=[lock])
+        # The step inherits the lock. If this process is killed, no other run can begin until the
+        # step has ended too.
+        run(
+            f"cannot {what}",
+            command,
+            STEP_TIMEOUT_S,
+            cwd=source,
+            env=environment | variables,
+            pass_fds=[lock],
+        )
 
-    # The lock files are complete. Without --no-deps, pip 23.0 takes a package that is required with extras for an unpinned one.
+    # The lock files are complete. Without --no-deps, pip 23.0 takes a package that is required with
+    # extras for an unpinned one.
     pip = (
         release.python,
         "-Im",
@@ -105,9 +137,33 @@ def _fill(release: Release, python: Path, sources: Mapping[str, bytes], lock: in
     step("create a virtual environment", python, "-Im", "venv", release.folder)
     step("install the locked dependencies", *locked, RUNTIME_LOCK)
     step("install the build backend", *locked, BUILD_LOCK, "--target", backend)
-    step("build the wheel", release.python, "-Psm", "hatchling", "build", "-t", "wheel", "-d", wheels, PYTHONPATH=str(backend))
+    step(
+        "build the wheel",
+        release.python,
+        "-Psm",
+        "hatchling",
+        "build",
+        "-t",
+        "wheel",
+        "-d",
+        wheels,
+        PYTHONPATH=str(backend),
+    )
     step("install the wheel", *pip, "--no-index", *wheels.glob("*.whl"))
-    step("compile the modules", release.python, "-Im", "compileall", "-q", "-j", "0", release.folder / "lib")
+    step(
+        "compile the modules",
+        release.python,
+        "-Im",
+        "compileall",
+        "-q",
+        "-j",
+        "0",
+        release.folder / "lib",
+    )
     step("start the new release", release.program, "--version")
     shutil.rmtree(work)
-    run("cannot write the release to disk", ["sync", "--file-system", release.folder], STEP_TIMEOUT_S)
+    run(
+        "cannot write the release to disk",
+        ["sync", "--file-system", release.folder],
+        STEP_TIMEOUT_S,
+    )

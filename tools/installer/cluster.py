@@ -1,9 +1,11 @@
-"""Reads the cluster's state from ``gitquorum status --json``, which every release keeps compatible, and waits on it.
+"""Reads the cluster's state from ``gitquorum status --json``, which every release keeps compatible,
+and waits on it.
 
-Two operators could each find all nodes up, and then restart two nodes together. The nodes therefore take turns: time is divided
-into slots, and a machine checks the others and stops its node within a slot of its own. A stopping node fails its readiness
-check at once, so the next machine sees it. This needs nothing from the nodes, which may run an old release, and leaves no lock
-behind. Wrong clocks can defeat it, which interrupts pushes but loses none.
+Two operators could each find all nodes up, and then restart two nodes together. The nodes therefore
+take turns: time is divided into slots, and a machine checks the others and stops its node within a
+slot of its own. A stopping node fails its readiness check at once, so the next machine sees it.
+This needs nothing from the nodes, which may run an old release, and leaves no lock behind. Wrong
+clocks can defeat it, which interrupts pushes but loses none.
 """
 
 import json
@@ -37,7 +39,11 @@ class Status:
 
     @classmethod
     def read(cls, release: Release, service: Service) -> "Status":
-        trust = {name: value for name, value in {**service.environment, **os.environ}.items() if name in TRUST}
+        trust = {
+            name: value
+            for name, value in {**service.environment, **os.environ}.items()
+            if name in TRUST
+        }
         command = release.program, "-C", service.config.parent, "status", "--json"
         return cls(json.loads(service.run("cannot read the cluster's status", command, trust)))
 
@@ -54,57 +60,90 @@ class Status:
     @property
     def prepared_level(self) -> int:
         """The highest level that any node is prepared for. One such node raises the others."""
-        return max((int(self.health(node).get("prepared_level") or 1) for node in self.nodes), default=1)
+        return max(
+            (int(self.health(node).get("prepared_level") or 1) for node in self.nodes), default=1
+        )
 
     def others_down(self, me: str) -> str:
         """Names the other nodes that are not ready, with their reasons."""
-        return "; ".join(f"{name} ({node['reason']})" for name, node in self.nodes.items() if name != me and not node["ready"])
+        return "; ".join(
+            f"{name} ({node['reason']})"
+            for name, node in self.nodes.items()
+            if name != me and not node["ready"]
+        )
 
     def uncounted_by(self, node: str) -> list[str]:
-        """Names the nodes of its region that do not count this node in their quorums, although it may be ready."""
-        near = (name for name in self.nodes if self.health(name).get("region") == self.health(node).get("region"))
+        """Names the nodes of its region that do not count this node in their quorums, although it
+        may be ready."""
+        near = (
+            name
+            for name in self.nodes
+            if self.health(name).get("region") == self.health(node).get("region")
+        )
         views = ((name, peer) for name in near for peer in self.health(name).get("peers") or ())
-        return [name for name, peer in views if peer["node_id"] == node and peer["state"] != "alive"]
+        return [
+            name for name, peer in views if peer["node_id"] == node and peer["state"] != "alive"
+        ]
 
 
 def await_turn(read: Callable[[], Status], me: str) -> None:
-    """Returns when this node may be stopped at once. Raises ``InstallError`` if another node is down."""
+    """Returns when this node may be stopped at once.
+    Raises ``InstallError`` if another node is down."""
     status = _all_up(read(), me)
     names = sorted({me, *status.nodes})
     if len(names) == 1:
         return
-    offset_s = (status.health(me).get("clock_offsets_s") or {}).get(names[0]) or 0.0  # all go by the first node's clock
+    # All go by the first node's clock.
+    offset_s = (status.health(me).get("clock_offsets_s") or {}).get(names[0]) or 0.0
     cycle_s = SLOT_S * len(names)
     for _ in range(TURNS_MAX):
         into_slot_s = (time.time() + offset_s - names.index(me) * SLOT_S) % cycle_s
         if into_slot_s >= SLOT_S / 2:
-            say(f"waiting {cycle_s - into_slot_s:.0f} s for the turn of {me}, so that no two nodes restart together …")
+            say(
+                f"waiting {cycle_s - into_slot_s:.0f} s for the turn of {me}, "
+                "so that no two nodes restart together …"
+            )
             time.sleep(cycle_s - into_slot_s)
             into_slot_s = 0.0
         stop_by = time.monotonic() + SLOT_S - STOP_S - into_slot_s
         _all_up(read(), me)
         if time.monotonic() <= stop_by:
             return
-    raise InstallError(f"gitquorum status takes more than {SLOT_S - STOP_S:.0f} s, so the nodes cannot take turns", UNAVAILABLE)
+    raise InstallError(
+        f"gitquorum status takes more than {SLOT_S - STOP_S:.0f} s, so the nodes cannot take turns",
+        UNAVAILABLE,
+    )
 
 
 def _all_up(status: Status, me: str) -> Status:
     down = status.others_down(me)
     if down:
-        raise InstallError(f"restarting {me} could stop all pushes, because another node is down: {down}", UNAVAILABLE)
+        raise InstallError(
+            f"restarting {me} could stop all pushes, because another node is down: {down}",
+            UNAVAILABLE,
+        )
     for node in status.nodes.keys() - {me}:
         others = ", ".join(name for name in status.uncounted_by(node) if name != me)
         if others:
-            raise InstallError(f"restarting {me} could stop all pushes, because {others} cannot reach {node}", UNAVAILABLE)
+            raise InstallError(
+                f"restarting {me} could stop all pushes, because {others} cannot reach {node}",
+                UNAVAILABLE,
+            )
     return status
 
 
 def await_current(
-    read: Callable[[], Status], me: str, has_exited: Callable[[], bool], wait_s: float, unreported_s: float = 0.0
+    read: Callable[[], Status],
+    me: str,
+    has_exited: Callable[[], bool],
+    wait_s: float,
+    unreported_s: float = 0.0,
 ) -> None:
-    """Returns when the node accepts pushes, its peers count it and its replicas have caught up. Raises ``InstallError``.
+    """Returns when the node accepts pushes, its peers count it and its replicas have caught up.
+    Raises ``InstallError``.
 
-    A node does not report a lag of less than ``unreported_s``, so its report counts only once it has been ready for longer.
+    A node does not report a lag of less than ``unreported_s``, so its report counts only once it
+    has been ready for longer.
     """
     began_at = reported_at = time.monotonic()
     ready_at = math.inf
@@ -113,8 +152,14 @@ def await_current(
         try:
             ready_s, status = time.monotonic() - ready_at, read()
             ready_at = min(ready_at, time.monotonic()) if status.is_ready(me) else math.inf
-            reason = _why_not_current(status, me, targets) or _why_behind_elsewhere(status, me, ready_s > unreported_s)
-            down = status.others_down(me) if status.health(me).get("ready") and not status.is_ready(me) else ""
+            reason = _why_not_current(status, me, targets) or _why_behind_elsewhere(
+                status, me, ready_s > unreported_s
+            )
+            down = (
+                status.others_down(me)
+                if status.health(me).get("ready") and not status.is_ready(me)
+                else ""
+            )
         except InstallError as error:
             reason = str(error)
             down = ""
@@ -125,7 +170,10 @@ def await_current(
         now = time.monotonic()
         waited_s = now - began_at
         if down and waited_s >= NO_QUORUM_S:
-            raise InstallError(f"{me} is running, but cannot accept pushes while other nodes are down: {down}", UNAVAILABLE)
+            raise InstallError(
+                f"{me} is running, but cannot accept pushes while other nodes are down: {down}",
+                UNAVAILABLE,
+            )
         if waited_s >= wait_s:
             raise InstallError(f"{me} is not current after {waited_s:.0f} s: {reason}", UNAVAILABLE)
         if now >= reported_at + PROGRESS_S:
@@ -135,7 +183,8 @@ def await_current(
 
 
 def _why_not_current(status: Status, me: str, targets: dict[str, int]) -> str:
-    """Busy repositories are never all current at one moment, so ``targets`` keeps the first version seen of each."""
+    """Busy repositories are never all current at one moment, so ``targets`` keeps the first version
+    seen of each."""
     if not status.is_ready(me):
         return str(status.nodes.get(me, {}).get("reason") or "it is not among the cluster's nodes")
     others = status.uncounted_by(me)
@@ -143,12 +192,21 @@ def _why_not_current(status: Status, me: str, targets: dict[str, int]) -> str:
         return f"{', '.join(others)} cannot reach it yet"
     if status.state["more_repositories"] and not status.state["repositories"]:
         return "the repositories cannot be listed"
-    behind = [each["repo_id"] for each in status.state["repositories"] if not _has_caught_up(each, me, targets)]
-    return f"it is behind in {', '.join(behind[:3])}{' and others' if behind[3:] else ''}" if behind else ""
+    behind = [
+        each["repo_id"]
+        for each in status.state["repositories"]
+        if not _has_caught_up(each, me, targets)
+    ]
+    return (
+        f"it is behind in {', '.join(behind[:3])}{' and others' if behind[3:] else ''}"
+        if behind
+        else ""
+    )
 
 
 def _why_behind_elsewhere(status: Status, me: str, would_report: bool) -> str:
-    """Covers the repositories that the status does not list. ``behind_s`` is the age of the oldest change that a node lacks."""
+    """Covers the repositories that the status does not list.
+    ``behind_s`` is the age of the oldest change that a node lacks."""
     if not status.state["more_repositories"]:
         return ""
     behind_s = status.health(me).get("behind_s")
@@ -161,7 +219,9 @@ def _has_caught_up(repository: Mapping[str, Any], me: str, targets: dict[str, in
     replicas = {each["node_id"]: each for each in repository["replicas"]}
     if me not in replicas:
         return bool(replicas)  # the list is empty if no node has answered
-    target = targets.setdefault(repository["repo_id"], max(each.get("version") or 0 for each in replicas.values()))
+    target = targets.setdefault(
+        repository["repo_id"], max(each.get("version") or 0 for each in replicas.values())
+    )
     state = replicas[me]["state"]
     version = replicas[me].get("version") or 0
     return state in ("current", "in doubt") or (state == "lagging" and version >= target)

@@ -26,14 +26,24 @@ def say(text: str) -> None:
 
 
 def run(what: str, command: Sequence[str | Path], timeout_s: float, **options: Any) -> str:
-    """Returns the command's output. If it fails, raises an ``InstallError`` that begins with ``what``."""
+    """Returns the command's output.
+    If it fails, raises an ``InstallError`` that begins with ``what``."""
     try:
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout_s, **options)
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout_s, **options
+        )
     except subprocess.TimeoutExpired as error:
         raise InstallError(f"{what}: {command[0]} did not finish in {timeout_s:.0f} s") from error
     except OSError as error:
         raise InstallError(f"{what}: {error}") from error
     if done.returncode:
-        lines = (done.stderr or done.stdout).decode(errors="replace").strip().splitlines()[-ERROR_LINES_MAX:]
-        raise InstallError(f"{what}: " + ("\n".join(lines) or f"{command[0]} exited with {done.returncode}"))
+        lines = (
+            (done.stderr or done.stdout)
+            .decode(errors="replace")
+            .strip()
+            .splitlines()[-ERROR_LINES_MAX:]
+        )
+        raise InstallError(
+            f"{what}: " + ("\n".join(lines) or f"{command[0]} exited with {done.returncode}")
+        )
     return str(done.stdout.decode(errors="replace"))

@@ -1,8 +1,9 @@
-"""Tells whether a release can run a node. The release's own Python runs this file's text, as the node's user.
+"""Tells whether a release can run a node. The release's own Python runs this file's text, as the
+node's user.
 
-The release may be older than this file, so the file uses only what such releases have. Its arguments are the node's
-configuration, and ``--journal`` to compare the journal's format too. That copies the journal, so it is meant for a node that
-cannot report its level.
+The release may be older than this file, so the file uses only what such releases have. Its
+arguments are the node's configuration, and ``--journal`` to compare the journal's format too. That
+copies the journal, so it is meant for a node that cannot report its level.
 """
 
 import json
@@ -26,7 +27,11 @@ def main(path: Path, read_journal: bool) -> None:
     except ValueError as error:
         sys.exit(f"{path}: {plain(error)}")
     too_new = read_journal and _journal_is_too_new(config.data_dir)
-    found = {"node_id": config.node_id, "supported_level": _supported_level(), "journal_is_too_new": too_new}
+    found = {
+        "node_id": config.node_id,
+        "supported_level": _supported_level(),
+        "journal_is_too_new": too_new,
+    }
     json.dump(found | {"suspect_after_s": config.suspect_after_s}, sys.stdout)
 
 
@@ -39,7 +44,8 @@ def _supported_level() -> int:
 
 
 def _journal_is_too_new(data: Path) -> bool:
-    with suppress(Exception):  # a missing or damaged journal is no reason to refuse, because the node recovers from its peers
+    # A missing or damaged journal is no reason to refuse, because the node recovers from its peers.
+    with suppress(Exception):
         from node.command.integrity.journals import copied
         from node.storage.journal.levels import FORMATS, format_of
 

@@ -5,11 +5,13 @@
       previous                  a link to the release that ``make rollback`` returns to
       unconfirmed               exists from a switch until the node is current
       lock                      excludes a second run
-      releases/0.5.0-1a2b3c4d/  a virtual environment, which never changes once it has the file ``complete``
-      releases/pip/             stands for a virtual environment that an operator made in /opt/gitquorum itself
+      releases/0.5.0-1a2b3c4d/  a virtual environment, which never changes once it has the file
+                                ``complete``
+      releases/pip/             stands for a virtual environment that an operator made in
+                                /opt/gitquorum itself
 
-A program's first line names the Python of its own release, and not a link. A running node therefore keeps importing from its
-release after a switch, and so do the workers that it starts.
+A program's first line names the Python of its own release, and not a link. A running node therefore
+keeps importing from its release after a switch, and so do the workers that it starts.
 """
 
 import fcntl
@@ -38,7 +40,9 @@ class Release:
 
     @property
     def python(self) -> Path:
-        return (self.folder.parents[1] if self.folder.name == BY_PIP else self.folder) / "bin/python"
+        return (
+            self.folder.parents[1] if self.folder.name == BY_PIP else self.folder
+        ) / "bin/python"
 
     @property
     def marker(self) -> Path:
@@ -89,7 +93,8 @@ class Releases:
             if found.st_uid != os.geteuid() or found.st_mode & 0o022:
                 raise InstallError(
                     f"a user other than root can write {folder}, and could become root through it. "
-                    f"If you trust its content, run: chown -R root: {self.home} && chmod -R go-w {self.home}"
+                    "If you trust its content, run: chown -R root: "
+                    f"{self.home} && chmod -R go-w {self.home}"
                 )
             folder.chmod(0o755)
         descriptor = os.open(self.home / "lock", os.O_WRONLY | os.O_CREAT, 0o600)
@@ -97,13 +102,16 @@ class Releases:
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                raise InstallError("another make install or make rollback is running on this machine", UNAVAILABLE) from None
+                raise InstallError(
+                    "another make install or make rollback is running on this machine", UNAVAILABLE
+                ) from None
             yield descriptor
         finally:
             os.close(descriptor)
 
     def activate(self, release: Release, *, keep_previous: bool) -> None:
-        """Switches to the release. The active release becomes the previous one, unless ``keep_previous`` is set."""
+        """Switches to the release.
+        The active release becomes the previous one, unless ``keep_previous`` is set."""
         if (active := self.active) != release:
             if active and not self.launcher.is_symlink():
                 self._adopt(active)
@@ -115,7 +123,8 @@ class Releases:
         _link(self.command, self.launcher)
 
     def _adopt(self, release: Release) -> None:
-        """Keeps the program that pip wrote. Its environment stays in place, because a node may be running from it."""
+        """Keeps the program that pip wrote.
+        Its environment stays in place, because a node may be running from it."""
         release.program.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(self.launcher, release.program)
         release.marker.touch()
@@ -123,10 +132,19 @@ class Releases:
             sync(path)
 
     def prune(self) -> list[Release]:
-        """Removes and returns the releases that are neither active, nor previous, nor used by any process."""
+        """Removes and returns the releases that are neither active, nor previous, nor used by any
+        process."""
         pids = [name for name in os.listdir("/proc") if name.isdecimal()]
-        found = [Release(folder) for folder in sorted(self._folder.iterdir()) if folder.is_dir() and folder.name != BY_PIP]
-        unused = [each for each in found if each not in (self.active, self.previous) and not any(map(each.runs, pids))]
+        found = [
+            Release(folder)
+            for folder in sorted(self._folder.iterdir())
+            if folder.is_dir() and folder.name != BY_PIP
+        ]
+        unused = [
+            each
+            for each in found
+            if each not in (self.active, self.previous) and not any(map(each.runs, pids))
+        ]
         for release in unused:
             release.remove()
         return unused

@@ -46,20 +46,33 @@ class Service:
         values = dict(pairs)
         if values["LoadState"] in ("not-found", "masked"):
             return None
-        started = re.search(r"argv\[\]=(\S+) .*?--config[ =](.+?)(?: --| ;)", values.get("ExecStart", ""))
+        started = re.search(
+            r"argv\[\]=(\S+) .*?--config[ =](.+?)(?: --| ;)", values.get("ExecStart", "")
+        )
         if not started:
-            raise InstallError(f"the unit does not run gitquorum serve --config FILE; check it with: systemctl cat {UNIT}")
+            raise InstallError(
+                "the unit does not run gitquorum serve --config FILE; check it with: "
+                f"systemctl cat {UNIT}"
+            )
         words = shlex.split(values.get("Environment", ""))
         environment = dict(word.partition("=")[::2] for word in words)
         for name, value in pairs:
             if name == "EnvironmentFiles" and value:
                 environment |= _read_variables(Path(value.rpartition(" (")[0]))
         user = values.get("User") or "root"
-        return cls(values["ActiveState"], int(values["MainPID"]), user, Path(started[1]), Path(started[2]), environment)
+        return cls(
+            values["ActiveState"],
+            int(values["MainPID"]),
+            user,
+            Path(started[1]),
+            Path(started[2]),
+            environment,
+        )
 
     @property
     def is_stopped(self) -> bool:
-        """Whether an operator has stopped the node, or never started it. A node that has failed does not count."""
+        """Whether an operator has stopped the node, or never started it.
+        A node that has failed does not count."""
         return self.state == "inactive"
 
     def restart(self) -> None:
@@ -68,29 +81,46 @@ class Service:
         _systemctl("restart")
 
     def run(self, what: str, command: Sequence[str | Path], environment: Mapping[str, str]) -> str:
-        """Runs a command as the node's user. That user can write the node's folder, so root does not read it."""
+        """Runs a command as the node's user.
+        That user can write the node's folder, so root does not read it."""
         try:
-            account = pwd.getpwuid(int(self.user)) if self.user.isdecimal() else pwd.getpwnam(self.user)
+            account = (
+                pwd.getpwuid(int(self.user)) if self.user.isdecimal() else pwd.getpwnam(self.user)
+            )
         except KeyError:
-            raise InstallError(f"the unit's user {self.user} does not exist; check it with: systemctl cat {UNIT}") from None
+            raise InstallError(
+                f"the unit's user {self.user} does not exist; check it with: systemctl cat {UNIT}"
+            ) from None
         groups = os.getgrouplist(account.pw_name, account.pw_gid)
         identity = {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": groups}
         variables = {"PATH": PATH, "HOME": account.pw_dir, "LANG": "C.UTF-8", **environment}
         options = {} if account.pw_uid == os.geteuid() else identity
-        return run(what, command, COMMAND_TIMEOUT_S, cwd="/", env=variables, start_new_session=True, **options)
+        return run(
+            what,
+            command,
+            COMMAND_TIMEOUT_S,
+            cwd="/",
+            env=variables,
+            start_new_session=True,
+            **options,
+        )
 
 
 def _systemctl(verb: str, *options: str) -> str:
-    return run(f"systemctl {verb} {UNIT} failed", ["systemctl", verb, UNIT, *options], SYSTEMCTL_TIMEOUT_S)
+    return run(
+        f"systemctl {verb} {UNIT} failed", ["systemctl", verb, UNIT, *options], SYSTEMCTL_TIMEOUT_S
+    )
 
 
 _ASSIGNMENT = re.compile(
-    r"""^[ \t]*(\w+)[ \t]*=[ \t]*(?:'([^']*)'|"((?:[^"\\]|\\.)*)"|((?:[^\n\\]|\\.)*))""", re.MULTILINE | re.DOTALL
+    r"""^[ \t]*(\w+)[ \t]*=[ \t]*(?:'([^']*)'|"((?:[^"\\]|\\.)*)"|((?:[^\n\\]|\\.)*))""",
+    re.MULTILINE | re.DOTALL,
 )
 
 
 def _read_variables(path: Path) -> dict[str, str]:
-    """Reads an ``EnvironmentFile``, with the quotes, escapes and continued lines of systemd.exec(5)."""
+    """Reads an ``EnvironmentFile``, with the quotes, escapes and continued lines of
+    systemd.exec(5)."""
     try:
         text = path.read_text(errors="surrogateescape")
     except FileNotFoundError:

@@ -1,4 +1,5 @@
-"""Makes a release the active one, and moves the node to it. Nothing changes until every check has passed."""
+"""Makes a release the active one, and moves the node to it.
+Nothing changes until every check has passed."""
 
 import json
 import shlex
@@ -20,7 +21,8 @@ class Switch:
     releases: Releases
     target: Release
     back: bool
-    """A rollback leaves the link to the previous release as it is, so that repeating it does not go forward again."""
+    """A rollback leaves the link to the previous release as it is, so that repeating it does not go
+    forward again."""
     force: bool
     wait_s: float
 
@@ -29,7 +31,10 @@ class Switch:
             self._move(service)
         else:
             self.releases.activate(self.target, keep_previous=self.back)
-            say(f"{self.target} is installed. This machine has no node yet; next: gitquorum setup --help")
+            say(
+                f"{self.target} is installed. This machine has no node yet; next: "
+                "gitquorum setup --help"
+            )
         self.releases.unconfirmed.unlink(missing_ok=True)
         if not self.back:  # the operator may want to go forward again, without another build
             for release in self.releases.prune():
@@ -42,22 +47,33 @@ class Switch:
     def _move(self, service: Service) -> None:
         if service.program not in (self.releases.launcher, self.releases.command):
             raise InstallError(
-                f"the unit starts {service.program}; make it start {self.releases.launcher} with: systemctl edit --full {UNIT}"
+                f"the unit starts {service.program}; make it start {self.releases.launcher} with: "
+                f"systemctl edit --full {UNIT}"
             )
         me, suspect_after_s, status = self._check(service)
-        # A release with which the node never worked must not replace the last one with which it did.
-        keep_previous = self.back or (self.releases.unconfirmed.exists() and not status.is_ready(me))
+        # A release with which the node never worked must not replace the last one with which it
+        # did.
+        keep_previous = self.back or (
+            self.releases.unconfirmed.exists() and not status.is_ready(me)
+        )
         restarts = not service.is_stopped and not self._is_running(service)
-        # Going back is the repair for a node that is down, so it does not depend on the other nodes.
+        # Going back is the repair for a node that is down, so it does not depend on the other
+        # nodes.
         if restarts and not self.force and (status.health(me) or not self.back):
             try:
                 cluster.await_turn(partial(Status.read, self.target, service), me)
             except InstallError as error:
-                advice = f"Nothing was changed. Try again later, or restart anyway with: {self._command} FORCE=1"
+                advice = (
+                    "Nothing was changed. Try again later, or restart anyway with: "
+                    f"{self._command} FORCE=1"
+                )
                 raise InstallError(f"{error}\n{advice}", error.code) from error
         self.releases.activate(self.target, keep_previous=keep_previous)
         if service.is_stopped:
-            say(f"{self.target} is installed. {me} was stopped, and stays so; start it with: systemctl start {UNIT}")
+            say(
+                f"{self.target} is installed. {me} was stopped, and stays so; start it with: "
+                f"systemctl start {UNIT}"
+            )
         else:
             self._bring_up(service, me, restarts, suspect_after_s)
             say(f"{me} {'runs' if restarts else 'already runs'} {self.target}, and is current")
@@ -79,14 +95,17 @@ class Switch:
             status = Status.read(self.target, service)
         except InstallError as error:
             if not (self.force or self.back):
-                raise InstallError(f"{error}\nNothing was changed. To go on anyway: {self._command} FORCE=1") from error
+                raise InstallError(
+                    f"{error}\nNothing was changed. To go on anyway: {self._command} FORCE=1"
+                ) from error
             status = Status({"nodes": []})
         if not status.health(me).get("prepared_level"):
             found = json.loads(service.run(refusal, [*probe, "--journal"], service.environment))
         if status.prepared_level > supported or found["journal_is_too_new"]:
             raise InstallError(
-                f"{refusal}: it supports levels up to {supported}, and the cluster was finalized at a higher one. "
-                "Only a backup from before then leads back; see Finalize in docs/run/upgrading.md"
+                f"{refusal}: it supports levels up to {supported}, and the cluster was finalized "
+                "at a higher one. Only a backup from before then leads back; "
+                "see Finalize in docs/run/upgrading.md"
             )
         return me, found["suspect_after_s"], status
 
@@ -97,10 +116,15 @@ class Switch:
                 service.restart()
             pid = _pid()
             read = partial(Status.read, self.target, service)
-            cluster.await_current(read, me, lambda: not pid or _pid() != pid, self.wait_s, suspect_after_s)
+            cluster.await_current(
+                read, me, lambda: not pid or _pid() != pid, self.wait_s, suspect_after_s
+            )
         except InstallError as error:
-            doctor = f"gitquorum -C {shlex.quote(str(service.config.parent))} doctor"  # releases before 0.5.0 need the folder
-            advice = [f"{self.target} is active. For the cause, run: journalctl -u {UNIT} -n 50; {doctor}"]
+            # Releases before 0.5.0 need the folder.
+            doctor = f"gitquorum -C {shlex.quote(str(service.config.parent))} doctor"
+            advice = [
+                f"{self.target} is active. For the cause, run: journalctl -u {UNIT} -n 50; {doctor}"
+            ]
             advice.append(f"To wait again, run: {self._command}")
             if self.releases.previous not in (None, self.target):
                 advice.append(f"To go back to {self.releases.previous}, run: make rollback")

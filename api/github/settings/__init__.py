@@ -1,1 +1,2 @@
-"""The settings in GitHub's API: repositories, deploy keys, webhooks, collaborators, teams and branch protection."""
+"""The settings in GitHub's API: repositories, deploy keys, webhooks, collaborators, teams and
+branch protection."""

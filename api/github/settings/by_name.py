@@ -1,4 +1,5 @@
-"""Pages a long list that is sorted by name. The link to the next page has the last name, so following it skips nothing."""
+"""Pages a long list that is sorted by name.
+The link to the next page has the last name, so following it skips nothing."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -10,11 +11,15 @@ from api.github.request import ApiRequest
 Item = TypeVar("Item")
 
 COUNTED_MAX = 300
-"""A list is counted, and so gets a link to its last page, only if it ends within this many items after the requested page."""
+"""A list is counted, and so gets a link to its last page, only if it ends within this many items
+after the requested page."""
 
 
-async def page_of(req: ApiRequest, listed: Callable[[str], Iterator[tuple[str, Item]]]) -> list[Item]:
-    """Returns the requested page, and sets the ``Link`` header. ``listed`` yields the names after a name, with their items."""
+async def page_of(
+    req: ApiRequest, listed: Callable[[str], Iterator[tuple[str, Item]]]
+) -> list[Item]:
+    """Returns the requested page, and sets the ``Link`` header.
+    ``listed`` yields the names after a name, with their items."""
     paging = req.paging()
     after = req.query("after") or ""
     skipped = 0 if after else paging.window.start

@@ -1,4 +1,5 @@
-"""Collaborators: the accounts that have a role in a repository. A grant takes effect at once, so there are no invitations."""
+"""Collaborators: the accounts that have a role in a repository.
+A grant takes effect at once, so there are no invitations."""
 
 from collections.abc import Iterator
 
@@ -19,14 +20,24 @@ async def index(req: ApiRequest) -> list[Json]:
     grants = req.settings(req.register).grants
 
     def is_wanted(each: Holder) -> bool:
-        is_inside = affiliation == "outside" and (each.who == owner or access.role_among(access.members(owner), each.who))
-        return each.right >= least and not is_inside and (affiliation == "all" or bool(access.role_among(grants, each.who)))
+        is_inside = affiliation == "outside" and (
+            each.who == owner or access.role_among(access.members(owner), each.who)
+        )
+        return (
+            each.right >= least
+            and not is_inside
+            and (affiliation == "all" or bool(access.role_among(grants, each.who)))
+        )
 
     def listed(after: str) -> Iterator[tuple[str, Holder]]:
-        found = accounts_of(access, req.register.repository, after, only_granted=affiliation != "all")
+        found = accounts_of(
+            access, req.register.repository, after, only_granted=affiliation != "all"
+        )
         return (each for each in found if is_wanted(each[1]))
 
-    return [owner_of(req, each.who) | role_of(each.right) for each in await by_name.page_of(req, listed)]
+    return [
+        owner_of(req, each.who) | role_of(each.right) for each in await by_name.page_of(req, listed)
+    ]
 
 
 async def check(req: ApiRequest) -> None:
@@ -46,7 +57,8 @@ async def add(req: ApiRequest) -> None:
 
 
 async def remove(req: ApiRequest) -> None:
-    """Withdraws the account's own grant. The account keeps the rights that it has as a member of a group."""
+    """Withdraws the account's own grant.
+    The account keeps the rights that it has as a member of a group."""
     account = req.access_state.present_owner(req.parts["account"].lower())
     if isinstance(req.access_state.records.get(account), Group):
         raise records.not_found(f"{account} is a group, not an account.")

@@ -1,8 +1,9 @@
 """Decodes requests that change settings, and refuses settings for unsupported features.
 
-Clients such as Terraform send every setting, even if the user has not configured it. Each unsupported setting therefore has one
-accepted value, which describes what gitquorum does: a missing feature is off, and no merge method is forbidden. Responses
-report that value, and any other value is refused.
+Clients such as Terraform send every setting, even if the user has not configured it. Each
+unsupported setting therefore has one accepted value, which describes what gitquorum does: a missing
+feature is off, and no merge method is forbidden. Responses report that value, and any other value
+is refused.
 """
 
 from collections.abc import Collection, Mapping
@@ -18,8 +19,20 @@ from node.protocol.features import Feature
 from node.workers.objects.calls import Body
 
 REPOSITORY: Mapping[str, object] = {
-    **dict.fromkeys(("has_issues", "has_projects", "has_wiki", "has_discussions", "has_downloads", "is_template"), False),
-    **dict.fromkeys(("allow_merge_commit", "allow_squash_merge", "allow_rebase_merge", "allow_forking"), True),
+    **dict.fromkeys(
+        (
+            "has_issues",
+            "has_projects",
+            "has_wiki",
+            "has_discussions",
+            "has_downloads",
+            "is_template",
+        ),
+        False,
+    ),
+    **dict.fromkeys(
+        ("allow_merge_commit", "allow_squash_merge", "allow_rebase_merge", "allow_forking"), True
+    ),
     **dict.fromkeys(("allow_auto_merge", "allow_update_branch", "delete_branch_on_merge"), False),
     "web_commit_signoff_required": False,
     "merge_commit_title": "MERGE_MESSAGE",
@@ -27,7 +40,8 @@ REPOSITORY: Mapping[str, object] = {
     "squash_merge_commit_title": "COMMIT_OR_PR_TITLE",
     "squash_merge_commit_message": "COMMIT_MESSAGES",
 }
-"""The settings that are the same for every repository. The strings are GitHub's defaults, and apply only to pull requests."""
+"""The settings that are the same for every repository.
+The strings are GitHub's defaults, and apply only to pull requests."""
 
 BODY_BYTES_MAX = 64 * 1024
 
@@ -43,25 +57,51 @@ class Settings(Struct):
 
 
 def repository_settings(req: ApiRequest) -> Settings:
-    """Decodes and checks a repository's settings. Ignores two fields from Terraform, which sets them in other requests."""
-    asked = decode(req, Settings, REPOSITORY, ignored=["auto_init", "topics"] if from_terraform(req.request.headers) else [])
+    """Decodes and checks a repository's settings.
+    Ignores two fields from Terraform, which sets them in other requests."""
+    asked = decode(
+        req,
+        Settings,
+        REPOSITORY,
+        ignored=["auto_init", "topics"] if from_terraform(req.request.headers) else [],
+    )
     features = asked.security_and_analysis or {}
-    check({"security_and_analysis": [name for name in features if features[name] != {"status": "disabled"}]}, {})
-    if asked.description or asked.archived or asked.visibility in ("public", "internal") or asked.private is False:
+    check(
+        {
+            "security_and_analysis": [
+                name for name in features if features[name] != {"status": "disabled"}
+            ]
+        },
+        {},
+    )
+    if (
+        asked.description
+        or asked.archived
+        or asked.visibility in ("public", "internal")
+        or asked.private is False
+    ):
         require_access_control(req)
     level = req.service.status.state().levels.active
-    if asked.visibility == "internal" and (refusal := Feature.INTERNAL_REPOSITORIES.refusal("An internal repository", level)):
+    if asked.visibility == "internal" and (
+        refusal := Feature.INTERNAL_REPOSITORIES.refusal("An internal repository", level)
+    ):
         raise invalid(f"{refusal}.")
     return asked
 
 
 def require_access_control(req: ApiRequest) -> None:
     if req.service.access.open:
-        raise invalid('This setting needs access control, which this cluster does not use: set access = "tokens".')
+        raise invalid(
+            "This setting needs access control, which this cluster does not use: "
+            'set access = "tokens".'
+        )
 
 
-def decode(req: ApiRequest, shape: type[Body], fixed: Mapping[str, object], ignored: Collection[str] = ()) -> Body:
-    """Decodes the fields of ``shape``. Any other field must be empty, match its value in ``fixed``, or be in ``ignored``."""
+def decode(
+    req: ApiRequest, shape: type[Body], fixed: Mapping[str, object], ignored: Collection[str] = ()
+) -> Body:
+    """Decodes the fields of ``shape``.
+    Any other field must be empty, match its value in ``fixed``, or be in ``ignored``."""
     known = {*ignored, *shape.__struct_fields__}  # type: ignore[attr-defined]
     check({name: value for name, value in fields(req).items() if name not in known}, fixed)
     return req.decode_body(shape)
@@ -70,17 +110,27 @@ def decode(req: ApiRequest, shape: type[Body], fixed: Mapping[str, object], igno
 def fields(req: ApiRequest) -> dict[str, Any]:
     """Decodes the whole body. The size is limited, because decoding blocks the event loop."""
     if len(req.body) > BODY_BYTES_MAX:
-        raise problem("body-too-large", f"A request for settings may have at most {BODY_BYTES_MAX} bytes.")
+        raise problem(
+            "body-too-large", f"A request for settings may have at most {BODY_BYTES_MAX} bytes."
+        )
     return req.decode_body(dict[str, Any])
 
 
 def check(given: Mapping[str, object], fixed: Mapping[str, object]) -> None:
-    """Raises ``Problem`` if a non-empty field differs from its value in ``fixed``. The error never echoes a client's value."""
-    names = [name for name, value in given.items() if value not in (None, "", [], {}, fixed.get(name))][:8]
+    """Raises ``Problem`` if a non-empty field differs from its value in ``fixed``.
+    The error never echoes a client's value."""
+    names = [
+        name for name, value in given.items() if value not in (None, "", [], {}, fixed.get(name))
+    ][:8]
     if names:
-        allowed = {name: f"set {name} to {msgspec.json.encode(value).decode()}" for name, value in fixed.items()}
+        allowed = {
+            name: f"set {name} to {msgspec.json.encode(value).decode()}"
+            for name, value in fixed.items()
+        }
         advice = ", ".join(allowed.get(name, f"omit {shortened(name, 40)}") for name in names)
-        raise invalid(f"gitquorum does not support the requested settings, and has changed nothing: {advice}.")
+        raise invalid(
+            f"gitquorum does not support the requested settings, and has changed nothing: {advice}."
+        )
 
 
 def invalid(message: str) -> Problem:

@@ -1,6 +1,8 @@
-"""A repository's webhooks. This API shows only hooks that use GitHub's payload format and cover just that repository.
+"""A repository's webhooks. This API shows only hooks that use GitHub's payload format and cover
+just that repository.
 
-A hook's URL may contain a secret. If the hook still belongs to its creator, the other admins see only the URL's origin.
+A hook's URL may contain a secret. If the hook still belongs to its creator, the other admins see
+only the URL's origin.
 """
 
 import secrets
@@ -18,10 +20,20 @@ from node.protocol.model.ids import number_of
 from node.workers.objects.shapes import Json
 
 MASK = "********"
-"""The placeholder for the secret in responses. If a request sends the placeholder back, the secret stays unchanged."""
+"""The placeholder for the secret in responses.
+If a request sends the placeholder back, the secret stays unchanged."""
 
 _FIXED = {"name": "web", "add_events": ["push"]}
-_READ_ONLY = ("id", "type", "url", "test_url", "ping_url", "created_at", "updated_at", "last_response")
+_READ_ONLY = (
+    "id",
+    "type",
+    "url",
+    "test_url",
+    "ping_url",
+    "created_at",
+    "updated_at",
+    "last_response",
+)
 """Read-only response fields. Clients send them back in updates."""
 
 
@@ -48,14 +60,19 @@ async def create(req: ApiRequest) -> Json:
         raise fixed.invalid("Invalid request: config.url is required.")
     if any(_url(req, *each) == url for each in _visible(req)):
         raise fixed.invalid("Hook already exists on this repository")
-    made = await req.service.hooks.add(req.by, name, url, [records.record_name(req)], "github", **fields)
+    made = await req.service.hooks.add(
+        req.by, name, url, [records.record_name(req)], "github", **fields
+    )
     await records.committed(req, made.outcome)
     return _shown(req, name, made.hook, made.hook.url)
 
 
 async def update(req: ApiRequest) -> Json:
-    """Changes only the given fields. Unlike on GitHub, a ``config`` without a secret keeps the present secret."""
-    await records.committed(req, await req.service.hooks.update(req.by, _named(req)[0], **_fields(req)))
+    """Changes only the given fields.
+    Unlike on GitHub, a ``config`` without a secret keeps the present secret."""
+    await records.committed(
+        req, await req.service.hooks.update(req.by, _named(req)[0], **_fields(req))
+    )
     await req.service.access.refresh()
     return await show(req)
 
@@ -71,12 +88,21 @@ async def ping(req: ApiRequest) -> None:
 
 
 def _fields(req: ApiRequest) -> Json:
-    """Converts the request's body to fields of a hook record. The service validates their values."""
+    """Converts the request's body to fields of a hook record.
+    The service validates their values."""
     asked = fixed.decode(req, _Hook, _FIXED, _READ_ONLY)
     if asked.events not in (None, ["push"]):
-        raise fixed.invalid('Invalid events: set events to ["push"]. To stop the events, set active to false.')
-    config = {name: str(value) for name, value in (asked.config or {}).items() if value not in (None, MASK)}
-    fields: Json = {name: config.pop(name) for name in ("url", "content_type", "secret") if name in config}
+        raise fixed.invalid(
+            'Invalid events: set events to ["push"]. To stop the events, set active to false.'
+        )
+    config = {
+        name: str(value)
+        for name, value in (asked.config or {}).items()
+        if value not in (None, MASK)
+    }
+    fields: Json = {
+        name: config.pop(name) for name in ("url", "content_type", "secret") if name in config
+    }
     fixed.check(config, {"insecure_ssl": "0"})
     return fields if asked.active is None else fields | {"active": asked.active}
 
@@ -85,7 +111,9 @@ def _visible(req: ApiRequest) -> list[tuple[str, Hook]]:
     """Returns the hooks with their names, oldest first."""
     return [
         (name.removeprefix(PREFIX), hook)
-        for name, hook in sorted(of_pattern(req.access_state, records.record_name(req)), key=lambda each: each[1].since)
+        for name, hook in sorted(
+            of_pattern(req.access_state, records.record_name(req)), key=lambda each: each[1].since
+        )
         if (hook.format, hook.repos) == ("github", (records.record_name(req),))
     ]
 
@@ -104,7 +132,12 @@ def _url(req: ApiRequest, name: str, hook: Hook) -> str:
 def _shown(req: ApiRequest, name: str, hook: Hook, receiver: str) -> Json:
     shown = described(id_of(PREFIX + name, hook), hook)
     url = f"{req.api_url}/hooks/{shown['id']}"
-    config = {"url": receiver, "insecure_ssl": "0", "content_type": hook.content_type, "secret": hook.secret and MASK}
+    config = {
+        "url": receiver,
+        "insecure_ssl": "0",
+        "content_type": hook.content_type,
+        "secret": hook.secret and MASK,
+    }
     shown["config"] = {field: value for field, value in config.items() if value}
     shown["last_response"] = dict.fromkeys(("code", "status", "message"))
     return shown | {"url": url, "test_url": f"{url}/test", "ping_url": f"{url}/pings"}

@@ -1,4 +1,5 @@
-"""Deploy keys. A key is named after its title. If the title is not a valid name, a name is derived, and both are stored."""
+"""Deploy keys. A key is named after its title.
+If the title is not a valid name, a name is derived, and both are stored."""
 
 import re
 from collections.abc import Mapping
@@ -25,7 +26,9 @@ class _NewKey(Struct):
 
 
 async def index(req: ApiRequest) -> list[Json]:
-    return await _with_last_use(req, dict(req.page_of(sorted(req.settings(req.register).keys.items()))))
+    return await _with_last_use(
+        req, dict(req.page_of(sorted(req.settings(req.register).keys.items())))
+    )
 
 
 async def show(req: ApiRequest) -> Json:
@@ -35,7 +38,9 @@ async def show(req: ApiRequest) -> Json:
 async def create(req: ApiRequest) -> Json:
     def still_unused(access: AccessState) -> None:
         if _is_used(access.repository(req.register.repository), name):
-            raise problem("conflict", f"Another request has just added a credential named {name}. Try again.")
+            raise problem(
+                "conflict", f"Another request has just added a credential named {name}. Try again."
+            )
 
     asked = fixed.decode(req, _NewKey, {})
     try:
@@ -47,15 +52,28 @@ async def create(req: ApiRequest) -> Json:
     settings = req.settings(req.register)
     comment = " ".join(asked.key.split()[2:])
     stem = re.sub(r"[^A-Za-z0-9._-]+", "-", asked.title or comment).lstrip("._-")[:60] or "key"
-    name = next(each for number in count(1) if not _is_used(settings, each := stem if number == 1 else f"{stem}-{number}"))
-    key = Key(line, "read" if asked.read_only else "write", title="" if asked.title == name else asked.title or "")
-    await records.edit(req, {"keys": {name: {"key": line, "may": key.may, "title": key.title}}}, still_unused)
+    name = next(
+        each
+        for number in count(1)
+        if not _is_used(settings, each := stem if number == 1 else f"{stem}-{number}")
+    )
+    key = Key(
+        line,
+        "read" if asked.read_only else "write",
+        title="" if asked.title == name else asked.title or "",
+    )
+    await records.edit(
+        req, {"keys": {name: {"key": line, "may": key.may, "title": key.title}}}, still_unused
+    )
     return _shown(req, name, key)
 
 
 async def delete(req: ApiRequest) -> None:
-    """Checks the key's ID again just before the edit, because the key may have been replaced by another with the same name."""
-    await records.edit(req, {"keys": {_named(req, req.access_state)[0]: None}}, partial(_named, req))
+    """Checks the key's ID again just before the edit, because the key may have been replaced by
+    another with the same name."""
+    await records.edit(
+        req, {"keys": {_named(req, req.access_state)[0]: None}}, partial(_named, req)
+    )
 
 
 def _named(req: ApiRequest, access: AccessState) -> tuple[str, Key]:
@@ -74,10 +92,12 @@ def _id(name: str, key: Key) -> int:
 
 
 async def _with_last_use(req: ApiRequest, keys: Mapping[str, Key]) -> list[Json]:
-    """Omits ``last_used`` if no use is recorded. On GitHub, null means that the key was never used, which no node can know."""
+    """Omits ``last_used`` if no use is recorded.
+    On GitHub, null means that the key was never used, which no node can know."""
     uses = await req.service.last_uses.of(keys)
     return [
-        _shown(req, name, key) | ({"last_used": f"{day}T00:00:00Z"} if (day := uses[name].day) else {})
+        _shown(req, name, key)
+        | ({"last_used": f"{day}T00:00:00Z"} if (day := uses[name].day) else {})
         for name, key in keys.items()
     ]
 

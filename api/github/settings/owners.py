@@ -22,7 +22,10 @@ async def update(req: ApiRequest) -> Json:
     group = owner_in_path(req)
     await req.service.access.require(req.by, Right.ADMIN, group)
     if not isinstance(req.access_state.records.get(group), Group):
-        raise records.not_found("Not Found: the organization is not a group. A cluster admin can run gitquorum group add.")
+        raise records.not_found(
+            "Not Found: the organization is not a group. "
+            "A cluster admin can run gitquorum group add."
+        )
     if asked.members_can_create_repositories is not None:
         await records.edit(req, {"writers_create": asked.members_can_create_repositories}, of=group)
     return organization_in_detail(req, group)
@@ -33,12 +36,17 @@ class _Rename(Struct):
 
 
 async def rename(kind: type[User | Group], req: ApiRequest) -> Response:
-    """An admin route of GitHub Enterprise Server. Its clients expect the status 202, although the rename is complete."""
+    """An admin route of GitHub Enterprise Server.
+    Its clients expect the status 202, although the rename is complete."""
     old = check_owner(req.parts["owner"].lower())
     new = check_owner(fixed.decode(req, _Rename, {}).login.lower())
     if not isinstance(req.access_state.record(req.access_state.present_owner(old)), kind):
         raise records.not_found()
     if not (await req.service.owners.rename(old, new, by=req.by)).finished:
-        raise problem("busy", f"The name is now {new}, but repositories or records still use {old}. Repeat the request.")
+        raise problem(
+            "busy",
+            f"The name is now {new}, but repositories or records still use {old}. "
+            "Repeat the request.",
+        )
     url = f"{req.site_url}{PREFIX}/{'users' if kind is User else 'orgs'}/{new}"
     return req.answer({"message": f"Renamed {old} to {new}.", "url": url}, 202)

@@ -1,4 +1,5 @@
-"""Translates between GitHub's branch protection and gitquorum's protection rule for a single branch.
+"""Translates between GitHub's branch protection and gitquorum's protection rule for a single
+branch.
 
     restrictions          ``push`` lists the accounts and teams instead of the role ``write``
     lock_branch           ``push`` lists no account or team
@@ -26,9 +27,18 @@ from node.access.rules import Right
 from node.access.state import AccessState
 from node.workers.objects.shapes import Json, escaped
 
-_LACKING = "required_linear_history required_conversation_resolution required_signatures allow_fork_syncing"
+_LACKING = (
+    "required_linear_history required_conversation_resolution required_signatures "
+    "allow_fork_syncing"
+)
 _FIXED = dict.fromkeys(_LACKING.split(), False)
-_UNCHECKED: Json = {"statuses": None, "strict": False, "bypass": (), "terraform": None, "reporters": EVERY_WRITER}
+_UNCHECKED: Json = {
+    "statuses": None,
+    "strict": False,
+    "bypass": (),
+    "terraform": None,
+    "reporters": EVERY_WRITER,
+}
 _WRITERS = frozenset({"read", "write"})
 
 
@@ -51,13 +61,17 @@ class _Rule(Struct):
     allow_deletions: bool | None = None
     lock_branch: bool | None = None
     block_creations: bool | None = None
-    """Both true and false are accepted, because push restrictions always cover the creation of the branch."""
+    """Both true and false are accepted, because push restrictions always cover the creation of the
+    branch."""
 
 
 async def show(req: ApiRequest) -> Json | Response:
-    """Shows a branch's protection, which needs admin rights. If a branch ``…/protection`` exists, shows that branch instead."""
+    """Shows a branch's protection, which needs admin rights.
+    If a branch ``…/protection`` exists, shows that branch instead."""
     if f"{_ref(req)}/protection" in req.register.refs:
-        return await refs.branch(replace(req, parts={**req.parts, "ref": f"{req.parts['ref']}/protection"}))
+        return await refs.branch(
+            replace(req, parts={**req.parts, "ref": f"{req.parts['ref']}/protection"})
+        )
     await req.service.access.require(req.by, Right.ADMIN, await req.target())
     return _shown(req, _rule(req))
 
@@ -65,20 +79,35 @@ async def show(req: ApiRequest) -> Json | Response:
 async def update(req: ApiRequest) -> Json:
     asked = fixed.decode(req, _Rule, _FIXED)
     if asked.required_pull_request_reviews is not None:
-        raise fixed.invalid("gitquorum does not support required_pull_request_reviews, because it has no pull requests.")
+        raise fixed.invalid(
+            "gitquorum does not support required_pull_request_reviews, "
+            "because it has no pull requests."
+        )
     if bool(asked.allow_force_pushes) != bool(asked.allow_deletions):
-        raise fixed.invalid("allow_force_pushes and allow_deletions must be equal, because one rule controls both.")
+        raise fixed.invalid(
+            "allow_force_pushes and allow_deletions must be equal, because one rule controls both."
+        )
     if _ref(req) not in req.register.refs:
         raise records.not_found("Branch not found")
     if asked.allow_force_pushes and (other := _forbids_force(req)):
-        raise fixed.invalid(f"Cannot allow force pushes: {other} forbids them. See gitquorum repo protect.")
+        raise fixed.invalid(
+            f"Cannot allow force pushes: {other} forbids them. See gitquorum repo protect."
+        )
     exempt = () if asked.enforce_admins else ("admin",)
     pushers = ["write"] if asked.restrictions is None else await _listed(req, asked.restrictions)
     push = [] if asked.lock_branch else pushers
     force = ["write"] if asked.allow_force_pushes else []
-    fields: Json = {"push": (*push, *(() if push == ["write"] else exempt)), "force": (*force, *exempt), **_UNCHECKED}
+    fields: Json = {
+        "push": (*push, *(() if push == ["write"] else exempt)),
+        "force": (*force, *exempt),
+        **_UNCHECKED,
+    }
     if checks := asked.required_status_checks:
-        fields |= {"statuses": status_checks.contexts_of(checks), "strict": bool(checks.strict), "bypass": exempt}
+        fields |= {
+            "statuses": status_checks.contexts_of(checks),
+            "strict": bool(checks.strict),
+            "bypass": exempt,
+        }
         fields["terraform"] = status_checks.argument_of(req, checks)
         del fields["reporters"]  # this API cannot name them, so it must not reset them
     await records.edit(req, {"protect": {_ref(req): fields}})
@@ -88,8 +117,15 @@ async def update(req: ApiRequest) -> Json:
 async def update_checks(req: ApiRequest) -> object:
     asked = req.decode_body(StatusChecks)
     rule = _checking_rule(req)
-    contexts = rule.statuses if asked.contexts is None and asked.checks is None else status_checks.contexts_of(asked)
-    fields = {"statuses": contexts or (), "strict": rule.strict if asked.strict is None else asked.strict}
+    contexts = (
+        rule.statuses
+        if asked.contexts is None and asked.checks is None
+        else status_checks.contexts_of(asked)
+    )
+    fields = {
+        "statuses": contexts or (),
+        "strict": rule.strict if asked.strict is None else asked.strict,
+    }
     return _shown(req, await _change(req, rule, fields))["required_status_checks"]
 
 
@@ -98,7 +134,8 @@ async def delete_checks(req: ApiRequest) -> None:
 
 
 async def contexts(req: ApiRequest) -> Response:
-    """Lists, adds, replaces or removes required contexts, depending on the method. Returns those that are then required."""
+    """Lists, adds, replaces or removes required contexts, depending on the method.
+    Returns those that are then required."""
     rule = _checking_rule(req)
     method = req.request.method
     required = list(rule.statuses or ())
@@ -107,7 +144,11 @@ async def contexts(req: ApiRequest) -> Response:
         given: list[str] = asked.contexts if isinstance(asked, _Contexts) else asked
         named = {context.casefold() for context in given}
         kept = [context for context in required if context.casefold() not in named]
-        required = kept if method == "DELETE" else status_checks.unique(given if method == "PUT" else [*required, *given])
+        required = (
+            kept
+            if method == "DELETE"
+            else status_checks.unique(given if method == "PUT" else [*required, *given])
+        )
         await _change(req, rule, {"statuses": required})
     return req.answer(required)
 
@@ -117,7 +158,9 @@ async def _change(req: ApiRequest, rule: Protection, fields: Json) -> Protection
 
     def unchanged(access: AccessState) -> None:
         if access.repository(req.register.repository).protect.get(_ref(req)) != rule:
-            raise problem("conflict", "The rule has just been changed. Nothing was written: try again.")
+            raise problem(
+                "conflict", "The rule has just been changed. Nothing was written: try again."
+            )
 
     await records.edit(req, {"protect": {_ref(req): fields}}, unchanged)
     return structs.replace(rule, **fields)
@@ -140,7 +183,8 @@ async def delete(req: ApiRequest) -> None:
 
 
 async def part(name: str, req: ApiRequest) -> object:
-    """Returns one section of a protection rule. This route exists because the full rule contains a link to each section."""
+    """Returns one section of a protection rule.
+    This route exists because the full rule contains a link to each section."""
     shown = _shown(req, _rule(req)).get(name)
     kind = req.parts.get("kind")
     if shown is None or kind not in (None, "users", "teams", "apps"):
@@ -166,17 +210,29 @@ def _rule(req: ApiRequest) -> Protection:
         return rule
     others = refs.rules_for(req, _ref(req))
     if others:
-        raise records.not_found(f"The branch has no rule of its own, but is protected by {_named(min(others, key=_named))}.")
-    raise records.not_found("Branch not protected" if _ref(req) in req.register.refs else "Branch not found")
+        raise records.not_found(
+            "The branch has no rule of its own, "
+            f"but is protected by {_named(min(others, key=_named))}."
+        )
+    raise records.not_found(
+        "Branch not protected" if _ref(req) in req.register.refs else "Branch not found"
+    )
 
 
 def _named(rule: Rule) -> str:
-    return f"the rule of {rule.owner} for {rule.pattern}" if rule.owner else f"the rule for {rule.pattern}"
+    return (
+        f"the rule of {rule.owner} for {rule.pattern}"
+        if rule.owner
+        else f"the rule for {rule.pattern}"
+    )
 
 
 def _forbids_force(req: ApiRequest) -> str:
-    """Names another rule that covers this branch and forbids force pushes. A push must satisfy all rules."""
-    others = (rule for rule in refs.rules_for(req, _ref(req)) if rule.owner or rule.pattern != _ref(req))
+    """Names another rule that covers this branch and forbids force pushes.
+    A push must satisfy all rules."""
+    others = (
+        rule for rule in refs.rules_for(req, _ref(req)) if rule.owner or rule.pattern != _ref(req)
+    )
     return next((_named(rule) for rule in others if _WRITERS.isdisjoint(rule.protection.force)), "")
 
 
@@ -191,7 +247,9 @@ def _shown(req: ApiRequest, rule: Protection) -> Json:
     shown["enforce_admins"] = {"url": f"{url}/enforce_admins", "enabled": "admin" not in rule.names}
     shown["required_signatures"]["url"] = f"{url}/required_signatures"
     if status_checks.are_enabled(rule):
-        shown["required_status_checks"] = status_checks.shown(req, f"{url}/required_status_checks", rule)
+        shown["required_status_checks"] = status_checks.shown(
+            req, f"{url}/required_status_checks", rule
+        )
     if restricted:
         shown["restrictions"] = {
             "url": f"{url}/restrictions",

@@ -1,4 +1,5 @@
-"""Edits access records on behalf of a request. ``AccessEdits`` authorizes, validates and audits every edit."""
+"""Edits access records on behalf of a request.
+``AccessEdits`` authorizes, validates and audits every edit."""
 
 from collections.abc import Callable
 
@@ -22,27 +23,41 @@ class _Grant(Struct):
 
 
 async def edit(
-    req: ApiRequest, patch: Json | Callable[[Record | None], Json] | None, expect: Check | None = None, *, of: str = ""
+    req: ApiRequest,
+    patch: Json | Callable[[Record | None], Json] | None,
+    expect: Check | None = None,
+    *,
+    of: str = "",
 ) -> None:
-    """Applies a merge patch to the record named by ``of``, which defaults to the repository's record."""
+    """Applies a merge patch to the record named by ``of``, which defaults to the repository's
+    record."""
     fixed.require_access_control(req)
-    await committed(req, await req.service.edits.edit(req.by, {of or record_name(req): patch}, expect))
+    await committed(
+        req, await req.service.edits.edit(req.by, {of or record_name(req): patch}, expect)
+    )
 
 
 async def grant(req: ApiRequest, holder: str, default: str) -> None:
-    """Grants the requested permission. ``triage`` and ``maintain`` are refused, because no gitquorum role matches them."""
+    """Grants the requested permission.
+    ``triage`` and ``maintain`` are refused, because no gitquorum role matches them."""
     permission = fixed.decode(req, _Grant, {}).permission or default
     roles = [role for role, name in PERMISSIONS.items() if permission in (role, name)]
     if not roles:
-        raise fixed.invalid("Invalid permission: must be pull, push or admin. There are no triage, maintain or custom roles.")
+        raise fixed.invalid(
+            "Invalid permission: must be pull, push or admin. There are no triage, "
+            "maintain or custom roles."
+        )
     await edit(req, {"grants": {holder: roles[0]}})
 
 
 async def committed(req: ApiRequest, outcome: Outcome | None) -> None:
-    """Raises unless the edit was committed. Leaves the version headers unchanged, because they refer to the repository."""
+    """Raises unless the edit was committed.
+    Leaves the version headers unchanged, because they refer to the repository."""
     headers = dict(req.headers)
     require_committed(req, outcome)
-    req.headers = headers | {name: value for name, value in req.headers.items() if name == NOTES_HEADER}
+    req.headers = headers | {
+        name: value for name, value in req.headers.items() if name == NOTES_HEADER
+    }
     await req.service.access.try_refresh()
 
 

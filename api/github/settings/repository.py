@@ -1,4 +1,5 @@
-"""Changes a repository's name, default branch, description, visibility, archived flag and topics."""
+"""Changes a repository's name, default branch, description, visibility, archived flag and
+topics."""
 
 from dataclasses import replace
 
@@ -20,21 +21,30 @@ class _Topics(Struct):
 
 
 async def update(req: ApiRequest) -> Response:
-    """Validates the whole request, then writes the name, the default branch and the other settings in three separate steps."""
+    """Validates the whole request, then writes the name, the default branch and the other settings
+    in three separate steps."""
     asked = fixed.repository_settings(req)
     settings = req.settings(req.register)
     visibility = _visibility(asked, settings.visibility)
     head = branch_ref(asked.default_branch) or req.register.head
     if head != req.register.head and head not in req.register.refs:
-        raise fixed.invalid(f"Cannot change the default branch: the branch {asked.default_branch} does not exist.")
+        raise fixed.invalid(
+            f"Cannot change the default branch: the branch {asked.default_branch} does not exist."
+        )
     if asked.name is not None and asked.name != req.name.name:
         req = await _renamed(req, RepositoryName.new(f"{req.name.owner}/{asked.name}"))
     if head != req.register.head:
-        require_committed(req, await req.service.pushes.set_head(await req.target(), head, by=req.by))
+        require_committed(
+            req, await req.service.pushes.set_head(await req.target(), head, by=req.by)
+        )
         await req.read_repository()
     about = None if asked.description is UNSET else asked.description or ""
     wanted = {"about": about, "archived": asked.archived}
-    patch = {name: value for name, value in wanted.items() if value not in (None, getattr(settings, name))}
+    patch = {
+        name: value
+        for name, value in wanted.items()
+        if value not in (None, getattr(settings, name))
+    }
     if visibility != settings.visibility:
         patch |= patch_for(visibility)
     if patch:
@@ -43,10 +53,15 @@ async def update(req: ApiRequest) -> Response:
 
 
 def _visibility(asked: fixed.Settings, present: Visibility) -> Visibility:
-    """Returns the requested visibility. Beside ``internal``, clients send either value of ``private``."""
-    if asked.visibility in ("public", "private") and asked.private == (asked.visibility == "public"):
+    """Returns the requested visibility.
+    Beside ``internal``, clients send either value of ``private``."""
+    if asked.visibility in ("public", "private") and asked.private == (
+        asked.visibility == "public"
+    ):
         raise fixed.invalid("The fields private and visibility contradict each other.")
-    return asked.visibility or (present if asked.private is None else "private" if asked.private else "public")
+    return asked.visibility or (
+        present if asked.private is None else "private" if asked.private else "public"
+    )
 
 
 async def topics(req: ApiRequest) -> Json:
@@ -63,7 +78,9 @@ async def replace_topics(req: ApiRequest) -> Json:
 async def _renamed(req: ApiRequest, name: RepositoryName) -> ApiRequest:
     """Renames the repository, and returns a copy of the request that refers to the new name."""
     try:
-        await records.committed(req, await req.service.names.rename(await req.target(), name, by=req.by))
+        await records.committed(
+            req, await req.service.names.rename(await req.target(), name, by=req.by)
+        )
     except NameTaken as taken:
         raise fixed.invalid(f"Cannot rename the repository: {taken}.") from taken
     req = replace(req, created=req.name)

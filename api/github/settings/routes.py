@@ -1,4 +1,5 @@
-"""The routes for settings, and the rights that each route requires. Team handlers do their own permission checks."""
+"""The routes for settings, and the rights that each route requires.
+Team handlers do their own permission checks."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -8,16 +9,27 @@ from starlette.responses import Response
 from api.authorization import ADMIN as CLUSTER_ADMIN
 from api.authorization import ANYBODY, Needs
 from api.github.request import ApiRequest
-from api.github.settings import collaborators, fixed, hooks, keys, owners, protection, repository, teams
+from api.github.settings import (
+    collaborators,
+    fixed,
+    hooks,
+    keys,
+    owners,
+    protection,
+    repository,
+    teams,
+)
 from api.web.addresses import ADMIN, FETCH
 from node.access.records import Group, User
 
 Handler = Callable[[ApiRequest], Awaitable[object]]
-"""A handler returns the response's content, a complete response, or ``None`` for an empty response."""
+"""A handler returns the response's content, a complete response, or ``None`` for an empty
+response."""
 
 
 async def serve(handler: Handler, req: ApiRequest) -> Response:
-    """Refreshes the access records from a majority first, because a stale 404 would make Terraform recreate a resource."""
+    """Refreshes the access records from a majority first, because a stale 404 would make Terraform
+    recreate a resource."""
     if req.found is None and "repo" in req.parts:
         await req.read_repository()
     if not req.service.access.open:
@@ -25,7 +37,9 @@ async def serve(handler: Handler, req: ApiRequest) -> Response:
     content = await handler(req)
     if isinstance(content, Response):
         return content
-    return req.answer(content, 204 if content is None else 201 if req.request.method == "POST" else 200)
+    return req.answer(
+        content, 204 if content is None else 201 if req.request.method == "POST" else 200
+    )
 
 
 async def _constant(content: object, req: ApiRequest) -> object:

@@ -1,10 +1,13 @@
-"""Translates between GitHub's ``required_status_checks`` and the statuses that a protection rule requires.
+"""Translates between GitHub's ``required_status_checks`` and the statuses that a protection rule
+requires.
 
-``contexts`` and ``checks`` are two spellings of one list. There are no GitHub Apps, so a check cannot be tied to one. A
-rule's ``reporters`` serve that purpose, and stay as they are for as long as the rule has status checks.
+``contexts`` and ``checks`` are two spellings of one list. There are no GitHub Apps, so a check
+cannot be tied to one. A rule's ``reporters`` serve that purpose, and stay as they are for as long
+as the rule has status checks.
 
-GitHub returns both spellings. Older versions of Terraform's provider then plan a change forever, because their configuration
-has only one. The rule therefore records which one such a provider has sent, and the other one is empty in the responses to it.
+GitHub returns both spellings. Older versions of Terraform's provider then plan a change forever,
+because their configuration has only one. The rule therefore records which one such a provider has
+sent, and the other one is empty in the responses to it.
 """
 
 import re
@@ -19,7 +22,8 @@ from node.workers.objects.shapes import Json
 
 _ANY_APP = (None, -1)
 _LIBRARY, _TOLERANT_LIBRARY = re.compile(r"go-github/v([0-9]{1,4})\b"), 67
-"""The provider's user agent names only its library. From this version of the library on, it gets GitHub's responses."""
+"""The provider's user agent names only its library.
+From this version of the library on, it gets GitHub's responses."""
 
 
 class _Check(Struct, forbid_unknown_fields=True):
@@ -36,12 +40,15 @@ class StatusChecks(Struct):
 def contexts_of(asked: StatusChecks) -> list[str]:
     if any(check.app_id not in _ANY_APP for check in asked.checks or ()):
         advice = "To choose whose statuses count, use gitquorum repo protect --reporter"
-        raise fixed.invalid(f"gitquorum has no GitHub Apps: omit app_id, or set it to -1. {advice}.")
+        raise fixed.invalid(
+            f"gitquorum has no GitHub Apps: omit app_id, or set it to -1. {advice}."
+        )
     return unique([*(check.context for check in asked.checks or ()), *(asked.contexts or ())])
 
 
 def argument_of(req: ApiRequest, asked: StatusChecks) -> str | None:
-    """Returns the argument that an older provider was configured with. It sends ``contexts`` as checks with the app ID -1."""
+    """Returns the argument that an older provider was configured with.
+    It sends ``contexts`` as checks with the app ID -1."""
     apps = {check.app_id for check in asked.checks or ()}
     if len(apps) != 1 or not _is_older_provider(req):
         return None
@@ -50,7 +57,11 @@ def argument_of(req: ApiRequest, asked: StatusChecks) -> str | None:
 
 def _is_older_provider(req: ApiRequest) -> bool:
     library = _LIBRARY.match(req.request.headers.get("user-agent", ""))
-    return library is not None and int(library[1]) < _TOLERANT_LIBRARY and from_terraform(req.request.headers)
+    return (
+        library is not None
+        and int(library[1]) < _TOLERANT_LIBRARY
+        and from_terraform(req.request.headers)
+    )
 
 
 def unique(contexts: Iterable[str]) -> list[str]:

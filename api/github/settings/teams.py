@@ -1,8 +1,9 @@
 """GitHub's teams, implemented as groups.
 
-Creating a team creates a group named ``ORGANIZATION-SLUG``. The group's record stores the team's name. Group names are never
-reused, so a number is appended if the name has been used before. Ordinary groups can receive grants too, so each one appears
-as a team of the same name in every organization. Only a group's admins can see its members.
+Creating a team creates a group named ``ORGANIZATION-SLUG``. The group's record stores the team's
+name. Group names are never reused, so a number is appended if the name has been used before.
+Ordinary groups can receive grants too, so each one appears as a team of the same name in every
+organization. Only a group's admins can see its members.
 """
 
 import asyncio
@@ -29,7 +30,11 @@ from node.workers.objects.shapes import Json, timestamp
 
 NUMBER_MAX = 1000
 
-_FIXED = {"privacy": "secret", "notification_setting": "notifications_enabled", "permission": "pull"}
+_FIXED = {
+    "privacy": "secret",
+    "notification_setting": "notifications_enabled",
+    "permission": "pull",
+}
 _MEMBERSHIPS = {"read": "member", "write": "member", "admin": "maintainer"}
 
 
@@ -60,12 +65,22 @@ async def index(req: ApiRequest) -> list[Json]:
     """Lists the teams that the caller administers. For a cluster admin, this reads all groups."""
     organization = await _organization(req)
     access = req.access_state
-    names = access.names(Term.KIND, "group") if req.may(Right.ADMIN, CLUSTER) else access.groups_of(req.who.holder)
+    names = (
+        access.names(Term.KIND, "group")
+        if req.may(Right.ADMIN, CLUSTER)
+        else access.groups_of(req.who.holder)
+    )
 
     def administered() -> list[Team]:
         created = _created_in(access, organization)
-        teams = (_as_team(access, organization, name, created) for name in names if name != organization)
-        own = (team for team in teams if team and right_to_record(access, req.who, team.group) >= Right.ADMIN)
+        teams = (
+            _as_team(access, organization, name, created) for name in names if name != organization
+        )
+        own = (
+            team
+            for team in teams
+            if team and right_to_record(access, req.who, team.group) >= Right.ADMIN
+        )
         return sorted(own, key=lambda team: team.slug)
 
     return [shown(req, team) for team in req.page_of(await asyncio.to_thread(administered))]
@@ -81,14 +96,18 @@ async def create(req: ApiRequest) -> Json:
     organization = await _organization(req)
     group = await _unused_name(req, f"{organization}-{_slug(asked.name or '')}"[:56].rstrip("."))
     members = {account.lower(): "admin" for account in asked.maintainers or ()}
-    return await _save(req, Team(organization, group, Group()), asked.name or "", asked.description, members)
+    return await _save(
+        req, Team(organization, group, Group()), asked.name or "", asked.description, members
+    )
 
 
 async def update(req: ApiRequest) -> Json:
     asked = fixed.decode(req, _Settings, _FIXED)
     team = await _named(req)
     stored = _created_here(team)
-    return await _save(req, team, stored.name if asked.name is None else asked.name, asked.description, {})
+    return await _save(
+        req, team, stored.name if asked.name is None else asked.name, asked.description, {}
+    )
 
 
 async def delete(req: ApiRequest) -> None:
@@ -104,7 +123,11 @@ async def members(req: ApiRequest) -> list[Json]:
 
     def listed(after: str) -> Iterator[tuple[str, str]]:
         found = _members(access, team, after)
-        return ((name, account) for name, account, role in found if wanted in ("all", _MEMBERSHIPS[role]))
+        return (
+            (name, account)
+            for name, account, role in found
+            if wanted in ("all", _MEMBERSHIPS[role])
+        )
 
     return [owner_of(req, account) for account in await by_name.page_of(req, listed)]
 
@@ -119,34 +142,52 @@ async def member(req: ApiRequest) -> Json:
 
 
 async def set_member(req: ApiRequest) -> Json:
-    """Adds a team member. ``maintainer`` maps to ``admin`` and ``member`` to ``read``, but an existing ``write`` is kept."""
+    """Adds a team member. ``maintainer`` maps to ``admin`` and ``member`` to ``read``, but an
+    existing ``write`` is kept."""
     asked = fixed.decode(req, _Membership, {})
     team = await _named(req)
     account = records.account_in_path(req)
 
     def patch_of(group: Record | None) -> Json:
-        writes = isinstance(group, Group) and req.access_state.role_among(group.members, account) == "write"
-        return {"members": {account: "admin" if asked.role == "maintainer" else "write" if writes else "read"}}
+        writes = (
+            isinstance(group, Group)
+            and req.access_state.role_among(group.members, account) == "write"
+        )
+        return {
+            "members": {
+                account: "admin" if asked.role == "maintainer" else "write" if writes else "read"
+            }
+        }
 
     await records.edit(req, patch_of, of=team.group)
     return _membership(req, team, account, "admin" if asked.role == "maintainer" else "read")
 
 
 async def remove_member(req: ApiRequest) -> None:
-    await records.edit(req, {"members": {req.parts["account"].lower(): None}}, of=(await _named(req)).group)
+    await records.edit(
+        req, {"members": {req.parts["account"].lower(): None}}, of=(await _named(req)).group
+    )
 
 
 async def of_repository(req: ApiRequest) -> list[Json]:
     access = req.access_state
     grants = req.settings(req.register).grants
-    names = await by_name.page_of(req, lambda after: ((name, name) for name in granted_groups(access, grants, after)))
-    return [shown(req, team, grants[name]) for name in names for team in granted(req, [access.present_owner(name)])]
+    names = await by_name.page_of(
+        req, lambda after: ((name, name) for name in granted_groups(access, grants, after))
+    )
+    return [
+        shown(req, team, grants[name])
+        for name in names
+        for team in granted(req, [access.present_owner(name)])
+    ]
 
 
 async def repositories(req: ApiRequest) -> list[Json]:
     """Lists the team's repositories that the caller may read."""
     roles = await _roles(req, await _named(req))
-    found = await req.service.directory.located(req.page_of([each for each in roles if req.may(Right.FETCH, each)]))
+    found = await req.service.directory.located(
+        req.page_of([each for each in roles if req.may(Right.FETCH, each)])
+    )
     return [summary(req, each) | role_of(RIGHTS[roles[each.repository]]) for each in found]
 
 
@@ -168,26 +209,47 @@ async def remove_repository(req: ApiRequest) -> None:
 
 
 def granted(req: ApiRequest, names: list[str]) -> list[Team]:
-    """Converts the groups among ``names`` to teams. If a group has no organization, the repository's owner is used."""
-    groups = ((OwnerId(name), record) for name in names if isinstance(record := req.access_state.records.get(name), Group))
-    return [Team(record.team.organization if record.team else req.name.owner_id, name, record) for name, record in groups]
+    """Converts the groups among ``names`` to teams.
+    If a group has no organization, the repository's owner is used."""
+    groups = (
+        (OwnerId(name), record)
+        for name in names
+        if isinstance(record := req.access_state.records.get(name), Group)
+    )
+    return [
+        Team(record.team.organization if record.team else req.name.owner_id, name, record)
+        for name, record in groups
+    ]
 
 
 async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
-    """Returns the group name for each team slug. The slugs are looked up in the organization that owns the repository."""
+    """Returns the group name for each team slug.
+    The slugs are looked up in the organization that owns the repository."""
     access = req.access_state
     organization = req.name.owner_id
-    teams = await asyncio.to_thread(lambda: [_by_slug(access, organization, slug.lower()) for slug in slugs])
+    teams = await asyncio.to_thread(
+        lambda: [_by_slug(access, organization, slug.lower()) for slug in slugs]
+    )
     if None in teams:
-        raise fixed.invalid(f"Invalid teams: each entry must be the slug of a team in {req.name.owner}.")
+        raise fixed.invalid(
+            f"Invalid teams: each entry must be the slug of a team in {req.name.owner}."
+        )
     return [team.group for team in teams if team]
 
 
 def shown(req: ApiRequest, team: Team, role: Role | None = None) -> Json:
-    """Describes a team. Like the rest of the group's record, the description is visible only to the group's admins."""
+    """Describes a team.
+    Like the rest of the group's record, the description is visible only to the group's admins."""
     url = _url(req, team)
     stored = team.record.team
-    grant = {"permission": records.PERMISSIONS[role], "permissions": role_of(RIGHTS[role])["permissions"]} if role else {}
+    grant = (
+        {
+            "permission": records.PERMISSIONS[role],
+            "permissions": role_of(RIGHTS[role])["permissions"],
+        }
+        if role
+        else {}
+    )
     return {
         **_FIXED,
         **grant,
@@ -214,21 +276,41 @@ async def _in_detail(req: ApiRequest, team: Team) -> Json:
     }
 
 
-async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType | None, members: Json) -> Json:
+async def _save(
+    req: ApiRequest, team: Team, name: str, about: str | UnsetType | None, members: Json
+) -> Json:
     """Creates or changes a team's record, and returns the response."""
 
     def check_names(access: AccessState) -> None:
         if (_with_slug(access, team.organization, _slug(name)) or team).group != team.group:
-            raise fixed.invalid(f"Name must be unique for this org: a team or group named {_slug(name)} already exists.")
-        if team.record.team and getattr(access.record(team.group), "team", None) != team.record.team:
-            raise problem("conflict", "The team has just been changed. Nothing was written: try again.")
+            raise fixed.invalid(
+                "Name must be unique for this org: "
+                f"a team or group named {_slug(name)} already exists."
+            )
+        if (
+            team.record.team
+            and getattr(access.record(team.group), "team", None) != team.record.team
+        ):
+            raise problem(
+                "conflict", "The team has just been changed. Nothing was written: try again."
+            )
         if team.record.team is None and team.group in access.records:
-            raise problem("conflict", f"Another request has just taken the name {team.group}. Try again.")
+            raise problem(
+                "conflict", f"Another request has just taken the name {team.group}. Try again."
+            )
 
     if not _slug(name) or not name.isprintable():
-        raise fixed.invalid("Invalid name: must be printable, and contain a Latin letter or a digit.")
-    fields = {"organization": team.organization, "name": name, **({} if about is UNSET else {"about": about})}
-    await records.edit(req, {"kind": "group", "team": fields, "members": members}, check_names, of=team.group)
+        raise fixed.invalid(
+            "Invalid name: must be printable, and contain a Latin letter or a digit."
+        )
+    fields = {
+        "organization": team.organization,
+        "name": name,
+        **({} if about is UNSET else {"about": about}),
+    }
+    await records.edit(
+        req, {"kind": "group", "team": fields, "members": members}, check_names, of=team.group
+    )
     record = req.access_state.records.get(team.group)
     if not isinstance(record, Group):
         raise problem("read-unavailable", "The team was saved, but this node cannot read it yet.")
@@ -236,14 +318,20 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
 
 
 async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
-    """Returns the team in the URL. ``for_grant`` also finds hidden teams, because a repository's admin may give them roles."""
+    """Returns the team in the URL. ``for_grant`` also finds hidden teams, because a repository's
+    admin may give them roles."""
     organization = await _organization(req)
     access = req.access_state
 
     def find() -> Team | None:
         if "team" in req.parts:
             return _by_slug(access, organization, req.parts["team"].lower())
-        return _as_team(access, organization, _by_number(access, req.parts["team_id"]), _created_in(access, organization))
+        return _as_team(
+            access,
+            organization,
+            _by_number(access, req.parts["team_id"]),
+            _created_in(access, organization),
+        )
 
     team = await asyncio.to_thread(find)
     if team and (for_grant or req.may(Right.ADMIN, team.group)):
@@ -253,21 +341,33 @@ async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
 
 async def _organization(req: ApiRequest) -> str:
     """Returns the organization that the path refers to, either by its name or by its ID."""
-    await req.service.access.require(req.by, Right.ADMIN, SELF)  # a token with too small a scope gets 403, not a misleading 404
+    # A token with too small a scope gets 403, not a misleading 404.
+    await req.service.access.require(req.by, Right.ADMIN, SELF)
     access = req.access_state
-    name = access.present_owner(req.parts["org"].lower()) if "org" in req.parts else _by_number(access, req.parts["org_id"])
+    name = (
+        access.present_owner(req.parts["org"].lower())
+        if "org" in req.parts
+        else _by_number(access, req.parts["org_id"])
+    )
     if not isinstance(access.record(name), Group):
-        raise records.not_found("Not Found: the organization is not a group. A cluster admin can run gitquorum group add.")
+        raise records.not_found(
+            "Not Found: the organization is not a group. "
+            "A cluster admin can run gitquorum group add."
+        )
     return name
 
 
 def _by_number(access: AccessState, number: str) -> str:
-    return next((access.present_owner(found.name) for found in access.find(Term.GROUP_NUMBER, number)), "")
+    return next(
+        (access.present_owner(found.name) for found in access.find(Term.GROUP_NUMBER, number)), ""
+    )
 
 
 def _by_slug(access: AccessState, organization: str, slug: str) -> Team | None:
     """The slug of an ordinary group is its name, so it may be a former one."""
-    return _with_slug(access, organization, slug) or _with_slug(access, organization, access.present_owner(slug))
+    return _with_slug(access, organization, slug) or _with_slug(
+        access, organization, access.present_owner(slug)
+    )
 
 
 def _with_slug(access: AccessState, organization: str, slug: str) -> Team | None:
@@ -278,13 +378,22 @@ def _with_slug(access: AccessState, organization: str, slug: str) -> Team | None
 
 def _created_in(access: AccessState, organization: str) -> dict[str, Team]:
     """Returns the groups that were created as teams of the organization, by slug."""
-    found = (each for name in access.names_of(organization) for each in access.find(Term.TEAM, name))
-    teams = (Team(organization, OwnerId(name), record) for name, _, record in found if isinstance(record, Group))
+    found = (
+        each for name in access.names_of(organization) for each in access.find(Term.TEAM, name)
+    )
+    teams = (
+        Team(organization, OwnerId(name), record)
+        for name, _, record in found
+        if isinstance(record, Group)
+    )
     return {team.slug: team for team in teams}
 
 
-def _as_team(access: AccessState, organization: str, name: str, created: Mapping[str, Team]) -> Team | None:
-    """Returns a group as a team of the organization. If a plain group's name is the slug of a team, the team hides it."""
+def _as_team(
+    access: AccessState, organization: str, name: str, created: Mapping[str, Team]
+) -> Team | None:
+    """Returns a group as a team of the organization.
+    If a plain group's name is the slug of a team, the team hides it."""
     record = access.record(name)
     if not isinstance(record, Group):
         return None
@@ -294,19 +403,25 @@ def _as_team(access: AccessState, organization: str, name: str, created: Mapping
 
 
 def _created_here(team: Team) -> StoredTeam:
-    """Returns the stored team. Refuses an ordinary group, because it may be an organization that owns repositories."""
+    """Returns the stored team.
+    Refuses an ordinary group, because it may be an organization that owns repositories."""
     if team.record.team is None:
         advice = "A cluster admin can run gitquorum group rename or gitquorum group remove"
-        raise fixed.invalid(f"Cannot change or delete {team.group}: it is a group, not a team. {advice}.")
+        raise fixed.invalid(
+            f"Cannot change or delete {team.group}: it is a group, not a team. {advice}."
+        )
     return team.record.team
 
 
 async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
-    """Returns an unused group name. Names that own repositories are skipped, or the new group would take those over."""
+    """Returns an unused group name.
+    Names that own repositories are skipped, or the new group would take those over."""
     for name in (stem, *(f"{stem}-{number}" for number in range(2, NUMBER_MAX))):
         if name not in req.access_state.records and not await req.service.directory.owns_any(name):
             return OwnerId(name)
-    raise fixed.invalid(f"The group names up to {stem}-{NUMBER_MAX - 1} are taken. Choose another name.")
+    raise fixed.invalid(
+        f"The group names up to {stem}-{NUMBER_MAX - 1} are taken. Choose another name."
+    )
 
 
 def _slug(name: str) -> str:
@@ -314,7 +429,8 @@ def _slug(name: str) -> str:
 
 
 def _members(access: AccessState, team: Team, after: str = "") -> Iterator[tuple[str, str, Role]]:
-    """Yields each member's stored name, present name and role, in order. Removed accounts are skipped."""
+    """Yields each member's stored name, present name and role, in order.
+    Removed accounts are skipped."""
     for name, role in parts.after(team.record.members, after):
         account = access.present_owner(name)
         if access.user(account):
@@ -333,15 +449,23 @@ async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
     group = team.group
 
     def roles() -> dict[RepoId, Role]:
-        names = sorted({name for each in access.names_of(group) for name in access.names(Term.GRANTEE, each)})
+        names = sorted(
+            {name for each in access.names_of(group) for name in access.names(Term.GRANTEE, each)}
+        )
         granted = ((name, access.role_among(access.named(name).grants, group)) for name in names)
-        return {RepoId(access.lists.id_of(name)): cast("Role", role) for name, role in granted if role}
+        return {
+            RepoId(access.lists.id_of(name)): cast("Role", role) for name, role in granted if role
+        }
 
     return await asyncio.to_thread(roles)
 
 
 def _membership(req: ApiRequest, team: Team, account: str, role: str) -> Json:
-    return {"url": f"{_url(req, team)}/memberships/{account}", "role": _MEMBERSHIPS[role], "state": "active"}
+    return {
+        "url": f"{_url(req, team)}/memberships/{account}",
+        "role": _MEMBERSHIPS[role],
+        "state": "active",
+    }
 
 
 def _url(req: ApiRequest, team: Team) -> str:

@@ -1,4 +1,5 @@
-"""``/-/bucket/unneeded``, used by ``gitquorum lfs prune``. It is not public, so the OpenAPI document omits it."""
+"""``/-/bucket/unneeded``, used by ``gitquorum lfs prune``.
+It is not public, so the OpenAPI document omits it."""
 
 import re
 
@@ -18,16 +19,26 @@ class BucketRoutes:
         self.router = APIRouter(include_in_schema=False)
         for method in ("GET", "DELETE"):
             self.router.add_api_route(
-                "/-/bucket/unneeded/{prefix}", self.unneeded, methods=[method], dependencies=[Depends(only())]
+                "/-/bucket/unneeded/{prefix}",
+                self.unneeded,
+                methods=[method],
+                dependencies=[Depends(only())],
             )
 
     async def unneeded(self, request: Request, prefix: str) -> Response:
-        """Lists or deletes the bucket's unused files. Only file names starting with ``prefix`` (two hex digits) are checked."""
+        """Lists or deletes the bucket's unused files.
+        Only file names starting with ``prefix`` (two hex digits) are checked."""
         if not re.fullmatch("[0-9a-f]{2}", prefix):
             raise problem("no-such-path")
         try:
             files = await self._service.bucket.prune(prefix, delete=request.method == "DELETE")
         except (FileRefused, BucketFailed) as error:
-            raise problem("invalid-request" if isinstance(error, FileRefused) else "storage-failed", str(error)) from error
-        shown = [UnneededFile(sha256=each.sha256, size_bytes=each.size_bytes, upload=each.upload) for each in files]
+            raise problem(
+                "invalid-request" if isinstance(error, FileRefused) else "storage-failed",
+                str(error),
+            ) from error
+        shown = [
+            UnneededFile(sha256=each.sha256, size_bytes=each.size_bytes, upload=each.upload)
+            for each in files
+        ]
         return answer(UnneededFiles(files=shown))

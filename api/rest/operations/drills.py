@@ -1,7 +1,9 @@
-"""``/drill/isolation``: cuts this node off from its peers for a while, to see how the cluster reacts.
+"""``/drill/isolation``: cuts this node off from its peers for a while, to see how the cluster
+reacts.
 
-The path exists only if the setting ``drills`` or ``drill_token`` is set. It is not in the OpenAPI document.
-``node/peers/partition.py`` describes which traffic is blocked, and how the isolation expires.
+The path exists only if the setting ``drills`` or ``drill_token`` is set. It is not in the OpenAPI
+document. ``node/peers/partition.py`` describes which traffic is blocked, and how the isolation
+expires.
 """
 
 import hmac
@@ -28,7 +30,9 @@ class DrillRoutes:
         self._config = config
         self.router = APIRouter(dependencies=[Depends(self._check_token)])
         for method, handler in (("PUT", self.begin), ("DELETE", self.end), ("GET", self.show)):
-            self.router.add_api_route("/drill/isolation", handler, methods=[method], include_in_schema=False)
+            self.router.add_api_route(
+                "/drill/isolation", handler, methods=[method], include_in_schema=False
+            )
 
     async def begin(self, request: Request) -> Response:
         """Isolates the node from now on."""

@@ -1,8 +1,10 @@
-"""Health checks: ``/health`` for people, ``/livez`` for supervisors, and ``/readyz`` for load balancers.
+"""Health checks: ``/health`` for people, ``/livez`` for supervisors, and ``/readyz`` for load
+balancers.
 
-``/livez`` shows only that the event loop is running. ``/readyz`` shows whether this node serves reads (``role=read``), or can
-reach a write quorum (``role=write``). ``/health`` always returns 200, with a report for the caller to interpret.
-Other nodes are contacted only to check access rights, as for any request.
+``/livez`` shows only that the event loop is running. ``/readyz`` shows whether this node serves
+reads (``role=read``), or can reach a write quorum (``role=write``). ``/health`` always returns 200,
+with a report for the caller to interpret. Other nodes are contacted only to check access rights, as
+for any request.
 """
 
 from datetime import UTC, datetime
@@ -25,7 +27,10 @@ from node.protocol.model.reasons import Reason, code_of
 from node.service.cluster.status import NodeState
 from node.service.degradation import Cause
 
-Role = Annotated[Literal["read", "write"], Query(description="read checks that this node serves; write also needs a quorum.")]
+Role = Annotated[
+    Literal["read", "write"],
+    Query(description="read checks that this node serves; write also needs a quorum."),
+]
 
 
 class HealthRoutes:
@@ -56,7 +61,11 @@ class HealthRoutes:
         """This node's view of itself, its peers and its broker."""
         state = self._service.status.state()
         sample = self._sampler.last
-        time = TimeBounds(earliest=time_text(state.time.earliest), latest=time_text(state.time.latest)) if state.time else None
+        time = (
+            TimeBounds(earliest=time_text(state.time.earliest), latest=time_text(state.time.latest))
+            if state.time
+            else None
+        )
         pulse = Pulse(
             status=status_of(state),
             ready=state.ready,
@@ -98,7 +107,8 @@ class HealthRoutes:
             problem_code=shown_code(code_of(state.problem)),
             standing=state.member_state,
             standing_reason=state.member_reason,
-            standing_code=shown_code(None, state.member_reason),  # the journal stores only the sentence
+            # The journal stores only the sentence.
+            standing_code=shown_code(None, state.member_reason),
             standing_since=at(state.member_since_ms) if state.member_since_ms else None,
             waits_for=state.waits_for,
             last_repair=state.last_repair,
@@ -137,7 +147,8 @@ class HealthRoutes:
         return answer(Alive(status="alive"))
 
     async def readyz(self, request: Request, role: Role = "read") -> Response:
-        """Check that this node serves reads. With ``role=write``, also check that a write quorum is reachable."""
+        """Check that this node serves reads.
+        With ``role=write``, also check that a write quorum is reachable."""
         state = self._service.status.state()
         access = self._service.access
         code: dict[str, Any] = {}
@@ -147,7 +158,12 @@ class HealthRoutes:
         elif state.being_removed:
             kind = "not-ready"
             reason = "the node is being removed"
-        elif state.ready and role == "write" and state.degraded is Cause.DISK_FULL and not state.cannot_forward:
+        elif (
+            state.ready
+            and role == "write"
+            and state.degraded is Cause.DISK_FULL
+            and not state.cannot_forward
+        ):
             kind = "not-ready"
             reason = "disk full, so the node forwards writes"
             code = {"code": Reason.DISK_FULL.value}
@@ -164,27 +180,40 @@ class HealthRoutes:
             kind = "not-ready"
             reason = "the node's peers do not count it in their quorums yet"
         elif access.known or await access.probe():
-            # Scripts poll for writes. The commands and the image's health check name themselves, and route no clients.
+            # Scripts poll for writes. The commands and the image's health check name themselves,
+            # and route no clients.
             if role == "read" and not request.headers.get("user-agent", "").startswith("gitquorum"):
                 self._service.status.on_probe_passed()
             return answer(Ready(status="ready", role=role))
         else:
             kind = "access-unknown"
             reason = "this node cannot confirm access rights with its peers"
-        if state.problem and await sees_all(access, by(request)):  # admins only, as the text may name a private repository
+        # Admins only, as the text may name a private repository.
+        if state.problem and await sees_all(access, by(request)):
             reason = state.problem
-        raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role, **code)
+        raise problem(
+            kind,
+            f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.",
+            role=role,
+            **code,
+        )
 
     async def explain(self, slug: Annotated[str, "one of the problem types"]) -> Response:
         """What a problem type means."""
         kind = KINDS.get(slug) or GIT_KINDS.get(slug)
         if kind is None:
             raise problem("no-such-path")
-        return answer(ProblemKind(type=kind.type, status=kind.status, title=kind.title, advice=kind.advice))
+        return answer(
+            ProblemKind(type=kind.type, status=kind.status, title=kind.title, advice=kind.advice)
+        )
 
 
 def status_of(state: NodeState) -> Literal["ok", "degraded", "starting"]:
     if not state.ready and not state.failed:
         return "degraded" if state.member_state in ("rejoining", "stopped") else "starting"
-    whole = state.write_ready and state.transport_up and all(peer.state == "alive" for peer in state.peers)
+    whole = (
+        state.write_ready
+        and state.transport_up
+        and all(peer.state == "alive" for peer in state.peers)
+    )
     return "ok" if whole and not state.problem else "degraded"

@@ -1,4 +1,5 @@
-"""``/-/nodes``: the node list. Admins may read it. Only operators may change it, as a new node's key grants operator rights."""
+"""``/-/nodes``: the node list. Admins may read it.
+Only operators may change it, as a new node's key grants operator rights."""
 
 from base64 import b64encode
 from collections.abc import Callable, Iterator
@@ -34,7 +35,8 @@ NodeName = Annotated[str, Path(description="The node's id.", examples=["node-4"]
 
 
 class InviteNode(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A new node. Copies are spread across zones in proportion to node weights. To add a third region, set `new_region`."""
+    """A new node. Copies are spread across zones in proportion to node weights.
+    To add a third region, set `new_region`."""
 
     node_id: str
     url: str
@@ -51,7 +53,8 @@ class AddNode(InviteNode, kw_only=True):
 
 
 class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
-    """Changes to a node. Omitted fields stay unchanged. Setting a new key retires the node's other keys."""
+    """Changes to a node. Omitted fields stay unchanged.
+    Setting a new key retires the node's other keys."""
 
     url: str | None = None
     public_key: str | None = None
@@ -63,13 +66,15 @@ class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class ReplaceNode(msgspec.Struct, forbid_unknown_fields=True):
-    """With `accept_loss_from`, no majority is needed, and the pushes that none of those nodes has may be given up."""
+    """With `accept_loss_from`, no majority is needed, and the pushes that none of those nodes has
+    may be given up."""
 
     accept_loss_from: tuple[str, ...] = ()
 
 
 class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
-    """Omitted fields stay unchanged. `home` selects the home region. In a cluster with one region, it renames that region."""
+    """Omitted fields stay unchanged. `home` selects the home region.
+    In a cluster with one region, it renames that region."""
 
     replicas: int | Literal["all"] | None = None
     read_replicas: int | None = None
@@ -84,7 +89,13 @@ _EXAMPLES: dict[type, dict[str, Any]] = {
     UpdateNode: {"draining": True},
     ReplaceNode: {"accept_loss_from": ["node-1"]},
     SetPlacement: {"replicas": 3},
-    JoinRequest: {"node_id": "node-4", "public_key": _KEY, "supported_level": 2, "at_ms": 1795395723000, "signature": "c2ln"},
+    JoinRequest: {
+        "node_id": "node-4",
+        "public_key": _KEY,
+        "supported_level": 2,
+        "at_ms": 1795395723000,
+        "signature": "c2ln",
+    },
 }
 
 
@@ -95,11 +106,24 @@ class NodeRoutes:
         self.router = RestRouter(tags=["nodes"])
         self._route("GET", PATH, "listNodes", self.show, {200: ListedNodes})
         self._route("POST", PATH, "addNode", self.add, {202: ListedNodes}, AddNode)
-        self._route("PATCH", PATH, "setPlacement", self.set_placement, {200: ListedNodes}, SetPlacement)
-        self._route("PATCH", f"{PATH}/{{node}}", "updateNode", self.update, {200: ListedNodes}, UpdateNode)
+        self._route(
+            "PATCH", PATH, "setPlacement", self.set_placement, {200: ListedNodes}, SetPlacement
+        )
+        self._route(
+            "PATCH", f"{PATH}/{{node}}", "updateNode", self.update, {200: ListedNodes}, UpdateNode
+        )
         self._route("DELETE", f"{PATH}/{{node}}", "removeNode", self.remove, {200: ListedNodes})
-        self._route("POST", f"{PATH}/{{node}}/replacement", "replaceNode", self.replace, {201: NodeInvitation}, ReplaceNode)
-        self._route("POST", "/-/invitations", "inviteNode", self.invite, {201: NodeInvitation}, InviteNode)
+        self._route(
+            "POST",
+            f"{PATH}/{{node}}/replacement",
+            "replaceNode",
+            self.replace,
+            {201: NodeInvitation},
+            ReplaceNode,
+        )
+        self._route(
+            "POST", "/-/invitations", "inviteNode", self.invite, {201: NodeInvitation}, InviteNode
+        )
         self._route("POST", "/-/join", "joinCluster", self.join, {200: NodeWelcome}, JoinRequest)
 
     def _route(
@@ -119,62 +143,88 @@ class NodeRoutes:
             slugs += ["address-not-recorded"]
         if body is not None:
             slugs += BODY_PROBLEMS
-            schema = msgspec.json.schema(body)["$defs"][body.__name__] | {"example": _EXAMPLES[body]}
+            schema = msgspec.json.schema(body)["$defs"][body.__name__] | {
+                "example": _EXAMPLES[body]
+            }
         self.router.add(method, path, handler, operation, documented(models, slugs), body=schema)
 
     async def show(self) -> Response:
-        """List the members, each with its reported state and the progress of its repository moves."""
+        """List the members, each with its reported state and the progress of its repository
+        moves."""
         return await self._listed()
 
     async def add(self, request: Request) -> Response:
-        """Add a node that is running with an empty data directory and `existing_cluster = true`. The node becomes active once
-        the other nodes reach it. Safe to repeat."""
+        """Add a node that is running with an empty data directory and `existing_cluster = true`.
+        The node becomes active once the other nodes reach it. Safe to repeat."""
         body = await self._node_body(request, AddNode)
-        record = NodeRecord(body.url, (body.public_key,), zone=body.zone, weight=body.weight, region=body.region)
+        record = NodeRecord(
+            body.url, (body.public_key,), zone=body.zone, weight=body.weight, region=body.region
+        )
         with _refusals():
-            await self._service.nodes.add(request.state.who.name, check_node_id(body.node_id), record)
+            await self._service.nodes.add(
+                request.state.who.name, check_node_id(body.node_id), record
+            )
         return await self._listed(202)
 
     async def invite(self, request: Request) -> Response:
-        """Create an invitation for `gitquorum node join`. Any earlier invitation for the same name is replaced."""
+        """Create an invitation for `gitquorum node join`.
+        Any earlier invitation for the same name is replaced."""
         body = await self._node_body(request, InviteNode)
         record = NodeRecord(body.url, zone=body.zone, weight=body.weight, region=body.region)
         with _refusals():
-            text, expires_at_s = await self._service.nodes.invite(request.state.who.name, check_node_id(body.node_id), record)
-        return answer(NodeInvitation(node_id=body.node_id, invitation=text, expires_at=at(1000 * expires_at_s)), 201)
+            text, expires_at_s = await self._service.nodes.invite(
+                request.state.who.name, check_node_id(body.node_id), record
+            )
+        return answer(
+            NodeInvitation(
+                node_id=body.node_id, invitation=text, expires_at=at(1000 * expires_at_s)
+            ),
+            201,
+        )
 
     async def replace(self, request: Request, node: NodeName) -> Response:
-        """Create an invitation for a machine that takes over the name and address of a lost node. Redeeming it retires that
-        node's key. It is valid only at this node, until that restarts or creates another for the same name."""
+        """Create an invitation for a machine that takes over the name and address of a lost node.
+        Redeeming it retires that node's key. It is valid only at this node, until that restarts or
+        creates another for the same name."""
         body = await self._body(request, ReplaceNode)
         actor = request.state.who.name
         with _refusals():
             name, *sources = map(check_node_id, (node, *body.accept_loss_from))
             text, expires_at_s = await self._service.nodes.invite_replacement(actor, name, sources)
-        return answer(NodeInvitation(node_id=name, invitation=text, expires_at=at(1000 * expires_at_s)), 201)
+        return answer(
+            NodeInvitation(node_id=name, invitation=text, expires_at=at(1000 * expires_at_s)), 201
+        )
 
     async def join(self, request: Request) -> Response:
-        """Redeem an invitation, as `gitquorum node join` does. The request's signature takes the place of a token."""
+        """Redeem an invitation, as `gitquorum node join` does.
+        The request's signature takes the place of a token."""
         body = await self._body(request, JoinRequest)
         with _refusals():
-            return answer(NodeWelcome(sealed=b64encode(await self._service.nodes.join(body)).decode()))
+            return answer(
+                NodeWelcome(sealed=b64encode(await self._service.nodes.join(body)).decode())
+            )
 
     async def update(self, request: Request, node: NodeName) -> Response:
-        """Change a node, or start or stop draining it. The node must already be using any new address or key."""
+        """Change a node, or start or stop draining it.
+        The node must already be using any new address or key."""
         body = await self._node_body(request, UpdateNode)
-        update = NodeUpdate(body.url, body.public_key, body.zone, body.weight, body.draining, body.region)
+        update = NodeUpdate(
+            body.url, body.public_key, body.zone, body.weight, body.draining, body.region
+        )
         with _refusals():
             await self._service.nodes.update(request.state.who.name, check_node_id(node), update)
         return await self._listed()
 
     async def remove(self, request: Request, node: NodeName) -> Response:
-        """Remove a node and retire its keys, or revoke an invitation. The node must not be a voter of any repository."""
+        """Remove a node and retire its keys, or revoke an invitation.
+        The node must not be a voter of any repository."""
         with _refusals():
             await self._service.nodes.remove(request.state.who.name, check_node_id(node))
         return await self._listed()
 
     async def set_placement(self, request: Request) -> Response:
-        """Set the number of voters per repository, the number of copies in each other region, and the home region."""
+        """Set the number of voters per repository, the number of copies in each other region, and
+        the home region."""
         update = PlacementUpdate(**msgspec.structs.asdict(await self._body(request, SetPlacement)))
         with _refusals():
             await self._service.nodes.set_placement(request.state.who.name, update)

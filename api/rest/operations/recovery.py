@@ -1,7 +1,9 @@
-"""``POST /-/recover``: an operator recovers a repository from the copy on the node that receives the request.
+"""``POST /-/recover``: an operator recovers a repository from the copy on the node that receives
+the request.
 
-``GET /-/stranded`` lists the repositories that need recovery, and ``GET /-/stored/{id}`` shows one repository in any state.
-The two GET routes exist for the command line, and are not part of the public API.
+``GET /-/stranded`` lists the repositories that need recovery, and ``GET /-/stored/{id}`` shows one
+repository in any state. The two GET routes exist for the command line, and are not part of the
+public API.
 """
 
 import msgspec
@@ -24,7 +26,8 @@ BODY_BYTES_MAX = 1024
 
 
 class Recover(msgspec.Struct, forbid_unknown_fields=True):
-    """Without `accept_loss`, the request is a dry run. With `by_id`, `repo_id` is the ID of a repository in any state."""
+    """Without `accept_loss`, the request is a dry run.
+    With `by_id`, `repo_id` is the ID of a repository in any state."""
 
     repo_id: str
     accept_loss: bool = False
@@ -36,23 +39,34 @@ class RecoveryRoutes:
         self._service = service
         self._config = config
         self.router = RestRouter(tags=["nodes"])
-        problems = (*COMMON_PROBLEMS, *BODY_PROBLEMS, "bad-name", "repository-absent", "recovery-refused", "read-unavailable")
+        problems = (
+            *COMMON_PROBLEMS,
+            *BODY_PROBLEMS,
+            "bad-name",
+            "repository-absent",
+            "recovery-refused",
+            "read-unavailable",
+        )
         self.router.add(
             "POST",
             "/-/recover",
             self.recover,
             "recoverRepository",
             documented({200: Recovered}, problems),
-            body=msgspec.json.schema(Recover)["$defs"]["Recover"] | {"example": {"repo_id": "alice/project"}},
+            body=msgspec.json.schema(Recover)["$defs"]["Recover"]
+            | {"example": {"repo_id": "alice/project"}},
         )
         for path, endpoint, parameters in (
             ("/-/stranded", self.stranded, ("after", "voter")),
             ("/-/stored/{owner}/{repo}", self.stored, ()),
         ):
-            self.router.add_api_route(path, endpoint, dependencies=[Depends(only(*parameters))], include_in_schema=False)
+            self.router.add_api_route(
+                path, endpoint, dependencies=[Depends(only(*parameters))], include_in_schema=False
+            )
 
     async def stranded(self, after: str = "", voter: str = "") -> Response:
-        """Returns a page of the repositories that have lost their majority, or that have ``voter`` as one of their voters."""
+        """Returns a page of the repositories that have lost their majority, or that have ``voter``
+        as one of their voters."""
         return _json(await self._service.recovery.stranded(after, voter=NodeId(voter) or None))
 
     async def stored(self, name: Name) -> Response:
@@ -60,8 +74,8 @@ class RecoveryRoutes:
         return _json(await self._service.recovery.stored(name.key))
 
     async def recover(self, request: Request) -> Response:
-        """Recover a repository from this node's copy, after a majority of its voters is permanently lost. Repeat the request
-        while the response's state is `copying`."""
+        """Recover a repository from this node's copy, after a majority of its voters is permanently
+        lost. Repeat the request while the response's state is `copying`."""
         body = await read_json(request, Recover, self._config, BODY_BYTES_MAX)
         name = RepositoryName.parse(body.repo_id)
         try:
@@ -92,4 +106,8 @@ def _recovered(report: RecoveryReport) -> Recovered:
 
 
 def _json(value: object) -> Response:
-    return Response(msgspec.json.encode(value), headers={"Cache-Control": "no-store"}, media_type="application/json")
+    return Response(
+        msgspec.json.encode(value),
+        headers={"Cache-Control": "no-store"},
+        media_type="application/json",
+    )

@@ -1,7 +1,8 @@
-"""``/rejoin``: an operator calls this route through ``gitquorum rejoin`` when a node cannot rejoin the cluster by itself.
+"""``/rejoin``: an operator calls this route through ``gitquorum rejoin`` when a node cannot rejoin
+the cluster by itself.
 
-In an open cluster, the path exists only for requests from the node's own machine. It is not public, so the OpenAPI document
-omits it.
+In an open cluster, the path exists only for requests from the node's own machine. It is not public,
+so the OpenAPI document omits it.
 """
 
 from ipaddress import ip_address
@@ -36,8 +37,11 @@ class RejoinRoutes:
         self.router.add_api_route("/rejoin", self.begin, methods=["POST"])
 
     async def begin(self, request: Request) -> Response:
-        """Returns the rejoin plan. Answers 202 if the rejoin has started, and 409 with a reason if it is not allowed."""
-        if self._config.access == "open" and (request.client is None or not _loopback(request.client.host)):
+        """Returns the rejoin plan.
+        Answers 202 if the rejoin has started, and 409 with a reason if it is not allowed."""
+        if self._config.access == "open" and (
+            request.client is None or not _loopback(request.client.host)
+        ):
             raise problem("no-such-path")
         wanted = await read_json(request, _RejoinBody, self._config)
         sources = frozenset(NodeId(source) for source in wanted.sources)
@@ -47,7 +51,9 @@ class RejoinRoutes:
                 await self._rejoins.rejoin_from(sources)
         except RejoinRefused as error:
             return plain_answer({"problem": str(error)}, 409)
-        return plain_answer(RejoinPlan(plan=plan, begun=not wanted.dry_run), 200 if wanted.dry_run else 202)
+        return plain_answer(
+            RejoinPlan(plan=plan, begun=not wanted.dry_run), 200 if wanted.dry_run else 202
+        )
 
 
 def _loopback(host: str) -> bool:

@@ -1,7 +1,9 @@
-"""``/scrub`` and ``/repair`` check and repair this node's data. ``gitquorum verify`` and ``gitquorum repair`` call them.
+"""``/scrub`` and ``/repair`` check and repair this node's data. ``gitquorum verify`` and
+``gitquorum repair`` call them.
 
-These routes are not part of the public API or its OpenAPI document. Only a cluster admin may use them. The repository in the
-URL is looked up by its current name first, and then by ID. With ``?id``, it is looked up only by ID.
+These routes are not part of the public API or its OpenAPI document. Only a cluster admin may use
+them. The repository in the URL is looked up by its current name first, and then by ID. With
+``?id``, it is looked up only by ID.
 """
 
 from fastapi import APIRouter, Depends, Response
@@ -57,7 +59,8 @@ class RepairRoutes:
         return plain_answer(Damage(repo_id=str(name), found=list(plan.found), would=plan.would))
 
     async def repair(self, name: Name) -> Response:
-        """Checks the repository and repairs any damage. Responds only when finished, which may take a long time."""
+        """Checks the repository and repairs any damage.
+        Responds only when finished, which may take a long time."""
         return plain_answer(_repaired(await self._integrity.repair(name.key)))
 
 

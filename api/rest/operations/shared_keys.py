@@ -1,6 +1,8 @@
-"""The ``rotate`` commands of ``gitquorum ca``, ``hook`` and ``ssh`` call ``/-/keys`` to reach nodes on other machines.
+"""The ``rotate`` commands of ``gitquorum ca``, ``hook`` and ``ssh`` call ``/-/keys`` to reach nodes
+on other machines.
 
-The request's signature takes the place of a token. The path is not part of the public API, so the OpenAPI document omits it.
+The request's signature takes the place of a token. The path is not part of the public API, so the
+OpenAPI document omits it.
 """
 
 from base64 import b64encode
@@ -31,7 +33,9 @@ class SharedKeyRoutes:
     async def exchange(self, request: Request) -> Response:
         """The response has the same format as the response of ``/-/join``."""
         try:
-            sealed = await self._exchange(await read_json(request, KeyRequest, self._config, BODY_BYTES_MAX))
+            sealed = await self._exchange(
+                await read_json(request, KeyRequest, self._config, BODY_BYTES_MAX)
+            )
         except KeyRefused as error:
             raise problem("node-change-refused", str(error)) from error
         return answer(NodeWelcome(sealed=b64encode(sealed).decode()))

@@ -1,8 +1,10 @@
-"""``/snapshots``: exports everything that a cluster stores, with proofs, for ``gitquorum backup`` and ``gitquorum restore``.
+"""``/snapshots``: exports everything that a cluster stores, with proofs, for ``gitquorum backup``
+and ``gitquorum restore``.
 
-The responses are internal protocol values, so the OpenAPI document omits these routes. Only cluster admins may call them.
-URLs identify repositories by id. ``/-/copies`` maps ids to names, and lists this node's own copies for ``gitquorum dataloss``.
-``repo recover`` sends ``X-Gitquorum-Consistency: local``, which makes a repository's routes read this node's own copy.
+The responses are internal protocol values, so the OpenAPI document omits these routes. Only cluster
+admins may call them. URLs identify repositories by id. ``/-/copies`` maps ids to names, and lists
+this node's own copies for ``gitquorum dataloss``. ``repo recover`` sends
+``X-Gitquorum-Consistency: local``, which makes a repository's routes read this node's own copy.
 """
 
 import asyncio
@@ -31,7 +33,8 @@ LINES = "application/x-ndjson"
 
 
 async def _route(request: Request, name: Name) -> bool:
-    """Returns whether the client asked for a local read. Other requests are forwarded to a voter if necessary."""
+    """Returns whether the client asked for a local read.
+    Other requests are forwarded to a voter if necessary."""
     local = request.headers.get(CONSISTENCY_HEADER) == Consistency.LOCAL.value
     if not local:
         await require_local(name.key)
@@ -56,19 +59,29 @@ class SnapshotRoutes:
             (f"{one}/packs/{{pack}}", self.pack, ()),
             (f"{one}/files/{{sha256}}", self.file, ()),
         ):
-            self.router.add_api_route(path, endpoint, methods=["GET"], dependencies=[Depends(only(*parameters))])
+            self.router.add_api_route(
+                path, endpoint, methods=["GET"], dependencies=[Depends(only(*parameters))]
+            )
 
     async def signers(self) -> Response:
-        """Returns the members with their public keys, and the highest cluster level that this node's data may require."""
+        """Returns the members with their public keys, and the highest cluster level that this
+        node's data may require."""
         return _json(
-            {**msgspec.to_builtins(self._service.snapshots.signers), "level": self._service.status.state().levels.sending}
+            {
+                **msgspec.to_builtins(self._service.snapshots.signers),
+                "level": self._service.status.state().levels.sending,
+            }
         )
 
     async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:
-        """Returns a page of the list of repositories, with the state of this node's copy of each."""
+        """Returns a page of the list of repositories, with the state of this node's copy of
+        each."""
         page = await self._service.snapshots.copies(after, name=name, fresh=fresh)
         if page is None:
-            raise problem("no-such-path", "This cluster has no list of repositories: every node stores all of them.")
+            raise problem(
+                "no-such-path",
+                "This cluster has no list of repositories: every node stores all of them.",
+            )
         return _json(page)
 
     async def stored_refs(self, name: Name) -> Response:
@@ -77,20 +90,24 @@ class SnapshotRoutes:
         return _stream(_object_ids(refs), "application/json")
 
     async def known(self, member: str, since: Since = 0) -> Response:
-        """Returns a page of repository ids. If the cluster keeps no list of repositories, reads ``member``'s journal."""
+        """Returns a page of repository ids.
+        If the cluster keeps no list of repositories, reads ``member``'s journal."""
         if member not in self._service.snapshots.signers.keys:
             raise problem("no-such-path")
         return _json(await self._service.snapshots.known(NodeId(member), since))
 
     async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
-        """Streams the current state, one page per line. Answers 204 if its digest is ``unless``. Ignores case in ``name``."""
+        """Streams the current state, one page per line. Answers 204 if its digest is ``unless``.
+        Ignores case in ``name``."""
         snapshots = self._service.snapshots
         register = await snapshots.present(name.key, local=local)
         if register.position.digest == unless:
             return Response(status_code=204, headers=NO_STORE)
         return _stream(_pages(await snapshots.proof(register)), LINES)
 
-    async def changes(self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16) -> Response:
+    async def changes(
+        self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16
+    ) -> Response:
         """Streams complete changes from this node's history, one per line."""
         entries = await self._service.inspector.history(name, since, limit, earlier=True)
         return _stream(_lines(entry.change for entry in entries), LINES)
@@ -99,15 +116,27 @@ class SnapshotRoutes:
         """Streams a pack, followed by its index."""
         chunks = await self._service.snapshots.pack(name.key, pack)
         if chunks is None:
-            raise problem("no-such-path", "The pack no longer exists in the repository: take a newer snapshot.")
+            raise problem(
+                "no-such-path",
+                "The pack no longer exists in the repository: take a newer snapshot.",
+            )
         return _stream(chunks, "application/octet-stream")
 
     async def file(self, name: Name, local: Local, sha256: str) -> Response:
-        """Streams a large file. On failure the body is truncated, and the client notices that the size is wrong."""
-        listed = (await self._service.snapshots.present(name.key, local=local)).files.get(Digest(sha256))
+        """Streams a large file.
+        On failure the body is truncated, and the client notices that the size is wrong."""
+        listed = (await self._service.snapshots.present(name.key, local=local)).files.get(
+            Digest(sha256)
+        )
         if listed is None:
-            raise problem("no-such-path", "The file no longer exists in the repository: take a newer snapshot.")
-        return _stream(truncated_on_error(as_bytes(self._service.files.download(listed.file, 0))), "application/octet-stream")
+            raise problem(
+                "no-such-path",
+                "The file no longer exists in the repository: take a newer snapshot.",
+            )
+        return _stream(
+            truncated_on_error(as_bytes(self._service.files.download(listed.file, 0))),
+            "application/octet-stream",
+        )
 
 
 async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:
@@ -121,11 +150,14 @@ async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:
 
 
 async def _object_ids(refs: RefTable) -> AsyncIterator[bytes]:
-    """Streams the refs as one JSON object. Each line contains a page of refs, so neither side has to buffer a long list."""
+    """Streams the refs as one JSON object.
+    Each line contains a page of refs, so neither side has to buffer a long list."""
     rest = iter(refs.items())
     separator = b""
     yield b"{"
-    while page := await asyncio.to_thread(lambda: {ref: value.oid for ref, value in islice(rest, REFS_PER_PAGE)}):
+    while page := await asyncio.to_thread(
+        lambda: {ref: value.oid for ref, value in islice(rest, REFS_PER_PAGE)}
+    ):
         yield separator + msgspec.json.encode(page)[1:-1] + b"\n"
         separator = b","
     yield b"}"

@@ -30,7 +30,12 @@ FINALIZE_BODY = {
     "additionalProperties": False,
     "required": ["level"],
     "properties": {
-        "level": {"type": "integer", "minimum": LOWEST, "maximum": LEVEL_MAX, "description": "A level is never lowered."}
+        "level": {
+            "type": "integer",
+            "minimum": LOWEST,
+            "maximum": LEVEL_MAX,
+            "description": "A level is never lowered.",
+        }
     },
     "example": {"level": HIGHEST},
 }
@@ -43,7 +48,13 @@ class UpgradeRoutes:
         self.router = RestRouter(tags=["upgrade"])
         refusals = ("upgrade-blocked", "storage-failed", *BODY_PROBLEMS, *COMMON_PROBLEMS)
         add = self.router.add
-        add("GET", PATH, self.status, "upgradeStatus", documented({200: UpgradeStatus}, COMMON_PROBLEMS))
+        add(
+            "GET",
+            PATH,
+            self.status,
+            "upgradeStatus",
+            documented({200: UpgradeStatus}, COMMON_PROBLEMS),
+        )
         add(
             "POST",
             f"{PATH}/finalize",
@@ -58,10 +69,13 @@ class UpgradeRoutes:
         return answer(_status(await self._service.upgrade.survey()))
 
     async def finalize(self, request: Request) -> Response:
-        """Raise the cluster level. Older programs cannot run in the cluster afterwards. Safe to repeat. A 202 means that the
-        nodes have begun the upgrade, and will finish it by themselves."""
+        """Raise the cluster level. Older programs cannot run in the cluster afterwards. Safe to
+        repeat. A 202 means that the nodes have begun the upgrade, and will finish it by
+        themselves."""
         try:
-            state = await self._service.upgrade.finalize((await read_json(request, _FinalizeBody, self._config)).level)
+            state = await self._service.upgrade.finalize(
+                (await read_json(request, _FinalizeBody, self._config)).level
+            )
         except UpgradeRefused as refusal:
             raise problem("upgrade-blocked", f"Nothing was changed. {refusal}.") from refusal
         return answer(_status(state), 202 if state.in_progress else 200)
@@ -69,7 +83,12 @@ class UpgradeRoutes:
 
 def _status(state: UpgradeState) -> UpgradeStatus:
     members = [_member(member) for member in state.members]
-    return UpgradeStatus(state=_word(state), level=state.own.active, supported_level=state.own.supported, members=members)
+    return UpgradeStatus(
+        state=_word(state),
+        level=state.own.active,
+        supported_level=state.own.supported,
+        members=members,
+    )
 
 
 def _word(state: UpgradeState) -> Literal["blocked", "ready", "finalizing", "finalized"]:

@@ -1,4 +1,5 @@
-"""The forms that disable an account, or remove an account or a group. Their confirmation lists what the change affects."""
+"""The forms that disable an account, or remove an account or a group.
+Their confirmation lists what the change affects."""
 
 from starlette.responses import Response
 
@@ -17,7 +18,9 @@ PAGES_MAX = 20
 
 async def disable(req: PageRequest, fields: Fields) -> None:
     """Locks the account out before it revokes anything, unless that would lock out the viewer."""
-    departure = await _confirmed(req, fields, "Its tokens, keys and logins stop working until it is enabled again.")
+    departure = await _confirmed(
+        req, fields, "Its tokens, keys and logins stop working until it is enabled again."
+    )
     if is_own := departure.name == req.who.holder:
         await _settle(req, departure)
     await forms.edit(req, {"disabled": True})
@@ -26,8 +29,9 @@ async def disable(req: PageRequest, fields: Fields) -> None:
 
 
 async def remove(req: PageRequest, fields: Fields) -> Response:
-    """The removal is permanent, so the user must enter the token again. The account may create something until it is removed,
-    so that is settled afterwards, unless the viewer has just lost the right to do so."""
+    """The removal is permanent, so the user must enter the token again. The account may create
+    something until it is removed, so that is settled afterwards, unless the viewer has just lost
+    the right to do so."""
     departure = await _confirmed(req, fields, "The name can never be used again.")
     listing = req.here.rpartition("/")[0]
     await _settle(req, departure)
@@ -42,24 +46,33 @@ async def remove(req: PageRequest, fields: Fields) -> Response:
 
 
 async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departure:
-    """Returns what the user has confirmed. A handover widens access, so it needs the token again. If the user has chosen
-    another successor than the page was made for, it is shown again with what that account would gain."""
+    """Returns what the user has confirmed. A handover widens access, so it needs the token again.
+    If the user has chosen another successor than the page was made for, it is shown again with what
+    that account would gain."""
     name = req.parts["name"]
     action = fields["do"]
     successor = fields.get("successor", "").strip().lower()
-    departure = Departure(name, action == "remove", "revoke" in fields, successor and check_owner(successor))
+    departure = Departure(
+        name, action == "remove", "revoke" in fields, successor and check_owner(successor)
+    )
     effects: list[Effect] = []
     changes: dict[str, None] = {}
     cursor: str | None = ""
     for _ in range(PAGES_MAX):
         if cursor is not None and len(effects) < SHOWN_MAX:
-            page = await req.service.departures.page(req.by, departure, cursor, SHOWN_MAX - len(effects))
+            page = await req.service.departures.page(
+                req.by, departure, cursor, SHOWN_MAX - len(effects)
+            )
             effects = effects + page.effects
             cursor = page.next
-            changes |= dict.fromkeys(sentence_of(each) for each in page.changes if each.record != name)
+            changes |= dict.fromkeys(
+                sentence_of(each) for each in page.changes if each.record != name
+            )
     if successor and fields.get("previewed", successor) != successor:
         fields = {field: value for field, value in fields.items() if field != "sure"}
-    message += " This is your own account, so you will lose access to this page." * (name == req.who.holder)
+    message += " This is your own account, so you will lose access to this page." * (
+        name == req.who.holder
+    )
     details = {
         "headings": HEADINGS,
         "effects": effects,
@@ -70,7 +83,9 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departur
     }
     title = f"{action.title()} {name}"
     opens = departure.removing or bool(successor)
-    forms.confirm(req, fields, title, message, opens=opens, template="departure.html", details=details)
+    forms.confirm(
+        req, fields, title, message, opens=opens, template="departure.html", details=details
+    )
     return departure
 
 
@@ -80,10 +95,17 @@ async def _settle(req: PageRequest, departure: Departure) -> None:
         if cursor is not None:
             cursor = (await req.service.departures.settle(req.by, departure, cursor)).next
     if cursor is not None:
-        raise NotDone(f"Not finished: too much is left for one request. Run: {_command(req, departure)}")
+        raise NotDone(
+            f"Not finished: too much is left for one request. Run: {_command(req, departure)}"
+        )
 
 
 def _command(req: PageRequest, departure: Departure) -> str:
     kind = "user" if req.parts["kind"] == "account" else "group"
-    options = (" --revoke" if departure.revoke else "") + (f" --hand-over {departure.successor}" if departure.successor else "")
-    return f"gitquorum {kind} {'remove' if departure.removing else 'disable'} {departure.name}{options}"
+    options = (" --revoke" if departure.revoke else "") + (
+        f" --hand-over {departure.successor}" if departure.successor else ""
+    )
+    return (
+        f"gitquorum {kind} {'remove' if departure.removing else 'disable'} "
+        f"{departure.name}{options}"
+    )

@@ -1,4 +1,5 @@
-"""The page of webhooks. Like REST, it lists the hooks of the repositories and owners that the viewer administers."""
+"""The page of webhooks.
+Like REST, it lists the hooks of the repositories and owners that the viewer administers."""
 
 from starlette.responses import Response
 
@@ -17,19 +18,35 @@ FORMATS: dict[str, Format | None] = {"gitquorum": None, "github": "github", "sla
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     start = paging.start_of(req, "hooks")
     states = await req.service.hooks.states(req.by, after=start, limit=page_request.PAGE_ROWS)
-    hooks = paging.Listed("hooks" + paging.SUFFIX, start, [(each.name, each) for each in states], states.next or "")
-    secret = "url" in typed.fields  # a rejected form repeats the hook's URL, which may contain a secret
-    return req.page("admin_hooks.html", "Webhooks", status=typed.status, tab="admin", secret=secret, typed=typed, hooks=hooks)
+    hooks = paging.Listed(
+        "hooks" + paging.SUFFIX, start, [(each.name, each) for each in states], states.next or ""
+    )
+    # A rejected form repeats the hook's URL, which may contain a secret.
+    secret = "url" in typed.fields
+    return req.page(
+        "admin_hooks.html",
+        "Webhooks",
+        status=typed.status,
+        tab="admin",
+        secret=secret,
+        typed=typed,
+        hooks=hooks,
+    )
 
 
 async def change(req: PageRequest) -> Page | Response:
-    return await forms.submit(req, {"add": _add, "test": _test, "hook": remove, "adopt": adopt}, show)
+    return await forms.submit(
+        req, {"add": _add, "test": _test, "hook": remove, "adopt": adopt}, show
+    )
 
 
 async def remove(req: PageRequest, fields: Fields) -> None:
     name = fields.get("name", "")
     hook_name(name)
-    message = "The webhook is removed from all its repositories that you administer. Pending events are discarded."
+    message = (
+        "The webhook is removed from all its repositories that you administer. "
+        "Pending events are discarded."
+    )
     forms.confirm(req, fields, f"Remove the webhook {name}", message)
     try:
         forms.check(req, await req.service.hooks.remove(req.by, name))
@@ -42,7 +59,10 @@ async def remove(req: PageRequest, fields: Fields) -> None:
 async def adopt(req: PageRequest, fields: Fields) -> None:
     name = fields.get("name", "")
     hook_name(name)
-    message = "The webhook then belongs to its repositories, and reports their pushes even if its creator has no access."
+    message = (
+        "The webhook then belongs to its repositories, "
+        "and reports their pushes even if its creator has no access."
+    )
     forms.confirm(req, fields, f"Adopt the webhook {name}", message)
     forms.check(req, await req.service.hooks.adopt(req.by, name))
 
@@ -57,13 +77,23 @@ async def _add(req: PageRequest, fields: Fields) -> Page:
     refs = tuple(map(full_pattern, fields.get("refs", "").split()))
     forms.check_token(req, fields)
     try:
-        made = await req.service.hooks.add(req.by, name, url, repos, FORMATS[fields["format"]], refs=refs)
+        made = await req.service.hooks.add(
+            req.by, name, url, repos, FORMATS[fields["format"]], refs=refs
+        )
     except (AccessRefused, RepositoryAbsent) as refused:
         if isinstance(refused, AccessRefused) and refused.decision.answer is not Ruling.HIDDEN:
             raise
-        raise NotDone("Not done: one of the repositories does not exist, or you may not read it.", at="repos") from refused
-    forms.check(req, made.outcome, then=f"If {name} appears in the list, remove it: its secret was never shown.")
-    return req.page("secret.html", f"Webhook {name} added", status=201, tab="admin", secret=True, made=made)
+        raise NotDone(
+            "Not done: one of the repositories does not exist, or you may not read it.", at="repos"
+        ) from refused
+    forms.check(
+        req,
+        made.outcome,
+        then=f"If {name} appears in the list, remove it: its secret was never shown.",
+    )
+    return req.page(
+        "secret.html", f"Webhook {name} added", status=201, tab="admin", secret=True, made=made
+    )
 
 
 async def _test(req: PageRequest, fields: Fields) -> None:

@@ -1,6 +1,8 @@
-"""The access log as a page, newest entry first. It has the entries of ``GET /access/log``, but never a token's hash.
+"""The access log as a page, newest entry first. It has the entries of ``GET /access/log``, but
+never a token's hash.
 
-No index covers the log, so the filters are applied while it is read. One page reads a limited part, and the next continues.
+No index covers the log, so the filters are applied while it is read. One page reads a limited part,
+and the next continues.
 """
 
 import asyncio
@@ -45,8 +47,16 @@ class Filter(NamedTuple):
         """Raises ``ValueError`` if a day is not valid."""
         first, last = (_start_ms(fields[name]) if fields[name] else None for name in ("from", "to"))
         before_ms = None if last is None else last + DAY_MS
-        accounts = service.access.state.all_names(fields["account"].lower()) if fields["account"] else ()
-        return cls(accounts, _about(service, fields["record"].lower().rstrip("/")), fields["q"].casefold(), first, before_ms)
+        accounts = (
+            service.access.state.all_names(fields["account"].lower()) if fields["account"] else ()
+        )
+        return cls(
+            accounts,
+            _about(service, fields["record"].lower().rstrip("/")),
+            fields["q"].casefold(),
+            first,
+            before_ms,
+        )
 
     def entries(self, changes: Iterable[RecordChange]) -> Iterator[Entry]:
         for change in filter(self._matches, changes):
@@ -73,7 +83,12 @@ async def show(req: PageRequest) -> Page:
     except ValueError:
         wanted = None
         problem = "Write each day as YYYY-MM-DD, such as 2026-03-17."
-    if wanted and wanted.from_ms is not None and wanted.before_ms is not None and wanted.from_ms >= wanted.before_ms:
+    if (
+        wanted
+        and wanted.from_ms is not None
+        and wanted.before_ms is not None
+        and wanted.from_ms >= wanted.before_ms
+    ):
         wanted = None
         problem = "The first day is after the last day."
     entries, older = await _search(req, wanted) if wanted else ([], None)
@@ -86,11 +101,14 @@ async def show(req: PageRequest) -> Page:
         "problem": problem,
         "SHOWN": LINES_SHOWN,
     }
-    return req.page("admin_log.html", "Access log", status=400 if problem else 200, tab="admin", **values)
+    return req.page(
+        "admin_log.html", "Access log", status=400 if problem else 200, tab="admin", **values
+    )
 
 
 async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | None]:
-    """Returns one page of entries, and the version at which the next page continues. A version is never split."""
+    """Returns one page of entries, and the version at which the next page continues.
+    A version is never split."""
     log = req.service.access_log
     found = list[Entry]()
     try:
@@ -120,24 +138,30 @@ async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | 
 
 
 def _about(service: Service, name: str) -> Callable[[RecordChange], bool]:
-    """Selects the changes to a record, under any of its names. An owner's name also selects its repositories, and a
-    repository's name its own webhooks."""
+    """Selects the changes to a record, under any of its names. An owner's name also selects its
+    repositories, and a repository's name its own webhooks."""
     access = service.access.state
     owner, slash, rest = name.partition("/")
     if not name:
         return lambda _: True
     owners = access.all_names(owner)
     if not slash:
-        return lambda change: any(each.partition("/")[0] in owners for each in (change.name, *hooked_by(change)))
+        return lambda change: any(
+            each.partition("/")[0] in owners for each in (change.name, *hooked_by(change))
+        )
     selected = Selection.of(access.lists, owners, name, service.directory.aliases)
-    own = frozenset(each for each in selected.patterns if "/" in each and each.endswith("*") == (rest == "*"))
+    own = frozenset(
+        each for each in selected.patterns if "/" in each and each.endswith("*") == (rest == "*")
+    )
     return lambda change: change.name == name or selected._replace(patterns=own).has(change)
 
 
 def _lines(change: RecordChange) -> list[str]:
     if change.problem:
         return [change.problem]
-    before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
+    before, after = (
+        None if record is None else for_logs(record) for record in (change.before, change.after)
+    )
     return list(words(before, after)) or ["no visible setting changed"]
 
 

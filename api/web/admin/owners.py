@@ -1,4 +1,5 @@
-"""The pages that list and show accounts and groups. The route parameter ``kind`` is ``account`` or ``group``.
+"""The pages that list and show accounts and groups. The route parameter ``kind`` is ``account`` or
+``group``.
 
 A group's admins manage its members. Everything else needs a cluster admin.
 """
@@ -22,20 +23,37 @@ from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import check_owner, check_token_name
 
 EXAMINED_MAX = 10_000
-"""One page of the list examines at most this many names. Only a list that is no longer shows its length."""
+"""One page of the list examines at most this many names.
+Only a list that is no longer shows its length."""
 
 _KINDS: dict[str, type[User | Group]] = {"account": User, "group": Group}
 
 _FLAGS = {
     # action: (patch, question, consequence, whether the action widens access)
-    "promote": ({"admin": True}, "Make {} a cluster admin", "A cluster admin controls every repository and account.", True),
-    "demote": ({"admin": False}, "Withdraw the admin role from {}", "The account keeps its groups and grants.", False),
-    "enable": ({"disabled": False}, "Enable {}", "The account's tokens, keys and logins work again.", True),
+    "promote": (
+        {"admin": True},
+        "Make {} a cluster admin",
+        "A cluster admin controls every repository and account.",
+        True,
+    ),
+    "demote": (
+        {"admin": False},
+        "Withdraw the admin role from {}",
+        "The account keeps its groups and grants.",
+        False,
+    ),
+    "enable": (
+        {"disabled": False},
+        "Enable {}",
+        "The account's tokens, keys and logins work again.",
+        True,
+    ),
 }
 
 
 async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    """Lists the accounts or groups that the viewer administers. The query parameter ``q`` filters them by name."""
+    """Lists the accounts or groups that the viewer administers.
+    The query parameter ``q`` filters them by name."""
     await req.service.access.try_refresh()
     state = req.service.access.state
     noun = req.parts["kind"]
@@ -45,15 +63,32 @@ async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         kind = "user" if noun == "account" else noun
         names = chain([start] if start else [], state.names(Term.KIND, kind, start))
     else:
-        names = chain(name for name in state.groups_of(req.who.holder) if name >= start and _manages(req, name))
+        names = chain(
+            name
+            for name in state.groups_of(req.who.holder)
+            if name >= start and _manages(req, name)
+        )
     examined = await asyncio.to_thread(list, islice(names, EXAMINED_MAX + 1))
     present = state.present_owner(wanted)
     rest = "".join(examined[EXAMINED_MAX:])
     found = [name for name in examined[:EXAMINED_MAX] if wanted in name or name == present]
-    rows = ((name, record) for name in found if isinstance(record := state.record(name), _KINDS[noun]))
-    values: dict[str, Any] = {"names": paging.listed(req, "names", rows, rest), "count": None if start or rest else len(found)}
+    rows = (
+        (name, record) for name in found if isinstance(record := state.record(name), _KINDS[noun])
+    )
+    values: dict[str, Any] = {
+        "names": paging.listed(req, "names", rows, rest),
+        "count": None if start or rest else len(found),
+    }
     title = f"{noun.title()}s"
-    return req.page("admin_owners.html", title, status=typed.status, tab="admin", typed=typed, wanted=wanted, **values)
+    return req.page(
+        "admin_owners.html",
+        title,
+        status=typed.status,
+        tab="admin",
+        typed=typed,
+        wanted=wanted,
+        **values,
+    )
 
 
 async def add(req: PageRequest) -> Page | Response:
@@ -73,8 +108,18 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     name = req.parts["name"]
     state = req.service.access.state
     if isinstance(record, User):
-        groups = req.paged([(group, state.role_among(state.members(group), name)) for group in state.groups_of(name)])
-        values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
+        groups = req.paged(
+            [
+                (group, state.role_among(state.members(group), name))
+                for group in state.groups_of(name)
+            ]
+        )
+        values: dict[str, Any] = {
+            "user": record,
+            "groups": groups,
+            "MAY": account.MAY,
+            "DAYS": account.DAYS,
+        }
         values["logins"] = [
             (issuer := links.issuer_of(label), subject, links.further_label(issuer, subject))
             for label, subject in sorted(record.links.items())
@@ -82,23 +127,41 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         values["tokens"] = tokens = paging.entries(req, "tokens", record.tokens)
         values["uses"] = await req.service.last_uses.of({**dict(tokens.rows), **record.keys})
     else:
-        issuers = {issuer for each in state.names_of(name) for issuer in req.service.owners.issuers_of(each)}
+        issuers = {
+            issuer
+            for each in state.names_of(name)
+            for issuer in req.service.owners.issuers_of(each)
+        }
         values = {"group": record, "filled_by": sorted(issuers)}
         values["members"] = paging.entries(req, "members", record.members)
-    return req.page(f"admin_{req.parts['kind']}.html", name, status=typed.status, tab="admin", typed=typed, **values)
+    return req.page(
+        f"admin_{req.parts['kind']}.html",
+        name,
+        status=typed.status,
+        tab="admin",
+        typed=typed,
+        **values,
+    )
 
 
 async def change(req: PageRequest) -> Page | Response:
     changes = _OF_AN_ACCOUNT if isinstance(await _find(req), User) else _OF_A_GROUP
-    return await forms.submit(req, {"rename": _rename, "remove": departure.remove, **changes}, _page)
+    return await forms.submit(
+        req, {"rename": _rename, "remove": departure.remove, **changes}, _page
+    )
 
 
 async def _find(req: PageRequest) -> User | Group:
-    """Returns the account or group named in the URL. Raises ``NotFound`` unless the viewer administers it."""
+    """Returns the account or group named in the URL. Raises ``NotFound`` unless the viewer
+    administers it."""
     await req.service.access.try_refresh()
     record = req.service.access.state.records.get(req.parts["name"])
     if isinstance(record, Removed) and record.renamed_to and _manages(req, record.renamed_to):
-        raise problem("conflict", f"Nothing was changed: {req.parts['name']} was renamed to {record.renamed_to}. Use its page.")
+        raise problem(
+            "conflict",
+            f"Nothing was changed: {req.parts['name']} was renamed to {record.renamed_to}. "
+            "Use its page.",
+        )
     if not (isinstance(record, _KINDS[req.parts["kind"]]) and _manages(req, req.parts["name"])):
         raise NotFound
     return record
@@ -113,7 +176,9 @@ async def _add(req: PageRequest, fields: Fields) -> Response:
     kind = req.parts["kind"]
     message = f"The {kind} will own every repository whose name begins with {name}/."
     forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True)
-    outcome = await req.service.edits.edit(req.by, {name: {"kind": "user" if kind == "account" else kind}})
+    outcome = await req.service.edits.edit(
+        req.by, {name: {"kind": "user" if kind == "account" else kind}}
+    )
     if outcome is None:
         raise NotDone(f"Not done: the {kind} {name} already exists.", 409, "name")
     forms.check(req, outcome)
@@ -126,11 +191,18 @@ async def _rename(req: PageRequest, fields: Fields) -> Response:
     kind = req.parts["kind"]
     if old == new:
         raise NotDone("Not done: enter another name.")
-    message = f"Its repositories move to {new}/. Rights, credentials and old URLs keep working, and nobody else can take {old}."
+    message = (
+        f"Its repositories move to {new}/. Rights, credentials and old URLs keep working, "
+        f"and nobody else can take {old}."
+    )
     forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True)
     if not (await req.service.owners.rename(old, new, by=req.by)).finished:
         command = f"gitquorum {'user' if kind == 'account' else kind} rename {old} {new}"
-        raise problem("busy", f"The name is now {new}, but repositories or records still use {old}. To finish: {command}")
+        raise problem(
+            "busy",
+            f"The name is now {new}, but repositories or records still use {old}. To finish: "
+            f"{command}",
+        )
     return forms.redirect(f"{req.here.rpartition('/')[0]}/{new}?done=rename#rename")
 
 
@@ -155,17 +227,24 @@ async def _link(req: PageRequest, fields: Fields) -> None:
 
 
 async def _unlink(req: PageRequest, fields: Fields) -> None:
-    """Unlinks a login from its account. This can widen access: a disabled user might sign in again and get a new account."""
+    """Unlinks a login from its account.
+    This can widen access: a disabled user might sign in again and get a new account."""
     label = fields.get("issuer", "")
     issuer = check_token_name(links.issuer_of(label))
     opens = any(each.name == issuer and each.create_accounts for each in req.config.issuers)
     message = "The sessions of this login end. The account keeps its tokens and keys."
-    message += " The person can then get a new account by signing in under another name." if opens else ""
+    message += (
+        " The person can then get a new account by signing in under another name." if opens else ""
+    )
     forms.confirm(req, fields, f"Unlink {req.parts['name']} from {issuer}", message, opens=opens)
 
     def patch_of(user: Record | None) -> object:
         linked = links.at(_links(user), issuer)
-        subjects = [each for own, each in linked.items() if label in (own, links.further_label(issuer, each))]
+        subjects = [
+            each
+            for own, each in linked.items()
+            if label in (own, links.further_label(issuer, each))
+        ]
         return {"links": links.removing(linked, issuer, subjects[0]) if subjects else {}}
 
     await forms.edit(req, patch_of)
@@ -179,8 +258,13 @@ async def _set_creators(req: PageRequest, fields: Fields) -> None:
     name = req.parts["name"]
     writers = fields.get("to") == "writers"
     if writers:
-        message = "A writer becomes an admin of each repository that they create, and can make it public or delete it."
-        forms.confirm(req, fields, f"Let the writers of {name} create repositories", message, opens=True)
+        message = (
+            "A writer becomes an admin of each repository that they create, "
+            "and can make it public or delete it."
+        )
+        forms.confirm(
+            req, fields, f"Let the writers of {name} create repositories", message, opens=True
+        )
     await forms.edit(req, {"writers_create": writers})
 
 

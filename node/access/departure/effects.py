@@ -1,4 +1,5 @@
-"""One consequence of a departure, with its remedies. Every front end shows these sentences as they are."""
+"""One consequence of a departure, with its remedies.
+Every front end shows these sentences as they are."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -10,7 +11,19 @@ from node.protocol.model.lfs import Lock
 
 Fate = Literal["unusable", "survives", "stops", "unknown"]
 Kind = Literal[
-    "token", "key", "login", "job", "hook", "membership", "grant", "rule", "group", "repository", "lock", "cluster", "setting"
+    "token",
+    "key",
+    "login",
+    "job",
+    "hook",
+    "membership",
+    "grant",
+    "rule",
+    "group",
+    "repository",
+    "lock",
+    "cluster",
+    "setting",
 ]
 Patch = Mapping[str, Any]
 
@@ -28,9 +41,11 @@ class Effect:
     fate: Fate
     kind: Kind
     record: str
-    """The account, group, repository or hook that is affected. It is empty for the whole cluster."""
+    """The account, group, repository or hook that is affected.
+    It is empty for the whole cluster."""
     name: str
-    """The name of the credential, the pattern of the rule, or the path of the lock. It is empty for the record itself."""
+    """The name of the credential, the pattern of the rule, or the path of the lock.
+    It is empty for the record itself."""
     text: str
     command: str = ""
     """The command that revokes only this item."""
@@ -39,14 +54,16 @@ class Effect:
     lock: tuple[RepoId, Lock] | None = None
     """A lock with its repository's ID. Revoking releases it."""
     trashed: RepoId | None = None
-    """The ID of a repository in the trash. If it is set, the patches apply to the settings that its listing has saved."""
+    """The ID of a repository in the trash.
+    If it is set, the patches apply to the settings that its listing has saved."""
 
     @property
     def revocable(self) -> bool:
         return bool(self.revocation or self.lock)
 
     def remedy(self, *, revoke: bool, hand_over: bool) -> Literal["revoked", "handed over"] | None:
-        """Chooses the remedy. If both are wanted, a hook is handed over, but a credential is revoked, as it is a secret."""
+        """Chooses the remedy. If both are wanted, a hook is handed over, but a credential is
+        revoked, as it is a secret."""
         if revoke and self.revocable and not (hand_over and self.handover and self.kind == "hook"):
             return "revoked"
         return "handed over" if hand_over and self.handover else None
@@ -63,12 +80,18 @@ def joined(patches: Iterable[Patch]) -> dict[str, Any]:
 
 
 def still_applies(patch: Patch, before: AccessState, now: AccessState) -> bool:
-    """Whether the entries that a patch changes are as they were when it was made. Other entries may have changed."""
+    """Whether the entries that a patch changes are as they were when it was made.
+    Other entries may have changed."""
 
     def entries(access: AccessState, name: str, fields: Patch | None) -> object:
         record = access.record(name)
         if fields is None or access.hook(name):
             return record
-        return [getattr(record, field, {}).get(key) for field, keys in fields.items() for key in keys]
+        return [
+            getattr(record, field, {}).get(key) for field, keys in fields.items() for key in keys
+        ]
 
-    return all(entries(before, name, fields) == entries(now, name, fields) for name, fields in patch.items())
+    return all(
+        entries(before, name, fields) == entries(now, name, fields)
+        for name, fields in patch.items()
+    )

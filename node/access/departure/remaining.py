@@ -1,7 +1,9 @@
-"""Says whether an account is left that can administer a group or a repository, or push to protected refs.
+"""Says whether an account is left that can administer a group or a repository, or push to protected
+refs.
 
-Cluster admins are left only where a record names them or a rule lists a role. A search reads at most ``SEARCHED_MAX`` members
-or grants of a record. If it ends there, it assumes that an account is left.
+Cluster admins are left only where a record names them or a rule lists a role. A search reads at
+most ``SEARCHED_MAX`` members or grants of a record. If it ends there, it assumes that an account is
+left.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -30,7 +32,9 @@ class Remaining:
     def has_account(self, name: str) -> bool:
         """Whether the name is that of an enabled account, or of a group that has one."""
         if name not in self._with_account:
-            self._with_account[name] = self.is_enabled(name) or _any(self._members(name), self.is_enabled)
+            self._with_account[name] = self.is_enabled(name) or _any(
+                self._members(name), self.is_enabled
+            )
         return self._with_account[name]
 
     def owner_has_admin(self, owner: str) -> bool:
@@ -44,8 +48,9 @@ class Remaining:
         return self.owner_has_admin(name.partition("/")[0]) or _any(granted, self.has_account)
 
     def has_pusher(self, record: str, lists: Sequence[Sequence[str]]) -> bool:
-        """Whether an account may push and is allowed by all of these lists from rules. In the record of an owner, any account
-        counts, because it may have a grant on one of the repositories."""
+        """Whether an account may push and is allowed by all of these lists from rules. In the
+        record of an owner, any account counts, because it may have a grant on one of the
+        repositories."""
         names = next((each for each in lists if set(ROLES).isdisjoint(each)), None)
         if names is None:
             return True
@@ -53,13 +58,19 @@ class Remaining:
         def may_push(name: str) -> bool:
             account = self._access.present_owner(name)
             writes = "/" not in record or self.right(account, record) >= Right.WRITE
-            return self.is_enabled(account) and writes and all(self.is_among(account, record, each) for each in lists)
+            return (
+                self.is_enabled(account)
+                and writes
+                and all(self.is_among(account, record, each) for each in lists)
+            )
 
         return any(_any(self._members(name) or (name,), may_push) for name in names)
 
     def is_among(self, account: str, record: str, names: Sequence[str]) -> bool:
         """Whether a list of roles, accounts and groups in a rule includes the account."""
-        return lists_client(self._access, Who(account, Right.ADMIN, account), self.right(account, record), names)
+        return lists_client(
+            self._access, Who(account, Right.ADMIN, account), self.right(account, record), names
+        )
 
     def _members(self, name: str) -> Mapping[str, str]:
         return self._access.members(self._access.present_owner(name))

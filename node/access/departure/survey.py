@@ -1,7 +1,8 @@
 """Finds the effects of a departure through the index. The name may already be disabled or removed.
 
-Each section yields (position, effects) for one record or entry after another, in the order of the positions, and can resume
-after any of them. The caller can therefore stop or pause anywhere. The effects of a position may be empty.
+Each section yields (position, effects) for one record or entry after another, in the order of the
+positions, and can resume after any of them. The caller can therefore stop or pause anywhere. The
+effects of a position may be empty.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -61,10 +62,18 @@ _CREDENTIALS: Mapping[type, tuple[Kind, str, str]] = {
 
 
 class Survey:
-    """``successor`` is the account that the effects' handovers go to. They must not be applied if it is empty."""
+    """``successor`` is the account that the effects' handovers go to.
+    They must not be applied if it is empty."""
 
     def __init__(
-        self, access: AccessState, name: str, now: datetime, level: int, *, removing: bool, successor: str = ""
+        self,
+        access: AccessState,
+        name: str,
+        now: datetime,
+        level: int,
+        *,
+        removing: bool,
+        successor: str = "",
     ) -> None:
         self.access = access
         self.name = name
@@ -73,8 +82,14 @@ class Survey:
         self._now = now
         self._level = level
         self._successor = successor
-        left = replace(self.record, disabled=True) if isinstance(self.record, User) and not removing else Removed()
-        self._after = access if left == self.record else access.updated({tag_of(name): encode(left)})
+        left = (
+            replace(self.record, disabled=True)
+            if isinstance(self.record, User) and not removing
+            else Removed()
+        )
+        self._after = (
+            access if left == self.record else access.updated({tag_of(name): encode(left)})
+        )
         self._remaining = Remaining(self._after)
         self.names = tuple(access.names_of(name))
         """Its present and former names, by which other records and locks may refer to it."""
@@ -84,30 +99,54 @@ class Survey:
     def own(self, after: str) -> Section:
         """The account's or group's own settings, and then its tokens."""
         if not after:
-            yield "!", list(self._own_settings())  # this position sorts before the name of any token
+            # This position sorts before the name of any token.
+            yield "!", list(self._own_settings())
         for label, token in parts.after(tokens_of(self.record), after):
-            yield label, [] if token.ended(self._now) else [self._stops("token", label, f"the token {label}")]
+            yield (
+                label,
+                []
+                if token.ended(self._now)
+                else [self._stops("token", label, f"the token {label}")],
+            )
 
     def _own_settings(self) -> Iterator[Effect]:
         record = self.record
         name = self.name
         if isinstance(record, User):
             if record.admin and not any(map(self._remaining.is_enabled, self._after.admins())):
-                yield Effect("unusable", "cluster", "", "", "no cluster admin is left: only an operator can appoint one")
+                yield Effect(
+                    "unusable",
+                    "cluster",
+                    "",
+                    "",
+                    "no cluster admin is left: only an operator can appoint one",
+                )
             for label, key in sorted(record.keys.items()):
                 if not key.ended(self._now):
                     yield self._stops("key", label, f"the SSH key {label}")
             for issuer in sorted(record.links):
                 yield self._stops("login", issuer, f"the login at {issuer}")
         if isinstance(record, Group) and record.members:
-            yield self._stops("membership", "", f"the roles of the members of {name} ({len(record.members):,})")
+            yield self._stops(
+                "membership", "", f"the roles of the members of {name} ({len(record.members):,})"
+            )
         if isinstance(record, Group) and record.team:
-            yield self._stops("setting", "team", f"the team {record.team.name} of {record.team.organization}")
+            yield self._stops(
+                "setting", "team", f"the team {record.team.name} of {record.team.organization}"
+            )
         if self.removing and isinstance(record, User | Group):
             if record.quota_bytes is not None:
-                yield self._stops("setting", "quota_bytes", f"the quota of {name} no longer limits its repositories")
+                yield self._stops(
+                    "setting",
+                    "quota_bytes",
+                    f"the quota of {name} no longer limits its repositories",
+                )
             for pattern in sorted(record.protect):
-                yield self._stops("rule", pattern, f"the rule for {pattern} no longer protects the repositories of {name}")
+                yield self._stops(
+                    "rule",
+                    pattern,
+                    f"the rule for {pattern} no longer protects the repositories of {name}",
+                )
 
     def _stops(self, kind: Kind, label: str, text: str) -> Effect:
         return Effect("stops", kind, self.name, label, text)
@@ -125,8 +164,11 @@ class Survey:
         return self._credentials(name.lower(), saved_settings(self.access, repository), repository)
 
     def created_in_parts(self, after: str, in_trash: Callable[[str], Iterable[RepoId]]) -> Section:
-        """Like ``created``, for the holders of many tokens. ``in_trash`` finds the deleted repository that has a part."""
-        for position in _merged(self.access.names(Term.MAKER_ENTRY, name, after) for name in self.names):
+        """Like ``created``, for the holders of many tokens.
+        ``in_trash`` finds the deleted repository that has a part."""
+        for position in _merged(
+            self.access.names(Term.MAKER_ENTRY, name, after) for name in self.names
+        ):
             part, _, label = position.partition("/")
             effects: list[Effect] = []
             holder = self.access.holder_of(part)
@@ -135,15 +177,33 @@ class Survey:
             for repository in () if holder else in_trash(part):
                 token = tokens_of(saved_settings(self.access, repository)).get(label)
                 if token:
-                    effects += self._credential(self.access.lists.name_of(repository).lower(), label, token, repository)
+                    effects += self._credential(
+                        self.access.lists.name_of(repository).lower(), label, token, repository
+                    )
             yield position, effects
 
-    def _credentials(self, holder: str, record: Record | None, trashed: RepoId | None = None) -> list[Effect]:
-        held: dict[str, Token | Key | Job] = {**inline(tokens_of(record)), **keys_of(record), **getattr(record, "jobs", {})}
-        return [effect for label, each in sorted(held.items()) for effect in self._credential(holder, label, each, trashed)]
+    def _credentials(
+        self, holder: str, record: Record | None, trashed: RepoId | None = None
+    ) -> list[Effect]:
+        held: dict[str, Token | Key | Job] = {
+            **inline(tokens_of(record)),
+            **keys_of(record),
+            **getattr(record, "jobs", {}),
+        }
+        return [
+            effect
+            for label, each in sorted(held.items())
+            for effect in self._credential(holder, label, each, trashed)
+        ]
 
-    def _credential(self, holder: str, label: str, held: Token | Key | Job, trashed: RepoId | None = None) -> Iterator[Effect]:
-        if holder == self.name or maker_of(held) not in self.names or (not isinstance(held, Job) and held.ended(self._now)):
+    def _credential(
+        self, holder: str, label: str, held: Token | Key | Job, trashed: RepoId | None = None
+    ) -> Iterator[Effect]:
+        if (
+            holder == self.name
+            or maker_of(held) not in self.names
+            or (not isinstance(held, Job) and held.ended(self._now))
+        ):
             return
         kind, field, noun = _CREDENTIALS[type(held)]
         option = f"--{'repo' if '/' in holder else 'user'} {holder}"
@@ -156,15 +216,20 @@ class Survey:
         text += ", and which may have created other tokens" * (held.may == "all")
         if trashed:
             command = ""
-            which = "the repository" if trashed == holder else f"the repository with the ID {trashed}"
+            which = (
+                "the repository" if trashed == holder else f"the repository with the ID {trashed}"
+            )
             text += f"; it works again if {which} leaves the trash"
         record = trashed or holder
         heir = {"by": f"{self._successor}/from-{self.name}"}
         revocation, handover = ({record: {field: {label: change}}} for change in (None, heir))
-        yield Effect("survives", kind, holder, label, text, command, revocation, handover, trashed=trashed)
+        yield Effect(
+            "survives", kind, holder, label, text, command, revocation, handover, trashed=trashed
+        )
 
     def hooks(self, after: str) -> Section:
-        """The webhooks that the account has created, and those for all repositories of the account or group."""
+        """The webhooks that the account has created, and those for all repositories of the account
+        or group."""
         made = (self.access.names(Term.HOOK_MAKER, name, after) for name in self.names)
         owned = (self.access.names(Term.HOOK_PATTERN, f"{name}/*", after) for name in self.names)
         for name in _merged([*made, *owned]):
@@ -174,7 +239,9 @@ class Survey:
     def _hook(self, name: str, hook: Hook) -> Effect:
         short = name.removeprefix(PREFIX)
         own = {f"{each}/*" for each in self.names}
-        stopped = own.intersection(hook.repos).union(hook_rights.stopped(self._after, hook, self._now))
+        stopped = own.intersection(hook.repos).union(
+            hook_rights.stopped(self._after, hook, self._now)
+        )
         fate: Fate = "stops" if stopped else "survives"
         patterns = ", ".join(sorted(stopped) or hook.repos) or "deleted repositories"
         text = f"the webhook {short} to {hook.target}, for {patterns}"
@@ -184,28 +251,42 @@ class Survey:
         if stopped and (surviving := [each for each in hook.repos if each not in stopped]):
             text += f"; it survives for {', '.join(surviving)}"
         revocation: Patch | None = None
-        if (is_maker and (self.removing or not stopped.issuperset(hook.repos))) or (self.removing and not serves_others):
+        if (is_maker and (self.removing or not stopped.issuperset(hook.repos))) or (
+            self.removing and not serves_others
+        ):
             revocation = {name: None}
         handover = None
         if self._has_lapsed(hook):
             text += f"; only gitquorum hook adopt {short} resumes it"
-            text += ", once the upgrade is finalized" * (not Feature.OWNED_HOOKS.allowed_at(self._level))
+            text += ", once the upgrade is finalized" * (
+                not Feature.OWNED_HOOKS.allowed_at(self._level)
+            )
         elif serves_others and (is_maker or stopped - own):
             handover = {
-                name: {"by": self._successor} | ({"owned": True} if Feature.OWNED_HOOKS.allowed_at(self._level) else {})
+                name: {"by": self._successor}
+                | ({"owned": True} if Feature.OWNED_HOOKS.allowed_at(self._level) else {})
             }
         return Effect(
-            fate, "hook", name, "", text, f"gitquorum hook remove {short}" if revocation else "", revocation, handover
+            fate,
+            "hook",
+            name,
+            "",
+            text,
+            f"gitquorum hook remove {short}" if revocation else "",
+            revocation,
+            handover,
         )
 
     def _has_lapsed(self, hook: Hook) -> bool:
-        """Whether the hook reads as an account that has no role left on one of its patterns. A handover would resume its
-        events, to a receiver which that account has chosen."""
+        """Whether the hook reads as an account that has no role left on one of its patterns. A
+        handover would resume its events, to a receiver which that account has chosen."""
         access = self.access
         creator = self.access.present_owner(hook.by)
         if hook.owned or creator == OPERATOR:
             return False
-        return not all(any(rights(access, creator, RepoId(each.removesuffix("/*")))) for each in hook.repos)
+        return not all(
+            any(rights(access, creator, RepoId(each.removesuffix("/*")))) for each in hook.repos
+        )
 
     # ------------------------------------------------------------ groups and repositories
 
@@ -213,14 +294,21 @@ class Survey:
     def _groups(self) -> dict[str, str]:
         """The account's role in each of its groups."""
         access = self.access
-        return {group: access.role_among(access.members(group), self.name) or "" for group in access.groups_of(self.name)}
+        return {
+            group: access.role_among(access.members(group), self.name) or ""
+            for group in access.groups_of(self.name)
+        }
 
     def _names_of(self, groups: Iterable[str]) -> list[str]:
         return [name for group in groups for name in self.access.names_of(group)]
 
     @cached_property
     def _without_admin(self) -> set[str]:
-        return {group for group, role in self._groups.items() if role == "admin" and not self._remaining.owner_has_admin(group)}
+        return {
+            group
+            for group, role in self._groups.items()
+            if role == "admin" and not self._remaining.owner_has_admin(group)
+        }
 
     @cached_property
     def _emptied(self) -> set[str]:
@@ -229,7 +317,15 @@ class Survey:
     def groups(self, after: str) -> Section:
         """The account's memberships."""
         for group in sorted(each for each in self._groups if each > after):
-            effects = [Effect("stops", "membership", group, "", f"the role {self._groups[group]} in the group {group}")]
+            effects = [
+                Effect(
+                    "stops",
+                    "membership",
+                    group,
+                    "",
+                    f"the role {self._groups[group]} in the group {group}",
+                )
+            ]
             if group in self._without_admin:
                 text = f"the group {group} has no admin left"
                 handover = {group: {"members": {self._successor: "admin"}}}
@@ -242,13 +338,24 @@ class Survey:
         return [*self.names, *self._names_of(self._without_admin)]
 
     def records(self, after: str, owned: Iterable[Iterable[str]]) -> Section:
-        """The repositories, and the rules of owners. ``owned`` has the sorted names of the repositories of each of ``owners``,
-        from ``after`` on."""
-        granted = (self.access.names(Term.GRANTEE, name, after) for name in (*self.names, *self._names_of(self._emptied)))
-        ruled = (self.access.names(Term.RULE_NAME, name, after) for name in (*self.names, *self._names_of(self._groups)))
+        """The repositories, and the rules of owners. ``owned`` has the sorted names of the
+        repositories of each of ``owners``, from ``after`` on."""
+        granted = (
+            self.access.names(Term.GRANTEE, name, after)
+            for name in (*self.names, *self._names_of(self._emptied))
+        )
+        ruled = (
+            self.access.names(Term.RULE_NAME, name, after)
+            for name in (*self.names, *self._names_of(self._groups))
+        )
         for name in _merged([*owned, *granted, *ruled]):
             gone = self.removing and name == self.name
-            yield name, [] if gone else [*self._rules(name), *(self._repository(name) if "/" in name else ())]
+            yield (
+                name,
+                []
+                if gone
+                else [*self._rules(name), *(self._repository(name) if "/" in name else ())],
+            )
 
     def _repository(self, name: str) -> Iterator[Effect]:
         settings = self.access.named(name)
@@ -257,83 +364,179 @@ class Survey:
         if role:
             yield Effect("stops", "grant", name, "", f"the role {role} in the repository {name}")
         if owner in self.names:
-            state = f", which stays {settings.visibility}" if settings.visibility != "private" else ""
-            yield Effect("survives", "repository", name, "", f"the repository {name}{state}, with its grants and credentials")
+            state = (
+                f", which stays {settings.visibility}" if settings.visibility != "private" else ""
+            )
+            yield Effect(
+                "survives",
+                "repository",
+                name,
+                "",
+                f"the repository {name}{state}, with its grants and credentials",
+            )
         if isinstance(self.record, Group):
             yield from self._hooks_of_members(name)
         through_group = owner in self._without_admin or any(
             self.access.role_among(settings.grants, each) == "admin" for each in self._emptied
         )
-        if (owner in self.names or role == "admin" or through_group) and not self._remaining.repository_has_admin(name):
-            handover = {owner: {"members": {self._successor: "admin"}}} if owner in self._without_admin else None
+        if (
+            owner in self.names or role == "admin" or through_group
+        ) and not self._remaining.repository_has_admin(name):
+            handover = (
+                {owner: {"members": {self._successor: "admin"}}}
+                if owner in self._without_admin
+                else None
+            )
             handover = handover or {name: {"grants": {self._successor: "admin"}}}
-            yield Effect("unusable", "repository", name, "", f"the repository {name} has no admin left", handover=handover)
+            yield Effect(
+                "unusable",
+                "repository",
+                name,
+                "",
+                f"the repository {name} has no admin left",
+                handover=handover,
+            )
 
     def _hooks_of_members(self, repository: str) -> Iterator[Effect]:
-        """The hooks that read as their creator, who can read the repository only as a member of the group."""
+        """The hooks that read as their creator, who can read the repository only as a member of the
+        group."""
         for name, hook in hook_rights.of_pattern(self.access, repository):
-            before, after = (hook_rights.stopped(each, hook, self._now).keys() for each in (self.access, self._after))
+            before, after = (
+                hook_rights.stopped(each, hook, self._now).keys()
+                for each in (self.access, self._after)
+            )
             if repository == min(after - before, default="") and f"{self.name}/*" not in hook.repos:
                 yield self._hook(name, hook)
 
     def _rules(self, record: str) -> Iterator[Effect]:
-        """A push must satisfy each rule together with all rules whose patterns cover that rule's pattern."""
+        """A push must satisfy each rule together with all rules whose patterns cover that rule's
+        pattern."""
         rules = protect_of(self.access.record(record))
         owner = self.access.present_owner(record.partition("/")[0])
-        gives_role = isinstance(self.record, Group) and "/" in record  # the listed accounts may have written through the group
-        applying = {owner: protect_of(self._after.record(owner)), record: {**ALWAYS, **rules} if "/" in record else rules}
-        matchers = {each: lookup({each: "yes"}) for patterns in applying.values() for each in patterns} if rules else {}
+        # The listed accounts may have written through the group.
+        gives_role = isinstance(self.record, Group) and "/" in record
+        applying = {
+            owner: protect_of(self._after.record(owner)),
+            record: {**ALWAYS, **rules} if "/" in record else rules,
+        }
+        matchers = (
+            {each: lookup({each: "yes"}) for patterns in applying.values() for each in patterns}
+            if rules
+            else {}
+        )
         for pattern, rule in sorted(rules.items()):
-            places = [_VERBS.get(each, each) for each in NAME_LISTS if not set(self.names).isdisjoint(getattr(rule, each))]
+            places = [
+                _VERBS.get(each, each)
+                for each in NAME_LISTS
+                if not set(self.names).isdisjoint(getattr(rule, each))
+            ]
             if places:
                 text = f"the right to {' and '.join(places)} in the rule for {pattern} of {record}"
                 yield Effect("stops", "rule", record, pattern, text)
             if self._is_last_reporter(rule):
-                text = f"nobody's statuses count for {pattern} in {record}; name another with gitquorum repo protect --reporter"
+                text = (
+                    f"nobody's statuses count for {pattern} in {record}; "
+                    "name another with gitquorum repo protect --reporter"
+                )
                 yield Effect("unusable", "rule", record, pattern, text)
             covering = [
-                (where, each) for where in applying for each in applying[where] if each == pattern or matchers[each](pattern)
+                (where, each)
+                for where in applying
+                for each in applying[where]
+                if each == pattern or matchers[each](pattern)
             ]
-            for actions, verb in (("push",), "push to"), (("push", "force"), "force-push or delete"):
-                lists = {(where, each, how): getattr(applying[where][each], how) for where, each in covering for how in actions}
-                named = {self.access.present_owner(name) for names in lists.values() for name in names}
+            for actions, verb in (
+                (("push",), "push to"),
+                (("push", "force"), "force-push or delete"),
+            ):
+                lists = {
+                    (where, each, how): getattr(applying[where][each], how)
+                    for where, each in covering
+                    for how in actions
+                }
+                named = {
+                    self.access.present_owner(name) for names in lists.values() for name in names
+                }
                 involved = gives_role or not named.isdisjoint((*self.names, *self._groups))
-                by_name = any(set(ROLES).isdisjoint(names) for (_, _, how), names in lists.items() if how == actions[-1])
-                if involved and by_name and all(lists.values()) and not self._remaining.has_pusher(record, [*lists.values()]):
+                by_name = any(
+                    set(ROLES).isdisjoint(names)
+                    for (_, _, how), names in lists.items()
+                    if how == actions[-1]
+                )
+                if (
+                    involved
+                    and by_name
+                    and all(lists.values())
+                    and not self._remaining.has_pusher(record, [*lists.values()])
+                ):
                     yield from self._without_pusher(record, pattern, verb, lists)
 
     def _is_last_reporter(self, rule: Protection) -> bool:
         if not rule.statuses or rule.credentials or not set(ROLES).isdisjoint(rule.reporters):
             return False
-        involved = not {*self.names, *self._groups}.isdisjoint(map(self.access.present_owner, rule.reporters))
+        involved = not {*self.names, *self._groups}.isdisjoint(
+            map(self.access.present_owner, rule.reporters)
+        )
         return involved and not any(map(self._remaining.has_account, rule.reporters))
 
-    def _without_pusher(self, record: str, pattern: str, verb: str, lists: _Lists) -> Iterator[Effect]:
-        """The successor joins the lists that name the departing account, and those of this rule that have only names. It gains
-        no role and no place in any other list, so a second effect says what it still lacks."""
+    def _without_pusher(
+        self, record: str, pattern: str, verb: str, lists: _Lists
+    ) -> Iterator[Effect]:
+        """The successor joins the lists that name the departing account, and those of this rule
+        that have only names. It gains no role and no place in any other list, so a second effect
+        says what it still lacks."""
         successor = self._successor
         own = {*self.names, *self._names_of(self._groups)}
         patch: dict[str, Any] = {}
         right = self._successor_right(record)
         lacking = ""
         for (where, each, action), names in lists.items():
-            if not {"read", "write"}.isdisjoint(names) or self._remaining.is_among(successor, record, names):
+            if not {"read", "write"}.isdisjoint(names) or self._remaining.is_among(
+                successor, record, names
+            ):
                 continue
-            if not own.isdisjoint(names) or ((where, each) == (record, pattern) and set(ROLES).isdisjoint(names)):
-                patch.setdefault(where, {"protect": {}})["protect"].setdefault(each, {})[action] = [*names, successor]
+            if not own.isdisjoint(names) or (
+                (where, each) == (record, pattern) and set(ROLES).isdisjoint(names)
+            ):
+                patch.setdefault(where, {"protect": {}})["protect"].setdefault(each, {})[action] = [
+                    *names,
+                    successor,
+                ]
             elif not ("admin" in names and right >= Right.ADMIN):
-                lacking = f"the right to {action} in the rule for {each} of {where}; see: gitquorum repo protect {where}"
+                lacking = (
+                    f"the right to {action} in the rule for {each} of {where}; see: "
+                    f"gitquorum repo protect {where}"
+                )
         if "/" in record and right < Right.WRITE:
-            lacking = f"the role write; to allow writing to all of {record}: gitquorum repo grant {record} {successor} write"
-        yield Effect("unusable", "rule", record, pattern, f"nobody can {verb} {pattern} in {record}", handover=patch or None)
+            lacking = (
+                f"the role write; to allow writing to all of {record}: "
+                f"gitquorum repo grant {record} {successor} write"
+            )
+        yield Effect(
+            "unusable",
+            "rule",
+            record,
+            pattern,
+            f"nobody can {verb} {pattern} in {record}",
+            handover=patch or None,
+        )
         if successor and lacking:
-            yield Effect("unusable", "grant", record, pattern, f"to {verb} {pattern}, {successor} still needs {lacking}")
+            yield Effect(
+                "unusable",
+                "grant",
+                record,
+                pattern,
+                f"to {verb} {pattern}, {successor} still needs {lacking}",
+            )
 
     def _successor_right(self, record: str) -> Right:
         """The successor's right once it has become the admin of whatever has none."""
         inherits = self.access.present_owner(record.partition("/")[0]) in self._without_admin
         if inherits or (
-            "/" in record and any(each.kind == "repository" and each.handover for each in self._repository(record))
+            "/" in record
+            and any(
+                each.kind == "repository" and each.handover for each in self._repository(record)
+            )
         ):
             return Right.ADMIN
         return self._remaining.right(self._successor, record)
@@ -342,11 +545,15 @@ class Survey:
 
     def in_trash(self, repository: RepoId) -> Effect:
         name = self.access.lists.name_of(repository)
-        return Effect("survives", "repository", name, "", f"the repository {name}, which is in the trash")
+        return Effect(
+            "survives", "repository", name, "", f"the repository {name}, which is in the trash"
+        )
 
     def locked(self, repository: RepoId, lock: Lock) -> Effect:
         name = self.access.lists.name_of(repository)
-        command = f"gitquorum lfs unlock {name} {'-- ' * lock.path.startswith('-')}{quote(lock.path)}"
+        command = (
+            f"gitquorum lfs unlock {name} {'-- ' * lock.path.startswith('-')}{quote(lock.path)}"
+        )
         text = f"the lock on {lock.path} in {name}"
         return Effect("survives", "lock", name, lock.path, text, command, lock=(repository, lock))
 
@@ -354,7 +561,11 @@ class Survey:
 def saved_settings(access: AccessState, repository: RepoId) -> RepositoryRecord | None:
     """Returns the settings that an undelete would restore, if the repository is in the trash."""
     listing = access.lists.get(repository)
-    return access.bound(listing.settings) if listing and listing.state == "trash" and listing.settings else None
+    return (
+        access.bound(listing.settings)
+        if listing and listing.state == "trash" and listing.settings
+        else None
+    )
 
 
 def _merged(names: Iterable[Iterable[str]]) -> Iterator[str]:

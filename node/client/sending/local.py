@@ -1,4 +1,5 @@
-"""Reads a bare repository on this machine with stock git. The user's settings are ignored, so they cannot change a result."""
+"""Reads a bare repository on this machine with stock git.
+The user's settings are ignored, so they cannot change a result."""
 
 import os
 import subprocess
@@ -28,7 +29,9 @@ class LocalRepository:
     def lines(self, *arguments: str, given: Iterable[str] = ()) -> Iterator[str]:
         """Runs git with the given lines as its input, and yields the lines of its output."""
         with self.reading(*arguments, given=given) as output:
-            yield from (line.removesuffix(b"\n").decode(errors="surrogateescape") for line in output)
+            yield from (
+                line.removesuffix(b"\n").decode(errors="surrogateescape") for line in output
+            )
 
     def run(self, *arguments: str, given: Iterable[str] = ()) -> str:
         return "\n".join(self.lines(*arguments, given=given))
@@ -41,8 +44,11 @@ class LocalRepository:
         return True
 
     def create(self, object_format: ObjectFormat) -> None:
-        """Creates an empty bare repository. The object format is explicit, because git's default depends on its version."""
-        self.run("init", "--quiet", "--bare", "--template=", f"--object-format={object_format.value}")
+        """Creates an empty bare repository.
+        The object format is explicit, because git's default depends on its version."""
+        self.run(
+            "init", "--quiet", "--bare", "--template=", f"--object-format={object_format.value}"
+        )
 
     def object_format(self) -> ObjectFormat:
         return ObjectFormat(self.run("rev-parse", "--show-object-format"))
@@ -51,13 +57,20 @@ class LocalRepository:
         return sum(path.stat().st_size for path in self.path.glob("objects/pack/*.pack"))
 
     def refs(self) -> dict[str, str]:
-        lines = (line.partition(" ") for line in self.lines("for-each-ref", "--format=%(refname) %(objectname)"))
+        lines = (
+            line.partition(" ")
+            for line in self.lines("for-each-ref", "--format=%(refname) %(objectname)")
+        )
         return {ref: oid for ref, _, oid in lines}
 
     def present(self, oids: Iterable[str]) -> set[str]:
         """Returns the subset of ``oids`` that exists in this repository."""
         return {
-            line for line in self.lines("cat-file", "--buffer", "--batch-check=%(objectname)", given=oids) if " " not in line
+            line
+            for line in self.lines(
+                "cat-file", "--buffer", "--batch-check=%(objectname)", given=oids
+            )
+            if " " not in line
         }
 
     @contextmanager
@@ -76,7 +89,11 @@ class LocalRepository:
             source.seek(0)
             try:
                 process = subprocess.Popen(
-                    ["git", *arguments], env=environment, stdin=source, stdout=subprocess.PIPE, stderr=errors
+                    ["git", *arguments],
+                    env=environment,
+                    stdin=source,
+                    stdout=subprocess.PIPE,
+                    stderr=errors,
                 )
             except FileNotFoundError as error:
                 raise CommandError(NO_GIT) from error

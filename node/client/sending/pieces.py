@@ -1,7 +1,9 @@
-"""Sends refs and their history to a repository during an import or a restore. A large history is sent in several pieces.
+"""Sends refs and their history to a repository during an import or a restore. A large history is
+sent in several pieces.
 
-Temporary refs point to the pieces already sent (``node/protocol/model/names.py``). These refs protect the pieces from
-garbage collection, and let a rerun resume. They also mark the repository as incomplete until ``Sender.finish`` deletes them.
+Temporary refs point to the pieces already sent (``node/protocol/model/names.py``). These refs
+protect the pieces from garbage collection, and let a rerun resume. They also mark the repository as
+incomplete until ``Sender.finish`` deletes them.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -46,7 +48,8 @@ class Sender:
         purpose: Literal["import", "restore"],
         live: bool = False,
     ) -> None:
-        """The repository must exist. If ``live`` is set, the repository is already complete and is never marked incomplete."""
+        """The repository must exist.
+        If ``live`` is set, the repository is already complete and is never marked incomplete."""
         path = path_of(repository_name(name))
         found = get(url, path).require(name, Repository)
         self.limits = found.get("limits", {})
@@ -67,17 +70,24 @@ class Sender:
         self._needs_marker = not live
 
     def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
-        """Creates or moves refs. ``unfinished`` marks the repository as incomplete even if the refs fit into one push."""
+        """Creates or moves refs.
+        ``unfinished`` marks the repository as incomplete even if the refs fit into one push."""
         changed = {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}
         if not changed:
             return
-        if self._needs_marker and (unfinished or may_be_split(changed)):  # slow nodes can force a split of even a single batch
+        # Slow nodes can force a split of even a single batch.
+        if self._needs_marker and (unfinished or may_be_split(changed)):
             self.mark_incomplete()
             # The refs from a backup may include the marker ref that was just written.
             changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}
         tips = set(changed.values())
         scratch = self._local.path / "piece.pack"
-        splitter = Splitter(self._local, self.refs.values(), self.limits.get("pack_bytes_max", PACK_BYTES_MAX), scratch)
+        splitter = Splitter(
+            self._local,
+            self.refs.values(),
+            self.limits.get("pack_bytes_max", PACK_BYTES_MAX),
+            scratch,
+        )
         try:
             pack = splitter.whole(tips) or self._send_pieces(splitter, tips)
             self._push(changed, pack, head)
@@ -85,9 +95,11 @@ class Sender:
             scratch.unlink(missing_ok=True)
 
     def mark_incomplete(self) -> None:
-        """Marks the repository as incomplete before any data is sent. The marker is a ref that points to the empty tree.
+        """Marks the repository as incomplete before any data is sent. The marker is a ref that
+        points to the empty tree.
 
-        A hook or the caller's role may forbid the marker ref but allow all other refs, so a refusal only causes a warning.
+        A hook or the caller's role may forbid the marker ref but allow all other refs, so a refusal
+        only causes a warning.
         """
         needed = self._needs_marker
         self._needs_marker = False
@@ -98,22 +110,29 @@ class Sender:
         except CommandError as error:
             if error.code is not Exit.FAILED:
                 raise
-            self._reporter.warning(f"{self._name} is not marked as incomplete, so clients can clone a part of it: {error}")
+            self._reporter.warning(
+                f"{self._name} is not marked as incomplete, so clients can clone a part of it: "
+                f"{error}"
+            )
 
     def delete(self, refs: Iterable[str]) -> None:
         self._push({ref: ObjectFormat.of(self.refs[ref]).zero for ref in refs}, None)
 
     def finish(self) -> None:
-        """Deletes the temporary refs, including those of an earlier run. The repository is then complete."""
+        """Deletes the temporary refs, including those of an earlier run.
+        The repository is then complete."""
         self.delete([ref for ref in self.refs if ref.startswith(self._own_prefixes)])
 
     def _send_pieces(self, splitter: Splitter, tips: set[str]) -> Path:
-        """Sends every piece except the last, and returns the last piece's pack. Packing overlaps with sending."""
+        """Sends every piece except the last, and returns the last piece's pack.
+        Packing overlaps with sending."""
         what = f"{self._name} is larger than pack_bytes_max, and sending it in pieces"
         refusal = Feature.INCOMPLETE_REPOSITORIES.refusal(what, self._level)
         if refusal and self._prefix.startswith(INCOMPLETE_PREFIXES):
             raise CommandError(refusal)
-        self._reporter.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
+        self._reporter.progress(
+            f"{self._name} is larger than one push may be, so it is sent in pieces"
+        )
         pieces = splitter.pieces(tips)
         number = 0
         sent_bytes = 0
@@ -129,7 +148,10 @@ class Sender:
                 finally:
                     pack.unlink()
                 total = max(splitter.total_bytes, sent_bytes) / MEGABYTE
-                self._reporter.progress(f"{self._name}: piece {number} stored, {sent_bytes / MEGABYTE:,.1f} of {total:,.1f} MB")
+                self._reporter.progress(
+                    f"{self._name}: piece {number} stored, "
+                    f"{sent_bytes / MEGABYTE:,.1f} of {total:,.1f} MB"
+                )
                 piece = following.result()
         return piece.pack
 
@@ -140,7 +162,13 @@ class Sender:
         done = 0
         for portion in portions(refs, head):
             for _ in written(
-                self._url, self._name, portion, pack, self._reporter, old=self.refs, missing_files=self.missing_files
+                self._url,
+                self._name,
+                portion,
+                pack,
+                self._reporter,
+                old=self.refs,
+                missing_files=self.missing_files,
             ):
                 self.changes = self.changes + 1
                 pack = None
@@ -150,7 +178,9 @@ class Sender:
                 else:
                     self.refs[ref] = oid
             if (done := done + len(portion)) < len(refs):
-                self._reporter.progress(f"{self._name}: {done:,} of {counted(len(refs), 'ref')} written")
+                self._reporter.progress(
+                    f"{self._name}: {done:,} of {counted(len(refs), 'ref')} written"
+                )
 
 
 def refs_of(url: str, name: str) -> dict[str, str]:
@@ -162,7 +192,9 @@ def refs_of(url: str, name: str) -> dict[str, str]:
     }
 
 
-def all_pages(url: str, path: str, parameter: str, failed: str, shape: type[Listing]) -> Iterator[Listing]:
+def all_pages(
+    url: str, path: str, parameter: str, failed: str, shape: type[Listing]
+) -> Iterator[Listing]:
     following = ""
     while True:
         yield (page := get_even_if_incomplete(url, path + following).require(failed, shape))

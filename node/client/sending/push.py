@@ -1,7 +1,7 @@
 """Sends one atomic push that writes many refs.
 
-``git push`` would first compare the tags with each other, which takes minutes for 25,000 tags. This module only lists the refs,
-and sends a prebuilt pack.
+``git push`` would first compare the tags with each other, which takes minutes for 25,000 tags. This
+module only lists the refs, and sends a prebuilt pack.
 Reference: gitprotocol-pack(5).
 """
 
@@ -13,7 +13,14 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.push_report import read_report
 from node.client.repeats import Repeats
-from node.client.rest import GATEWAY_ERRORS, Connection, NodeSilent, Response, authorization, has_quorum
+from node.client.rest import (
+    GATEWAY_ERRORS,
+    Connection,
+    NodeSilent,
+    Response,
+    authorization,
+    has_quorum,
+)
 from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
@@ -35,13 +42,15 @@ def push(
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
 ) -> None:
-    """Pushes the refs, and returns once a quorum has stored the push. ``pack`` is ``None`` if no new objects are needed.
+    """Pushes the refs, and returns once a quorum has stored the push. ``pack`` is ``None`` if no
+    new objects are needed.
 
-    ``old`` maps existing refs to their current values. An all-zero new value deletes a ref. ``missing_files`` acts like
-    ``git push -o missing-files``.
+    ``old`` maps existing refs to their current values. An all-zero new value deletes a ref.
+    ``missing_files`` acts like ``git push -o missing-files``.
 
     Raises:
-        CommandError: code UNKNOWN if the refs may still be written. Any other code means that they will never be written.
+        CommandError: code UNKNOWN if the refs may still be written. Any other code means that they
+            will never be written.
     """
     connection = Connection(url, SILENCE_S)
     object_format = ObjectFormat.of(next(iter(refs.values())))
@@ -58,19 +67,32 @@ def push(
     try:
         while True:
             body = _Body(head, pack, reporter)
-            with connection.request("POST", f"/{name}.git/git-receive-pack", headers, body) as answer:
+            with connection.request(
+                "POST", f"/{name}.git/git-receive-pack", headers, body
+            ) as answer:
                 if answer.status in GATEWAY_ERRORS:
                     raise NodeSilent(f"a proxy returned HTTP {answer.status}", sent=True)
                 if answer.status == 200:
                     return _finish(answer, reporter)
-                said = answer.read(1000).decode("utf-8", "replace").strip() or f"the node returned HTTP {answer.status}"
-            if answer.status not in (429, 503) or answer.retry_after_s is None or not repeats.again(said, answer.retry_after_s):
+                said = (
+                    answer.read(1000).decode("utf-8", "replace").strip()
+                    or f"the node returned HTTP {answer.status}"
+                )
+            if (
+                answer.status not in (429, 503)
+                or answer.retry_after_s is None
+                or not repeats.again(said, answer.retry_after_s)
+            ):
                 raise CommandError(said)
     except NodeSilent as error:
         reason = str(error)
         if body.sent < size:
-            raise CommandError(f"the node received {body.sent} of {size} bytes: {reason}", Exit.UNAVAILABLE) from error
-        raise CommandError(f"outcome unknown: {reason}; check with: gitquorum repo show {name}", Exit.UNKNOWN) from error
+            raise CommandError(
+                f"the node received {body.sent} of {size} bytes: {reason}", Exit.UNAVAILABLE
+            ) from error
+        raise CommandError(
+            f"outcome unknown: {reason}; check with: gitquorum repo show {name}", Exit.UNKNOWN
+        ) from error
     finally:
         connection.close()
 
@@ -96,19 +118,32 @@ class _Body:
                 before = self.sent
                 self.sent = self.sent + len(piece)
                 if self.sent // PROGRESS_BYTES > before // PROGRESS_BYTES:
-                    self._reporter.progress(f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB")
+                    self._reporter.progress(
+                        f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB"
+                    )
 
 
-def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: ObjectFormat, *, missing_files: bool) -> bytes:
+def _commands(
+    refs: Mapping[str, str],
+    old: Mapping[str, str],
+    object_format: ObjectFormat,
+    *,
+    missing_files: bool,
+) -> bytes:
     zero = object_format.zero
     lines = [f"{old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
-    options = pkt(b"missing-files") * missing_files + pkt(RESTORE_OPTION) * all(map(is_metadata, refs))
-    lines[0] += f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' if options else ''}".encode()
+    options = pkt(b"missing-files") * missing_files + pkt(RESTORE_OPTION) * all(
+        map(is_metadata, refs)
+    )
+    lines[0] += (
+        f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' if options else ''}"
+    ).encode()
     return b"".join(map(pkt, lines)) + FLUSH_PKT + (options and options + FLUSH_PKT)
 
 
 def _finish(answer: Response, reporter: Reporter) -> None:
-    """Reads the node's report to its end, and shows its progress messages. Raises ``CommandError`` if the push was refused."""
+    """Reads the node's report to its end, and shows its progress messages.
+    Raises ``CommandError`` if the push was refused."""
 
     def show(_: int, said: bytes) -> None:
         for line in said.decode("utf-8", "replace").splitlines():

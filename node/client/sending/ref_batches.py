@@ -1,4 +1,5 @@
-"""Writes refs in as few changes as possible: 25,000 refs per change, or fewer if the nodes are slow."""
+"""Writes refs in as few changes as possible: 25,000 refs per change, or fewer if the nodes are
+slow."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -17,21 +18,30 @@ from node.protocol.model.names import TEMPORARY_PREFIXES
 COMMANDS_BYTES_MAX = 3 * 1024**2
 """Must be less than ``Config.push_commands_bytes_max``."""
 REF_BYTES = 20
-"""The estimated framing overhead of one push command, in addition to its ref name and two object IDs."""
+"""The estimated framing overhead of one push command, in addition to its ref name and two object
+IDs."""
 SPLIT_MIN = 1000
-"""A batch with at most this many refs is never split, because such a small batch cannot be the cause of a timeout."""
+"""A batch with at most this many refs is never split, because such a small batch cannot be the
+cause of a timeout."""
 PAUSE_S = 1.0
 SETTLED_S = 60.0
-"""The cluster decides the outcome of a pending push within this time, if a majority is reachable."""
+"""The cluster decides the outcome of a pending push within this time, if a majority is
+reachable."""
 
 
 def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
-    """Splits refs into batches, one per push. Temporary refs come first. Branches come last, so that clones are empty until the
-    end. ``head`` is the first branch, because the node would otherwise choose another branch as the default."""
+    """Splits refs into batches, one per push. Temporary refs come first. Branches come last, so
+    that clones are empty until the end. ``head`` is the first branch, because the node would
+    otherwise choose another branch as the default."""
     portion: dict[str, str] = {}
     size = 0
     for ref in sorted(
-        refs, key=lambda ref: (not ref.startswith(TEMPORARY_PREFIXES), ref.startswith("refs/heads/"), ref != head)
+        refs,
+        key=lambda ref: (
+            not ref.startswith(TEMPORARY_PREFIXES),
+            ref.startswith("refs/heads/"),
+            ref != head,
+        ),
     ):
         size += len(ref.encode()) + 2 * len(refs[ref]) + REF_BYTES
         if len(portion) == UPDATES_PER_REQUEST_MAX or size > COMMANDS_BYTES_MAX:
@@ -58,7 +68,8 @@ def written(
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
 ) -> Iterator[None]:
-    """Writes one batch of refs, and yields after each committed change. If the nodes are too slow, it splits the batch in half.
+    """Writes one batch of refs, and yields after each committed change. If the nodes are too slow,
+    it splits the batch in half.
 
     See ``push`` for the arguments."""
     attempt = partial(push, url, name, refs, pack, reporter, old=old, missing_files=missing_files)
@@ -67,7 +78,10 @@ def written(
         if len(refs) > SPLIT_MIN:
             break
         if not repeats.again(f"the push to {name} was aborted"):
-            raise CommandError("timed out waiting for a quorum; try again when the nodes are less busy", Exit.UNAVAILABLE)
+            raise CommandError(
+                "timed out waiting for a quorum; try again when the nodes are less busy",
+                Exit.UNAVAILABLE,
+            )
     else:
         yield
         return
@@ -76,11 +90,19 @@ def written(
     half = len(names) // 2
     for part, its_pack in ((names[:half], pack), (names[half:], None)):
         yield from written(
-            url, name, {ref: refs[ref] for ref in part}, its_pack, reporter, old=old, missing_files=missing_files
+            url,
+            name,
+            {ref: refs[ref] for ref in part},
+            its_pack,
+            reporter,
+            old=old,
+            missing_files=missing_files,
         )
 
 
-def _push(url: str, attempt: Callable[[], None], reporter: Reporter, *, builds_on_earlier: bool) -> bool:
+def _push(
+    url: str, attempt: Callable[[], None], reporter: Reporter, *, builds_on_earlier: bool
+) -> bool:
     """Returns true if the push committed, and false if it certainly aborted and wrote nothing."""
     try:
         _push_patiently(attempt, reporter, builds_on_earlier=builds_on_earlier)
@@ -97,8 +119,11 @@ def _push(url: str, attempt: Callable[[], None], reporter: Reporter, *, builds_o
     return True
 
 
-def _push_patiently(attempt: Callable[[], None], reporter: Reporter, *, builds_on_earlier: bool) -> None:
-    """Runs a push. It retries if a slow node has not yet stored the objects from an earlier push."""
+def _push_patiently(
+    attempt: Callable[[], None], reporter: Reporter, *, builds_on_earlier: bool
+) -> None:
+    """Runs a push.
+    It retries if a slow node has not yet stored the objects from an earlier push."""
     give_up_at = time.monotonic() + SETTLED_S
     while True:
         try:

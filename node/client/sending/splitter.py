@@ -1,8 +1,9 @@
 """Splits a history into packs that each fit into one push.
 
-A node accepts a pack only if all referenced objects are present. So the history is split between commits, oldest first. If one
-commit or tag is too large, its files are sent first, in temporary trees. Pack sizes are estimated from the object sizes on
-disk. A delta grows if its base is in another piece, so a piece may turn out too large. Such a piece is split in half.
+A node accepts a pack only if all referenced objects are present. So the history is split between
+commits, oldest first. If one commit or tag is too large, its files are sent first, in temporary
+trees. Pack sizes are estimated from the object sizes on disk. A delta grows if its base is in
+another piece, so a piece may turn out too large. Such a piece is split in half.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,7 +16,8 @@ from node.client.errors import CommandError
 from node.client.sending.local import LocalRepository
 
 PIECE_BYTES_MAX = 512 * 1024**2
-"""An interruption loses at most one piece, so pieces stay small even if the nodes would accept more."""
+"""An interruption loses at most one piece, so pieces stay small even if the nodes would accept
+more."""
 BLOCK_BYTES = 1024**2
 
 Item = TypeVar("Item")
@@ -42,8 +44,11 @@ class _TooLarge(Exception):
 
 
 class Splitter:
-    def __init__(self, local: LocalRepository, held: Iterable[str], pack_bytes_max: int, scratch: Path) -> None:
-        """``held`` lists the objects that the destination's refs point to. Packs are written to the ``scratch`` file."""
+    def __init__(
+        self, local: LocalRepository, held: Iterable[str], pack_bytes_max: int, scratch: Path
+    ) -> None:
+        """``held`` lists the objects that the destination's refs point to.
+        Packs are written to the ``scratch`` file."""
         self.total_bytes = 0
         """The estimated size of all pieces. It is set before the first piece is yielded."""
         self._local = local
@@ -53,21 +58,26 @@ class Splitter:
         self._piece_bytes = min(pack_bytes_max * 3 // 4, PIECE_BYTES_MAX)
         self._scratch = scratch
         self._lacking: list[_Commit] = []
-        """The missing commits, as listed by ``whole()``. ``pieces()`` reuses the list, as walking a long history is slow."""
+        """The missing commits, as listed by ``whole()``.
+        ``pieces()`` reuses the list, as walking a long history is slow."""
 
     def whole(self, tips: set[str]) -> Path | None:
-        """Builds one pack with every object that the destination needs for ``tips``. Returns ``None`` if it is too large."""
-        if self._local.packed_bytes() > self._bytes_max:  # an estimate is cheaper than writing a pack that is too large
+        """Builds one pack with every object that the destination needs for ``tips``.
+        Returns ``None`` if it is too large."""
+        # An estimate is cheaper than writing a pack that is too large.
+        if self._local.packed_bytes() > self._bytes_max:
             self._lacking = self._commits(tips)
             if sum(commit.size_bytes for commit in self._lacking) > self._bytes_max:
                 return None
         return self._pack(tips)
 
     def pieces(self, tips: set[str]) -> Iterator[Piece]:
-        """Yields the pieces in order. Call it only after ``whole()`` has returned ``None`` for the same tips.
+        """Yields the pieces in order. Call it only after ``whole()`` has returned ``None`` for the
+        same tips.
 
-        The caller must store the pieces in order, and move each pack file before requesting the next piece. The last piece has
-        no tips. It contains the remaining tags, and is pushed together with the refs.
+        The caller must store the pieces in order, and move each pack file before requesting the
+        next piece. The last piece has no tips. It contains the remaining tags, and is pushed
+        together with the refs.
         """
         commits = self._lacking or self._commits(tips)
         self.total_bytes = sum(commit.size_bytes for commit in commits)
@@ -81,7 +91,9 @@ class Splitter:
         yield Piece(rest, set())
 
     def _of_commits(self, commits: Sequence[_Commit]) -> Iterator[Piece]:
-        tips = {commit.oid for commit in commits} - {parent for commit in commits for parent in commit.parents}
+        tips = {commit.oid for commit in commits} - {
+            parent for commit in commits for parent in commit.parents
+        }
         if commits[0].size_bytes <= self._bytes_max and (pack := self._pack(tips)):
             yield self._piece(pack, tips)
         elif len(commits) > 1:
@@ -101,11 +113,16 @@ class Splitter:
             yield from self._of_large_object(tips[0])
 
     def _of_large_object(self, tip: str) -> Iterator[Piece]:
-        """Splits a large commit, tag or tree. Its files go first, in temporary trees. A rerun skips trees already sent."""
+        """Splits a large commit, tag or tree. Its files go first, in temporary trees.
+        A rerun skips trees already sent."""
         objects = self._sizes(
-            self._local.lines("rev-list", "--objects", "--no-object-names", "--stdin", given=self._range([tip]))
+            self._local.lines(
+                "rev-list", "--objects", "--no-object-names", "--stdin", given=self._range([tip])
+            )
         )
-        for group in self._groups(sorted((oid, size) for oid, kind, size in objects if kind == "blob")):
+        for group in self._groups(
+            sorted((oid, size) for oid, kind, size in objects if kind == "blob")
+        ):
             yield from self._of_blobs(group)
         pack = self._pack([tip])
         if not pack:
@@ -130,7 +147,8 @@ class Splitter:
 
     def _refusal(self, what: str) -> CommandError:
         return CommandError(
-            f"{what} does not fit into one push, and the limit is {self._bytes_max:,} bytes; raise pack_bytes_max on the nodes"
+            f"{what} does not fit into one push, and the limit is {self._bytes_max:,} bytes; "
+            "raise pack_bytes_max on the nodes"
         )
 
     def _commits(self, tips: set[str]) -> list[_Commit]:
@@ -139,7 +157,9 @@ class Splitter:
         wanted = self._range(tips)
         lines = map(str.split, self._local.lines(*order, "--parents", given=wanted))
         commits = {oid: _Commit(oid, parents) for oid, *parents in lines}
-        objects = self._local.lines(*order, "--objects", "--in-commit-order", "--no-object-names", given=wanted)
+        objects = self._local.lines(
+            *order, "--objects", "--in-commit-order", "--no-object-names", given=wanted
+        )
         current = None
         for oid, kind, size in self._sizes(objects):
             current = commits.get(oid, current)
@@ -149,7 +169,9 @@ class Splitter:
 
     def _sizes(self, oids: Iterable[str]) -> Iterator[tuple[str, str, int]]:
         fields = "--batch-check=%(objectname) %(objecttype) %(objectsize:disk)"
-        for oid, kind, size in map(str.split, self._local.lines("cat-file", "--buffer", fields, given=oids)):
+        for oid, kind, size in map(
+            str.split, self._local.lines("cat-file", "--buffer", fields, given=oids)
+        ):
             yield oid, kind, int(size)
 
     def _groups(self, sized: Iterable[tuple[Item, int]]) -> Iterator[list[Item]]:
@@ -171,7 +193,10 @@ class Splitter:
     def _pack(self, tips: Iterable[str]) -> Path | None:
         arguments = "pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"
         with suppress(_TooLarge):
-            with self._scratch.open("wb") as file, self._local.reading(*arguments, given=self._range(tips)) as output:
+            with (
+                self._scratch.open("wb") as file,
+                self._local.reading(*arguments, given=self._range(tips)) as output,
+            ):
                 while block := output.read(BLOCK_BYTES):
                     file.write(block)
                     if file.tell() > self._bytes_max:

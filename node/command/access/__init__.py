@@ -1,1 +1,2 @@
-"""Commands that show and change accounts, groups, tokens and rights, with one module for each kind."""
+"""Commands that show and change accounts, groups, tokens and rights, with one module for each
+kind."""

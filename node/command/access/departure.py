@@ -1,5 +1,5 @@
-"""``gitquorum user disable | remove`` and ``group remove``. Each first shows what the change affects, as the node computes it
-(``/-/departures``), and can revoke or hand over what is left."""
+"""``gitquorum user disable | remove`` and ``group remove``. Each first shows what the change
+affects, as the node computes it (``/-/departures``), and can revoke or hand over what is left."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -25,7 +25,8 @@ OUTDATED_S = 10
 """The default of ``access_max_age_s``."""
 PAGE = 1000
 PAGES_BEFORE_LOCKOUT = 10
-"""Further effects are listed after the account is disabled, so that a long list does not delay that."""
+"""Further effects are listed after the account is disabled, so that a long list does not delay
+that."""
 SETTLE_TIMEOUT_S = 120.0
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
@@ -45,14 +46,22 @@ class Choices:
 
 def _choices(
     *,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be affected.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only show what would be affected.")
+    ] = False,
     revoke: Annotated[
-        bool, typer.Option("--revoke", help="Also revoke the credentials, webhooks and locks that would be left.")
+        bool,
+        typer.Option(
+            "--revoke", help="Also revoke the credentials, webhooks and locks that would be left."
+        ),
     ] = False,
     hand_over: Annotated[
         str | None,
         typer.Option(
-            help="This account takes over webhooks, what has no admin or pusher left and, without --revoke, credentials.",
+            help=(
+                "This account takes over webhooks, what has no admin or pusher left and, "
+                "without --revoke, credentials."
+            ),
             metavar="ACCOUNT",
         ),
     ] = None,
@@ -88,23 +97,33 @@ def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confir
         if rest:
             leaving.show(rest)
         leaving.settle(f"{account} is locked out, but ")
-    late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
+    late = (
+        f"a node that is cut off from the others may still accept {account}'s tokens for up "
+        f"to {OUTDATED_S} s"
+    )
     leaving.report({"account": account, "disabled": True}, f"{account} is locked out; {late}")
 
 
-def remove_user(url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: AskToRemove) -> None:
-    """Remove an account and its tokens permanently. First shows what is affected, and asks. The name cannot be reused."""
+def remove_user(
+    url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: AskToRemove
+) -> None:
+    """Remove an account and its tokens permanently. First shows what is affected, and asks.
+    The name cannot be reused."""
     _remove(_Departure(url, owner_name(name), "user", "remove", choices, output), confirm)
 
 
-def remove_group(url: NodeUrl, name: GroupName, output: Output, choices: Chosen, confirm: AskToRemove) -> None:
-    """Remove a group permanently. First shows what is affected, and asks. The name cannot be reused."""
+def remove_group(
+    url: NodeUrl, name: GroupName, output: Output, choices: Chosen, confirm: AskToRemove
+) -> None:
+    """Remove a group permanently. First shows what is affected, and asks.
+    The name cannot be reused."""
     _remove(_Departure(url, owner_name(name), "group", "remove", choices, output), confirm)
 
 
 @linearizable_reads()
 def _remove(leaving: "_Departure", confirm: Question) -> None:
-    """With ``--dry-run``, ``--revoke`` or ``--hand-over``, the name may have been removed already."""
+    """With ``--dry-run``, ``--revoke`` or ``--hand-over``, the name may have been removed
+    already."""
     url = leaving.url
     name = leaving.name
     kind = leaving.kind
@@ -117,7 +136,9 @@ def _remove(leaving: "_Departure", confirm: Question) -> None:
         check_kind(url, name, kind)
     found = pages[0]["kind"] if pages else kind
     if found in ("user", "group") and found != kind:
-        raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND
+        )
     was_removed = found == "removed"
     if was_removed and choices == Choices():
         raise absent
@@ -126,7 +147,11 @@ def _remove(leaving: "_Departure", confirm: Question) -> None:
     if choices.dry_run:
         leaving.report(result, "nothing was changed")
         return
-    if not confirm(f"Settle what {name} has left?" if was_removed else f"Remove the {noun} {name}? The name cannot be reused."):
+    if not confirm(
+        f"Settle what {name} has left?"
+        if was_removed
+        else f"Remove the {noun} {name}? The name cannot be reused."
+    ):
         raise CommandError("nothing was changed" if was_removed else f"{name} was not removed")
     is_own = leaving.is_own()
     leaving.settle("" if was_removed else f"{name} was not removed, and ")
@@ -134,14 +159,20 @@ def _remove(leaving: "_Departure", confirm: Question) -> None:
         if not leaving.change(None, f"{name} was not removed"):
             raise absent
         if not is_own:
-            leaving.settle(f"{name} is removed, but ")  # the account may have created something until it was removed
-    leaving.report(result | {"removed": True}, f"{name} was removed earlier" if was_removed else f"removed {name}")
+            # The account may have created something until it was removed.
+            leaving.settle(f"{name} is removed, but ")
+    leaving.report(
+        result | {"removed": True},
+        f"{name} was removed earlier" if was_removed else f"removed {name}",
+    )
 
 
 class _Departure:
     """One run of a command, with the effects that it has shown."""
 
-    def __init__(self, url: str, name: str, kind: str, action: str, choices: Choices, output: Output) -> None:
+    def __init__(
+        self, url: str, name: str, kind: str, action: str, choices: Choices, output: Output
+    ) -> None:
         self.url = url
         self.name = name
         self.kind = kind
@@ -157,23 +188,32 @@ class _Departure:
         self._is_old_node = False
 
     def pages(self) -> Iterator[DeparturePage]:
-        """Yields nothing if the node is older than 0.5.0, and the command line has no option that needs a newer one."""
+        """Yields nothing if the node is older than 0.5.0, and the command line has no option that
+        needs a newer one."""
         path = f"{self._path}?action={self._action}&hand_over={self.choices.successor}&limit={PAGE}"
         failed = f"cannot list what depends on {self.name}"
         revoking = "&revoke=true" if self.choices.revoke else ""
         first = get(self.url, path + revoking)
-        if revoking and first.problem.get("type") == "/problems/invalid-request":  # 0.5.0 refuses this parameter
+        # 0.5.0 refuses this parameter.
+        if revoking and first.problem.get("type") == "/problems/invalid-request":
             first = get(self.url, path)
             revoking = ""
         path += revoking
         if first.status == 404 and not str(first.problem.get("type")).endswith("owner-absent"):
             if self.choices != Choices():
-                raise CommandError("this node is too old for --dry-run, --revoke and --hand-over: upgrade it", Exit.USAGE)
+                raise CommandError(
+                    "this node is too old for --dry-run, --revoke and --hand-over: upgrade it",
+                    Exit.USAGE,
+                )
             self._is_old_node = True
             return
         yield (page := first.require(failed, DeparturePage))
         while page["next"] is not None:
-            yield (page := get(self.url, f"{path}&cursor={quote(page['next'])}").require(failed, DeparturePage))
+            yield (
+                page := get(self.url, f"{path}&cursor={quote(page['next'])}").require(
+                    failed, DeparturePage
+                )
+            )
 
     def show(self, pages: Sequence[DeparturePage]) -> None:
         effects = [effect for page in pages for effect in page["effects"]]
@@ -193,7 +233,10 @@ class _Departure:
         self._planned |= planned
         lines += self._listed("Would change:", planned)
         if self.choices.successor and any("changes" not in page for page in pages):
-            self._output.warning(f"this node is too old to list what {self.choices.successor} gains, which may include grants")
+            self._output.warning(
+                f"this node is too old to list what {self.choices.successor} gains, "
+                "which may include grants"
+            )
         if lines and self._output.as_json and not self.choices.dry_run:
             self._output.progress("\n".join(lines))
         elif lines and not self._output.as_json:
@@ -201,32 +244,61 @@ class _Departure:
 
     def _listed(self, heading: str, changes: dict[str, SettingChange]) -> list[str]:
         """Omits the departing record itself, for which the effects and the outcome speak."""
-        lines = [f"  {printable(each['text'])}" for each in changes.values() if each["record"] != self.name]
+        lines = [
+            f"  {printable(each['text'])}"
+            for each in changes.values()
+            if each["record"] != self.name
+        ]
         return [heading, *lines] if lines else []
 
     def change(self, fields: Patch | None, failed: str) -> bool:
         """Disables or removes, and returns whether that has changed anything."""
-        answer = applied(self.url, {self.name: fields}, failed, check_with=f"gitquorum {self.kind} list")
-        self._made |= _by_text(answer.get("changes", (each for each in self._planned.values() if each["record"] == self.name)))
+        answer = applied(
+            self.url, {self.name: fields}, failed, check_with=f"gitquorum {self.kind} list"
+        )
+        self._made |= _by_text(
+            answer.get(
+                "changes", (each for each in self._planned.values() if each["record"] == self.name)
+            )
+        )
         return bool(answer.get("changed"))
 
     def is_own(self) -> bool:
         """Whether the caller is about to lose the right to settle anything."""
-        return self.choices.settles and get(self.url, "/whoami").body_as(WhoAmI).get("account") == self.name
+        return (
+            self.choices.settles
+            and get(self.url, "/whoami").body_as(WhoAmI).get("account") == self.name
+        )
 
     def settle(self, state: str = "") -> None:
-        """Revokes and hands over what the command line asks for. ``state`` begins the message of a failure."""
-        body: dict[str, object] = {"action": self._action, "revoke": self.choices.revoke, "hand_over": self.choices.successor}
+        """Revokes and hands over what the command line asks for.
+        ``state`` begins the message of a failure."""
+        body: dict[str, object] = {
+            "action": self._action,
+            "revoke": self.choices.revoke,
+            "hand_over": self.choices.successor,
+        }
         progress = Progress(self._output)
         count = 0
         while self.choices.settles:
             answer = write(
-                self.url, "POST", self._path, body, check_with=f"{self._command} --dry-run", timeout_s=SETTLE_TIMEOUT_S
+                self.url,
+                "POST",
+                self._path,
+                body,
+                check_with=f"{self._command} --dry-run",
+                timeout_s=SETTLE_TIMEOUT_S,
             )
-            page = settled(answer, f"{state}not everything was revoked or handed over, so run the command again", DeparturePage)
+            page = settled(
+                answer,
+                f"{state}not everything was revoked or handed over, so run the command again",
+                DeparturePage,
+            )
             self._effects |= {effect["text"]: effect for effect in page["effects"]}
             self._made |= _by_text(page.get("changes", ()))
-            progress.report(f"revoked or handed over {(count := count + len(page['effects'])):,} so far")
+            progress.report(
+                f"revoked or handed over {(count := count + len(page['effects'])):,} so far"
+            )
             if page["next"] is None:
                 return
             body["cursor"] = page["next"]
@@ -235,14 +307,22 @@ class _Departure:
         effects = list(self._effects.values())
         lines = [*self._listed("Changed:", self._made), outcome]
         known: list[dict[str, str]] = [
-            {effect["kind"]: effect["name"], "repository" if "/" in effect["record"] else "account": effect["record"]}
+            {
+                effect["kind"]: effect["name"],
+                "repository" if "/" in effect["record"] else "account": effect["record"],
+            }
             for effect in effects
-            if effect["kind"] in ("token", "key", "job") and effect["fate"] == "survives" and effect["done"] != "revoked"
+            if effect["kind"] in ("token", "key", "job")
+            and effect["fate"] == "survives"
+            and effect["done"] != "revoked"
         ]
         if self._is_old_node and self.kind == "user":
             known, said = made_by(self.url, self.name)
             lines += said
-        for done, words in ("revoked", "revoked"), ("handed over", f"handed over to {self.choices.successor}"):
+        for done, words in (
+            ("revoked", "revoked"),
+            ("handed over", f"handed over to {self.choices.successor}"),
+        ):
             count = sum(effect["done"] == done for effect in effects)
             if count:
                 lines.append(f"{words}: {count:,} of the above")
@@ -252,12 +332,20 @@ class _Departure:
             lines.append(f"to revoke {count:,} of the above: {self._command} --revoke")
         count = sum(effect["transferable"] for effect in left)
         if count:
-            lines.append(f"to hand over {count:,} of the above: {self._command} --hand-over ACCOUNT")
+            lines.append(
+                f"to hand over {count:,} of the above: {self._command} --hand-over ACCOUNT"
+            )
         more: dict[str, Any] = {"may_know": known} if self.kind == "user" else {}
-        more["changes"] = [each for _, each in sorted((self._planned if self.choices.dry_run else self._made).items())]
-        self._output.result(result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines))
+        more["changes"] = [
+            each
+            for _, each in sorted((self._planned if self.choices.dry_run else self._made).items())
+        ]
+        self._output.result(
+            result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines)
+        )
 
 
 def _by_text(changes: Iterable[SettingChange]) -> dict[str, SettingChange]:
-    """Several pages may list the same change. If they change one rule in turn, each change is kept."""
+    """Several pages may list the same change.
+    If they change one rule in turn, each change is kept."""
     return {f"{each['text']} {each['trashed']}": each for each in changes}

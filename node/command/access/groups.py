@@ -1,7 +1,8 @@
-"""``gitquorum group add | list | edit | set``: manages groups. A group is a set of accounts, each with a role.
+"""``gitquorum group add | list | edit | set``: manages groups. A group is a set of accounts, each
+with a role.
 
-A member's role applies to the repositories that the group owns. A name is never reused, so that a new group cannot inherit
-old grants.
+A member's role applies to the repositories that the group owns. A name is never reused, so that a
+new group cannot inherit old grants.
 """
 
 from itertools import islice
@@ -20,15 +21,23 @@ NAMED_MAX = 20
 """How many members of each group the table of all groups names."""
 
 Name = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
-OneGroup = Annotated[str | None, typer.Argument(help="List all members of this group, one per line.", metavar="[GROUP]")]
+OneGroup = Annotated[
+    str | None,
+    typer.Argument(help="List all members of this group, one per line.", metavar="[GROUP]"),
+]
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
-Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none removes the account from the group.")]
+Role = Annotated[
+    Literal["read", "write", "admin", "none"],
+    typer.Argument(help="none removes the account from the group."),
+]
 
 
 def add(url: NodeUrl, name: Name, output: Output) -> None:
     """Add a group."""
     group = owner_name(name)
-    if not change(url, {group: {"kind": "group"}}, f"{group} was not added", check_with=LIST_COMMAND):
+    if not change(
+        url, {group: {"kind": "group"}}, f"{group} was not added", check_with=LIST_COMMAND
+    ):
         raise CommandError(f"{group} exists already; see: {LIST_COMMAND}")
     older = owned_by(url, group)
     lines = [f"{group} is now a group; add members with: gitquorum group set {group} NAME write"]
@@ -42,17 +51,27 @@ def show_list(url: NodeUrl, name: OneGroup, output: Output) -> None:
     only = owner_name(name) if name else ""
     groups = _groups(url, only)
     found = [
-        {"group": name, "members": record["members"], "writers_create": record.get("writers_create", False)}
+        {
+            "group": name,
+            "members": record["members"],
+            "writers_create": record.get("writers_create", False),
+        }
         for name, record in groups.items()
     ]
     if only:
         if not found:
-            raise CommandError(f"there is no group {only} that you may edit; see: {LIST_COMMAND}", Exit.NOT_FOUND)
+            raise CommandError(
+                f"there is no group {only} that you may edit; see: {LIST_COMMAND}", Exit.NOT_FOUND
+            )
         members = sorted(next(iter(groups.values()))["members"].items())
-        output.result(found, table(("member", "role"), members) if members else f"{only} has no members")
+        output.result(
+            found, table(("member", "role"), members) if members else f"{only} has no members"
+        )
         return
     rows = [(name, _members(name, record["members"])) for name, record in groups.items()]
-    output.result(found, table(("group", "members"), rows) if found else "no groups that you may edit")
+    output.result(
+        found, table(("group", "members"), rows) if found else "no groups that you may edit"
+    )
 
 
 def _members(group: str, members: dict[str, str]) -> str:
@@ -67,7 +86,11 @@ def _groups(url: str, only: str) -> dict[str, ShownRecord]:
     if present != only:
         return _groups(url, present)
     everything = ((name, record) for name, record in found.items() if only in ("", name))
-    return {name: {"members": {}, **record} for name, record in everything if record.get("kind") == "group"}
+    return {
+        name: {"members": {}, **record}
+        for name, record in everything
+        if record.get("kind") == "group"
+    }
 
 
 def edit(
@@ -79,14 +102,22 @@ def edit(
         bool,
         typer.Option(
             "--writers-create/--no-writers-create",
-            help="Whether members with the role write may create repositories. The creator becomes an admin of the new one.",
+            help=(
+                "Whether members with the role write may create repositories. "
+                "The creator becomes an admin of the new one."
+            ),
         ),
     ],
 ) -> None:
     """Change a group's settings."""
     group = owner_name(name)
     check_kind(url, group, "group")
-    changed = change(url, {group: {"writers_create": writers_create}}, f"{group} is unchanged", check_with=LIST_COMMAND)
+    changed = change(
+        url,
+        {group: {"writers_create": writers_create}},
+        f"{group} is unchanged",
+        check_with=LIST_COMMAND,
+    )
     output.result({"group": group, "writers_create": writers_create, "changed": changed})
 
 
@@ -95,7 +126,14 @@ def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: O
     group = owner_name(name)
     account = owner_name(account)
     wanted = None if role == "none" else role
-    changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is unchanged", check_with=LIST_COMMAND)
+    changed = change(
+        url,
+        {group: {"members": {account: wanted}}},
+        f"{group} is unchanged",
+        check_with=LIST_COMMAND,
+    )
     if wanted is None and not changed:
-        output.warning(f"{account} was not a member of {group}; check the spelling with: {LIST_COMMAND}")
+        output.warning(
+            f"{account} was not a member of {group}; check the spelling with: {LIST_COMMAND}"
+        )
     output.result({"group": group, "account": account, "role": wanted, "changed": changed})

@@ -22,36 +22,77 @@ TEST_S = 30.0
 """The timeout of a webhook test. It must exceed the node's own timeout for the receiver."""
 
 Name = Annotated[str, typer.Argument(help="Name of the hook.", metavar="NAME")]
-Url = Annotated[str, typer.Argument(help="URL of the receiver. hook_targets in node.toml must list its origin.", metavar="URL")]
-Repos = Annotated[list[str], typer.Option("--repos", help="acme/web, 'acme/*' or '*'. Requires the admin role. Repeatable.")]
+Url = Annotated[
+    str,
+    typer.Argument(
+        help="URL of the receiver. hook_targets in node.toml must list its origin.", metavar="URL"
+    ),
+]
+Repos = Annotated[
+    list[str],
+    typer.Option("--repos", help="acme/web, 'acme/*' or '*'. Requires the admin role. Repeatable."),
+]
 Format = Annotated[
     Literal["gitquorum", "github", "slack"],
-    typer.Option("--format", help="github: GitHub's push and ping events. slack: a line of text for an incoming webhook."),
+    typer.Option(
+        "--format",
+        help=(
+            "github: GitHub's push and ping events. slack: a line of text for an incoming webhook."
+        ),
+    ),
 ]
 Refs = Annotated[
     list[str] | None,
-    typer.Option("--refs", help="Report only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.", metavar="PATTERN"),
+    typer.Option(
+        "--refs",
+        help="Report only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.",
+        metavar="PATTERN",
+    ),
 ]
-Covered = Annotated[str, typer.Option("--repo", help="List only the hooks that cover this repository.", metavar="OWNER/NAME")]
+Covered = Annotated[
+    str,
+    typer.Option(
+        "--repo", help="List only the hooks that cover this repository.", metavar="OWNER/NAME"
+    ),
+]
 
 
 def add(
-    url: NodeUrl, name: Name, receiver: Url, repos: Repos, output: Output, format_: Format = "gitquorum", refs: Refs = None
+    url: NodeUrl,
+    name: Name,
+    receiver: Url,
+    repos: Repos,
+    output: Output,
+    format_: Format = "gitquorum",
+    refs: Refs = None,
 ) -> None:
     """Add a webhook, and print its signing secret once."""
-    wish = {"name": _checked(name), "url": receiver, "repos": [pattern.lower() for pattern in repos]}
+    wish = {
+        "name": _checked(name),
+        "url": receiver,
+        "repos": [pattern.lower() for pattern in repos],
+    }
     if format_ != "gitquorum":  # omit the default, because older nodes refuse the ``format`` field
         wish["format"] = format_
     if refs:
         wish["refs"] = list(map(full_pattern, refs))
     try:
-        made = settled(write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND), f"the hook {name} was not added", HookMade)
+        made = settled(
+            write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND),
+            f"the hook {name} was not added",
+            HookMade,
+        )
     except CommandError as error:
         if error.code is not Exit.UNKNOWN:
             raise
-        raise CommandError(f"{error}; if the hook exists, remove and re-add it to get a new secret", Exit.UNKNOWN) from error
+        raise CommandError(
+            f"{error}; if the hook exists, remove and re-add it to get a new secret", Exit.UNKNOWN
+        ) from error
     lines = [
-        f"{name} sends events of {', '.join(made['repos'])} to {made['target']}. Its receiver checks them with",
+        (
+            f"{name} sends events of {', '.join(made['repos'])} to {made['target']}. "
+            "Its receiver checks them with"
+        ),
         f"  {made['secret']}      (shown once)",
         f"try it: gitquorum hook test {name}",
     ]
@@ -61,11 +102,16 @@ def add(
 
 
 def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
-    """List the webhooks of the repositories and owners that you administer, and their delivery status."""
+    """List the webhooks of the repositories and owners that you administer, and their delivery
+    status."""
     found = sorted(listed(url, repository), key=lambda each: each["name"])
-    rows = [(each["name"], _target(each), covered(each), each["by"], _state(each)) for each in found]
+    rows = [
+        (each["name"], _target(each), covered(each), each["by"], _state(each)) for each in found
+    ]
     none = f"you administer no hooks of {repository}" if repository else "you have no hooks"
-    output.result(found, table(("hook", "target", "repositories", "by", "state"), rows) if found else none)
+    output.result(
+        found, table(("hook", "target", "repositories", "by", "state"), rows) if found else none
+    )
 
 
 def test(url: NodeUrl, name: Name, output: Output) -> None:
@@ -79,14 +125,25 @@ def test(url: NodeUrl, name: Name, output: Output) -> None:
 
 
 def adopt(url: NodeUrl, name: Name, output: Output) -> None:
-    """Take over a webhook from its creator, so that it belongs to its repositories and runs again."""
+    """Take over a webhook from its creator, so that it belongs to its repositories and runs
+    again."""
     path = f"/hooks/{_checked(name)}/adopt"
-    settled(write(url, "POST", path, check_with=LIST_COMMAND), f"the hook {name} was not adopted", AccessChanged)
-    output.result({"name": name, "adopted": True}, f"adopted {name}; each repository's next event includes what it has missed")
+    settled(
+        write(url, "POST", path, check_with=LIST_COMMAND),
+        f"the hook {name} was not adopted",
+        AccessChanged,
+    )
+    output.result(
+        {"name": name, "adopted": True},
+        f"adopted {name}; each repository's next event includes what it has missed",
+    )
 
 
-def remove(context: typer.Context, name: Name, output: Output, confirm: Confirm, node: At = None) -> None:
-    """Remove a webhook from the repositories that you administer, and discard its pending events."""
+def remove(
+    context: typer.Context, name: Name, output: Output, confirm: Confirm, node: At = None
+) -> None:
+    """Remove a webhook from the repositories that you administer, and discard its pending
+    events."""
     confirm(f"Remove the webhook {name}, its secret and its undelivered events?")
     url = url_of(context, node)
     settled(
@@ -98,10 +155,13 @@ def remove(context: typer.Context, name: Name, output: Output, confirm: Confirm,
 
 
 def listed(url: str, repository: str = "") -> Iterator[HookShown]:
-    """Yields the hooks that the caller may see. Nodes of earlier releases return all of them at once, without ``next``."""
+    """Yields the hooks that the caller may see.
+    Nodes of earlier releases return all of them at once, without ``next``."""
     query: dict[str, str] | None = {"repository": repository} if repository else {}
     while query is not None:
-        page = get(url, f"/hooks?{urlencode(query)}".removesuffix("?")).require("hooks cannot be listed", HookList)
+        page = get(url, f"/hooks?{urlencode(query)}".removesuffix("?")).require(
+            "hooks cannot be listed", HookList
+        )
         yield from page["hooks"]
         cursor = page.get("next")
         query = {"cursor": cursor} if cursor else None

@@ -1,4 +1,5 @@
-"""``gitquorum repo job``: manages CI jobs, which access a repository with OIDC claims instead of a token."""
+"""``gitquorum repo job``: manages CI jobs, which access a repository with OIDC claims instead of a
+token."""
 
 from collections.abc import Sequence
 from typing import Annotated
@@ -16,12 +17,19 @@ def job(
     url: NodeUrl,
     name: RepoName,
     output: Output,
-    job: Annotated[str | None, typer.Argument(help="The job's name in the history. Without it, list all jobs.")] = None,
+    job: Annotated[
+        str | None, typer.Argument(help="The job's name in the history. Without it, list all jobs.")
+    ] = None,
     issuer: Annotated[str | None, typer.Argument(help="Name of the issuer in node.toml.")] = None,
-    subject: Annotated[str | None, typer.Argument(help="The job's OIDC subject (sub claim).")] = None,
+    subject: Annotated[
+        str | None, typer.Argument(help="The job's OIDC subject (sub claim).")
+    ] = None,
     claim: Annotated[
         list[str] | None,
-        typer.Option(help="Another required claim, such as repository_id=456. Repeatable.", metavar="NAME=VALUE"),
+        typer.Option(
+            help="Another required claim, such as repository_id=456. Repeatable.",
+            metavar="NAME=VALUE",
+        ),
     ] = None,
     read: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
     off: Annotated[bool, typer.Option("--off", help="Revoke its access.")] = False,
@@ -32,34 +40,63 @@ def job(
     elif off:
         _set(url, name, job, None, output)
     else:
-        admit(url, name, job, output, issuer=issuer, subject=subject, claims=claim or (), may="read" if read else "write")
+        admit(
+            url,
+            name,
+            job,
+            output,
+            issuer=issuer,
+            subject=subject,
+            claims=claim or (),
+            may="read" if read else "write",
+        )
 
 
 def show(url: str, name: str, output: Output) -> None:
     found = _jobs(url, name)
     rows = [
-        (job, each.get("may", "write"), each["issuer"], each["sub"], ", ".join(map("=".join, each.get("claims", {}).items())))
+        (
+            job,
+            each.get("may", "write"),
+            each["issuer"],
+            each["sub"],
+            ", ".join(map("=".join, each.get("claims", {}).items())),
+        )
         for job, each in found.items()
     ]
     output.result(found, table(("job", "may", "issuer", "subject", "claims"), rows))
 
 
 def admit(
-    url: str, name: str, job: str, output: Output, *, issuer: str | None, subject: str | None, claims: Sequence[str], may: str
+    url: str,
+    name: str,
+    job: str,
+    output: Output,
+    *,
+    issuer: str | None,
+    subject: str | None,
+    claims: Sequence[str],
+    may: str,
 ) -> None:
     """Lets a CI job access a repository. An existing job with the same name is replaced."""
     if issuer is None or subject is None:
-        raise CommandError(f"missing issuer or subject; usage: gitquorum repo job {name} {job} ISSUER SUBJECT", Exit.USAGE)
+        raise CommandError(
+            f"missing issuer or subject; usage: gitquorum repo job {name} {job} ISSUER SUBJECT",
+            Exit.USAGE,
+        )
     wanted = dict(claim.partition("=")[::2] for claim in claims)
     if not all(wanted.values()):
-        raise CommandError("--claim needs a name and a value: --claim repository_id=456", Exit.USAGE)
+        raise CommandError(
+            "--claim needs a name and a value: --claim repository_id=456", Exit.USAGE
+        )
     _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": wanted, "may": may}, output)
 
 
 def _set(url: str, name: str, job: str, wanted: Patch | None, output: Output) -> None:
     def patch_of(found: ShownRecord) -> Patch:
         present = found.get("jobs", {}).get(job)
-        old = dict.fromkeys(present.get("claims", {}) if present else ())  # null deletes the old claims
+        # Null deletes the old claims.
+        old = dict.fromkeys(present.get("claims", {}) if present else ())
         return {"jobs": {job: wanted and wanted | {"claims": old | wanted["claims"]}}}
 
     def read() -> ShownRecord:
@@ -67,7 +104,9 @@ def _set(url: str, name: str, job: str, wanted: Patch | None, output: Output) ->
 
     repository = repository_key(name)
     failed = f"the access of the job {job} to {name} is unchanged"
-    _, answer = change_record(url, repository, read, patch_of, failed, check_with=f"gitquorum repo job {name}")
+    _, answer = change_record(
+        url, repository, read, patch_of, failed, check_with=f"gitquorum repo job {name}"
+    )
     output.result({"repo_id": repository, "job": job, "changed": bool(answer.get("changed"))})
 
 

@@ -1,4 +1,5 @@
-"""``gitquorum key add | list | remove``: the SSH keys of an account, and the deploy keys of a repository."""
+"""``gitquorum key add | list | remove``: the SSH keys of an account, and the deploy keys of a
+repository."""
 
 import re
 import sys
@@ -24,19 +25,29 @@ from node.common.text.access_records import scope_of
 from node.common.text.files import decode, read_limited
 from node.protocol.model.names import NameRefused, check_token_name
 
-User = Annotated[str | None, typer.Option("--user", help="The key of another account.", metavar="NAME")]
-Repo = Annotated[str | None, typer.Option("--repo", help="A deploy key: for one repository only.", metavar="OWNER/REPO")]
+User = Annotated[
+    str | None, typer.Option("--user", help="The key of another account.", metavar="NAME")
+]
+Repo = Annotated[
+    str | None,
+    typer.Option("--repo", help="A deploy key: for one repository only.", metavar="OWNER/REPO"),
+]
 
-File = Annotated[Path, typer.Argument(help="The public key, as ~/.ssh/id_ed25519.pub; - for standard input.")]
+File = Annotated[
+    Path, typer.Argument(help="The public key, as ~/.ssh/id_ed25519.pub; - for standard input.")
+]
 
 
 def read(file: File) -> str:
-    """Returns the public key in the file. Any other content, such as a private key, raises ``CommandError`` (USAGE)."""
+    """Returns the public key in the file.
+    Any other content, such as a private key, raises ``CommandError`` (USAGE)."""
     try:
         with nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as opened:
             return public_key(decode(read_limited(opened, "the file"), file, errors="replace"))
     except (FileNotFoundError, IsADirectoryError) as error:
-        raise CommandError(f"there is no file {file}; to generate a key, run: ssh-keygen -t ed25519", Exit.USAGE) from error
+        raise CommandError(
+            f"there is no file {file}; to generate a key, run: ssh-keygen -t ed25519", Exit.USAGE
+        ) from error
     except ValueError as error:
         raise CommandError(f"{file}: {error}", Exit.USAGE) from error
 
@@ -51,13 +62,17 @@ KeyHolder = Annotated[Holder, From(_holder)]
 def add(
     file: File,
     key: Annotated[str, From(read)],
-    name: Annotated[str | None, typer.Option(help="Name of the key. Default: the name of the file.")],
+    name: Annotated[
+        str | None, typer.Option(help="Name of the key. Default: the name of the file.")
+    ],
     url: NodeUrl,
     holder: KeyHolder,
     output: Output,
     *,
     read_only: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
-    days: Annotated[int | None, typer.Option(min=1, max=36_500, help="Days until it expires. Default: never.")] = None,
+    days: Annotated[
+        int | None, typer.Option(min=1, max=36_500, help="Days until it expires. Default: never.")
+    ] = None,
     refs: Refs = None,
 ) -> None:
     """Add a public key. It works on every node at once."""
@@ -66,13 +81,18 @@ def add(
     try:
         check_token_name(name)
     except NameRefused as error:
-        raise CommandError(f"--name {name!r}: {str(error).replace('token', 'key')}", Exit.USAGE) from error
+        raise CommandError(
+            f"--name {name!r}: {str(error).replace('token', 'key')}", Exit.USAGE
+        ) from error
     ends = days and _last_day(url, days)
     refs = list(map(full_pattern, refs or ()))
 
     def patch_of(held: ShownRecord) -> Patch:
         if name in held.get("tokens", {}):
-            raise CommandError(f"{holder.name} has a token {name}, so a key cannot use that name: choose another --name")
+            raise CommandError(
+                f"{holder.name} has a token {name}, so a key cannot use that name: "
+                "choose another --name"
+            )
         # The same key may be added again under its name, to change its rights or expiry.
         same_name = held.get("keys", {}).get(name)
         if same_name and same_name["key"].split()[:2] != key.split():
@@ -82,7 +102,9 @@ def add(
 
     failed = f"{holder.name} has no new key"
     check_with = f"gitquorum key list{holder.option}"
-    change_record(url, holder.name, lambda: record(url, holder.name), patch_of, failed, check_with=check_with)
+    change_record(
+        url, holder.name, lambda: record(url, holder.name), patch_of, failed, check_with=check_with
+    )
     result: dict[str, object] = {
         "key": name,
         "holder": holder.name,
@@ -90,11 +112,19 @@ def add(
         "may": may,
         "ends": ends,
     }
-    does = f"may {may} {holder.name}" if "/" in holder.name else f"signs in as {holder.name}" + " to read" * (may == "read")
+    does = (
+        f"may {may} {holder.name}"
+        if "/" in holder.name
+        else f"signs in as {holder.name}" + " to read" * (may == "read")
+    )
     if refs:
         result["refs"] = refs
         does += f", limited to {' '.join(refs)}"
-    output.result(result, f"{name}: {result['fingerprint']} {does}, on every node" + (f", until {ends}" if ends else ""))
+    output.result(
+        result,
+        f"{name}: {result['fingerprint']} {does}, on every node"
+        + (f", until {ends}" if ends else ""),
+    )
 
 
 def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
@@ -103,15 +133,38 @@ def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
     uses = last_uses(url, holder.name, keys, output)
     prints = {name: fingerprint_of_line(key["key"]) for name, key in keys.items()}
     found = [
-        {"name": name, "fingerprint": prints[name], "may": "write", "ends": None, "by": "", **key, **uses[name]}
+        {
+            "name": name,
+            "fingerprint": prints[name],
+            "may": "write",
+            "ends": None,
+            "by": "",
+            **key,
+            **uses[name],
+        }
         for name, key in keys.items()
     ]
     rows = [
-        (name, prints[name], scope_of(key), key.get("ends") or "never", described(uses[name]), key.get("by"))
+        (
+            name,
+            prints[name],
+            scope_of(key),
+            key.get("ends") or "never",
+            described(uses[name]),
+            key.get("by"),
+        )
         for name, key in keys.items()
     ]
-    none = f"{holder.name} has no SSH keys; to add one: gitquorum key add ~/.ssh/id_ed25519.pub{holder.option}"
-    output.result(found, table(("key", "fingerprint", "may", "expires", "last used", "added by"), rows) if found else none)
+    none = (
+        f"{holder.name} has no SSH keys; to add one: "
+        f"gitquorum key add ~/.ssh/id_ed25519.pub{holder.option}"
+    )
+    output.result(
+        found,
+        table(("key", "fingerprint", "may", "expires", "last used", "added by"), rows)
+        if found
+        else none,
+    )
 
 
 def remove(
@@ -124,7 +177,12 @@ def remove(
     """Remove a key immediately, even for open connections."""
     confirm(f"Remove the SSH key {name} of {holder.name}?")
     check_with = f"gitquorum key list{holder.option}"
-    if not change(url, {holder.name: {"keys": {name: None}}}, f"{holder.name}'s key {name} still works", check_with=check_with):
+    if not change(
+        url,
+        {holder.name: {"keys": {name: None}}},
+        f"{holder.name}'s key {name} still works",
+        check_with=check_with,
+    ):
         raise CommandError(f"{holder.name} has no key {name}; see: {check_with}", Exit.NOT_FOUND)
     output.result({"removed": f"{holder.name}/{name}"}, f"{holder.name}'s key {name} is removed")
 
@@ -138,8 +196,13 @@ def _last_day(url: str, days: int) -> str:
     own = pulse["timestamp"]
     time = pulse.get("time", TimeBounds(earliest=own, latest=own))
     if time:  # nodes before 0.5.0 report only their own clock
-        earliest, latest = (datetime.fromisoformat(bound).date() for bound in (time["earliest"], time["latest"]))
+        earliest, latest = (
+            datetime.fromisoformat(bound).date() for bound in (time["earliest"], time["latest"])
+        )
         ends = earliest + timedelta(days=days)
         if ends >= latest:
             return ends.isoformat()
-    raise CommandError("no key was added: too few of the nodes' clocks answer and agree; an operator can run gitquorum doctor")
+    raise CommandError(
+        "no key was added: too few of the nodes' clocks answer and agree; "
+        "an operator can run gitquorum doctor"
+    )

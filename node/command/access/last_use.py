@@ -26,7 +26,9 @@ def last_uses(url: str, holder: str, names: Collection[str], output: Output) -> 
         path = f"/-/last-use?for={holder}&limit={CREDENTIALS_MAX}"
         for page in get_pages(url, path, "the last uses are unknown", LastUsePage) if names else ():
             for each in page["credentials"]:
-                found[each["name"]] = Use(last_used=each["last_used"], unused_after=each["unused_after"])
+                found[each["name"]] = Use(
+                    last_used=each["last_used"], unused_after=each["unused_after"]
+                )
     except (CommandError, NodeSilent) as error:
         if getattr(error, "code", None) is not Exit.NOT_FOUND:  # nodes before 0.5.0 record no uses
             output.warning(str(error))
@@ -34,4 +36,9 @@ def last_uses(url: str, holder: str, names: Collection[str], output: Output) -> 
 
 
 def described(use: Use) -> str:
-    return LastUse(*(date.fromisoformat(day) if day else None for day in (use["last_used"], use["unused_after"]))).describe()
+    return LastUse(
+        *(
+            date.fromisoformat(day) if day else None
+            for day in (use["last_used"], use["unused_after"])
+        )
+    ).describe()

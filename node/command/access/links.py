@@ -1,4 +1,5 @@
-"""``gitquorum user link | unlink``: manages the company logins of an account (``node/access/links.py``)."""
+"""``gitquorum user link | unlink``: manages the company logins of an account
+(``node/access/links.py``)."""
 
 from collections.abc import Callable
 from typing import Annotated
@@ -21,21 +22,39 @@ def link(
     url: NodeUrl,
     name: Account,
     issuer: Issuer,
-    subject: Annotated[str, typer.Argument(help="The user's OIDC subject. A sign-in attempt without a link displays it.")],
+    subject: Annotated[
+        str,
+        typer.Argument(
+            help="The user's OIDC subject. A sign-in attempt without a link displays it."
+        ),
+    ],
     output: Output,
     *,
-    add: Annotated[bool, typer.Option("--add", help="Keep the account's other links at this issuer.")] = False,
+    add: Annotated[
+        bool, typer.Option("--add", help="Keep the account's other links at this issuer.")
+    ] = False,
 ) -> None:
-    """Link an account to a single sign-on (OIDC) identity. Without --add, this replaces its links at the issuer."""
+    """Link an account to a single sign-on (OIDC) identity.
+    Without --add, this replaces its links at the issuer."""
     account = owner_name(name)
     patch_of = links.adding if add else links.replacing
-    before, changed = _change(url, account, issuer, lambda linked: patch_of(linked, issuer, subject))
-    replaced = [] if add else [each for each in links.at(before, issuer).values() if each != subject]
+    before, changed = _change(
+        url, account, issuer, lambda linked: patch_of(linked, issuer, subject)
+    )
+    replaced = (
+        [] if add else [each for each in links.at(before, issuer).values() if each != subject]
+    )
     lines = [f"{account} can sign in with {issuer}"]
     for each in replaced:
         again = links.command(f"user link {account} {issuer}", each, "--add")
         lines.append(f"the link to {printable(each)} was replaced; to keep both, run: {again}")
-    result = {"account": account, "issuer": issuer, "subject": subject, "changed": changed, "replaced": replaced}
+    result = {
+        "account": account,
+        "issuer": issuer,
+        "subject": subject,
+        "changed": changed,
+        "replaced": replaced,
+    }
     output.result(result, "\n".join(lines))
 
 
@@ -44,7 +63,9 @@ def unlink(
     name: Account,
     issuer: Issuer,
     output: Output,
-    subject: Annotated[str | None, typer.Argument(help="Only this subject. Default: all links at the issuer.")] = None,
+    subject: Annotated[
+        str | None, typer.Argument(help="Only this subject. Default: all links at the issuer.")
+    ] = None,
 ) -> None:
     """Unlink a single sign-on identity. Keeps the account and its tokens."""
     account = owner_name(name)
@@ -54,17 +75,28 @@ def unlink(
             return {issuer: None}
         patch = links.removing(linked, issuer, subject)
         if not patch:
-            raise CommandError(f"there is no link to {printable(subject)}: {state(linked)}", Exit.NOT_FOUND)
+            raise CommandError(
+                f"there is no link to {printable(subject)}: {state(linked)}", Exit.NOT_FOUND
+            )
         return patch
 
     def state(linked: links.Links) -> str:
-        left = printable(", ".join(each for each in links.at(linked, issuer).values() if subject not in (None, each)))
+        left = printable(
+            ", ".join(
+                each for each in links.at(linked, issuer).values() if subject not in (None, each)
+            )
+        )
         return (
-            f"{account} can still sign in with {issuer} as {left}" if left else f"{account} can no longer sign in with {issuer}"
+            f"{account} can still sign in with {issuer} as {left}"
+            if left
+            else f"{account} can no longer sign in with {issuer}"
         )
 
     before, changed = _change(url, account, issuer, patch_of)
-    output.result({"account": account, "issuer": issuer, "subject": subject, "changed": changed}, state(before))
+    output.result(
+        {"account": account, "issuer": issuer, "subject": subject, "changed": changed},
+        state(before),
+    )
 
 
 def _change(
@@ -73,7 +105,8 @@ def _change(
     """Returns the links that the account had, and whether they have changed."""
 
     def read() -> ShownRecord:
-        """Returns no links if the record cannot be seen, because the change that follows reports the reason."""
+        """Returns no links if the record cannot be seen, because the change that follows reports
+        the reason."""
         try:
             return record(url, account, entries=False)
         except CommandError as error:
@@ -85,5 +118,7 @@ def _change(
         return {"links": patch_of(found.get("links", {}))}
 
     failed = f"the login of {account} at {issuer} is unchanged"
-    found, answer = change_record(url, account, read, patch, failed, check_with=f"gitquorum access log {account}")
+    found, answer = change_record(
+        url, account, read, patch, failed, check_with=f"gitquorum access log {account}"
+    )
     return found.get("links", {}), bool(answer.get("changed"))

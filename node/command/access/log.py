@@ -1,4 +1,5 @@
-"""``gitquorum access log``: shows who changed which right, and when. It prints one line for each changed setting."""
+"""``gitquorum access log``: shows who changed which right, and when.
+It prints one line for each changed setting."""
 
 from typing import Annotated
 from urllib.parse import quote
@@ -16,7 +17,10 @@ from node.common.text.access_records import words
 
 def show(
     url: NodeUrl,
-    account: Annotated[str | None, typer.Argument(help="Only changes made by or to this account.", metavar="[NAME]")],
+    account: Annotated[
+        str | None,
+        typer.Argument(help="Only changes made by or to this account.", metavar="[NAME]"),
+    ],
     output: Output,
 ) -> list[AccessChange]:
     """Show the history of permission changes for everything you administer."""
@@ -31,5 +35,10 @@ def show(
         for each in found
         for what in ([each["problem"]] if each["problem"] else words(each["before"], each["after"]))
     ]
-    output.result(found, table(("time (UTC)", "who", "record", "change"), rows) if found else "no change that you may see")
+    output.result(
+        found,
+        table(("time (UTC)", "who", "record", "change"), rows)
+        if found
+        else "no change that you may see",
+    )
     return found

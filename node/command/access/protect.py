@@ -1,4 +1,5 @@
-"""``gitquorum repo protect``: the protection rules of a repository, or of all repositories of an owner."""
+"""``gitquorum repo protect``: the protection rules of a repository, or of all repositories of an
+owner."""
 
 from functools import partial
 from shlex import quote
@@ -21,7 +22,12 @@ from node.command.options import NodeUrl
 from node.command.output import Output, table
 from node.common.text.access_records import ANY_REPORTER
 
-Target = Annotated[str, typer.Argument(help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]")]
+Target = Annotated[
+    str,
+    typer.Argument(
+        help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]"
+    ),
+]
 
 _DEFAULT = ShownRule(push=["write"], force=["admin"])
 _NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform", "reporters"))
@@ -33,53 +39,76 @@ def protect(
     pattern: Annotated[
         str | None,
         typer.Argument(
-            help="main, 'release/*', '*-stable', 'refs/tags/v*', or HEAD: the default branch. Without it, show the rules."
+            help=(
+                "main, 'release/*', '*-stable', 'refs/tags/v*', or HEAD: the default branch. "
+                "Without it, show the rules."
+            )
         ),
     ],
     output: Output,
     *,
     push: Annotated[
         list[str] | None,
-        typer.Option(help="Who may push there: read, write, admin, an account or a group. Repeatable.", metavar="NAME"),
+        typer.Option(
+            help="Who may push there: read, write, admin, an account or a group. Repeatable.",
+            metavar="NAME",
+        ),
     ] = None,
     force: Annotated[
-        list[str] | None, typer.Option(help="Who may also force-push or delete it. Default: admin.", metavar="NAME")
+        list[str] | None,
+        typer.Option(help="Who may also force-push or delete it. Default: admin.", metavar="NAME"),
     ] = None,
     status: Annotated[
         list[str] | None,
-        typer.Option(help="Accept only commits on which this status is success. Repeatable.", metavar="CONTEXT"),
+        typer.Option(
+            help="Accept only commits on which this status is success. Repeatable.",
+            metavar="CONTEXT",
+        ),
     ] = None,
     strict: Annotated[
         bool | None,
         typer.Option(
-            "--strict/--no-strict", help="Beside statuses: the commit must contain the current one. Forbids deletion."
+            "--strict/--no-strict",
+            help="Beside statuses: the commit must contain the current one. Forbids deletion.",
         ),
     ] = None,
     bypass: Annotated[
-        list[str] | None, typer.Option(help="Who is exempt from the statuses and --strict. Repeatable.", metavar="NAME")
+        list[str] | None,
+        typer.Option(
+            help="Who is exempt from the statuses and --strict. Repeatable.", metavar="NAME"
+        ),
     ] = None,
     no_bypass: Annotated[bool, typer.Option("--no-bypass", help="Exempt nobody any more.")] = False,
     reporter: Annotated[
         list[str] | None,
         typer.Option(
-            help="Whose statuses count: an account, a group, admin, or token:NAME for a token or CI job of the repository. "
-            "A new rule has write: every writer. Repeatable.",
+            help=(
+                "Whose statuses count: an account, a group, admin, or token:NAME for a token or CI "
+                "job of the repository. A new rule has write: every writer. Repeatable."
+            ),
             metavar="NAME",
         ),
     ] = None,
-    no_status: Annotated[bool, typer.Option("--no-status", help="Require no statuses any more.")] = False,
+    no_status: Annotated[
+        bool, typer.Option("--no-status", help="Require no statuses any more.")
+    ] = False,
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
 ) -> None:
-    """Restrict who may push to a branch, and require statuses. A push must satisfy every rule that matches the branch.
+    """Restrict who may push to a branch, and require statuses. A push must satisfy every rule that
+    matches the branch.
 
     A rule keeps the settings that no option names."""
     name = name.removesuffix("/*")
     key = repository_key(name) if "/" in name else owner_name(name)
-    rule: Patch = {field: list(names) for field, names in (("push", push), ("force", force)) if names}
+    rule: Patch = {
+        field: list(names) for field, names in (("push", push), ("force", force)) if names
+    }
     if bypass and no_bypass:
         raise CommandError("--bypass cannot be used with --no-bypass", Exit.USAGE)
     if no_status and (status or strict or bypass or reporter):
-        raise CommandError("--no-status cannot be used with --status, --strict, --bypass or --reporter", Exit.USAGE)
+        raise CommandError(
+            "--no-status cannot be used with --status, --strict, --bypass or --reporter", Exit.USAGE
+        )
     if status or no_status:
         rule |= {"statuses": status} if status else _NO_STATUSES
     if strict is not None:
@@ -89,11 +118,15 @@ def protect(
     if reporter:
         rule["reporters"] = list(dict.fromkeys(reporter))
     if off and rule:
-        raise CommandError("--off cannot be used with --push, --force or any option about statuses", Exit.USAGE)
+        raise CommandError(
+            "--off cannot be used with --push, --force or any option about statuses", Exit.USAGE
+        )
     if pattern is not None:
         _change(url, name, key, full_pattern(pattern), None if off else rule, output)
     elif rule or off:
-        raise CommandError(f"name a branch or a pattern, as in: gitquorum repo protect {name} main", Exit.USAGE)
+        raise CommandError(
+            f"name a branch or a pattern, as in: gitquorum repo protect {name} main", Exit.USAGE
+        )
     else:
         _show(url, name, key, output)
 
@@ -105,8 +138,14 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
     def patch_of(found: ShownRecord) -> Patch:
         if rule == _NO_STATUSES and refs not in _own(key, found):
             raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
-        if rule and rule.keys() & _NO_STATUSES.keys() and "statuses" not in {*_own(key, found).get(refs, {}), *rule}:
-            raise CommandError(f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE)
+        if (
+            rule
+            and rule.keys() & _NO_STATUSES.keys()
+            and "statuses" not in {*_own(key, found).get(refs, {}), *rule}
+        ):
+            raise CommandError(
+                f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE
+            )
         if "/" in key:  # the node refuses any token in an owner's rule
             before = _own(key, found).get(refs, {}).get("reporters", ())
             reason = why_unknown(tokens, before, found.get("tokens", {}), found.get("jobs", {}))
@@ -116,22 +155,31 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
 
     see = f"gitquorum repo protect {name}"
     read = partial(record, url, key, entries=bool(tokens))
-    found, answer = change_record(url, key, read, patch_of, f"{refs} keeps its protection", check_with=see)
+    found, answer = change_record(
+        url, key, read, patch_of, f"{refs} keeps its protection", check_with=see
+    )
     own = _own(key, found)
     done = {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
     if rule and rule.get("statuses"):
         old = own.get(refs, {})
         if "bypass" in old and "bypass" not in rule:
-            output.warning(f"the rule still exempts {', '.join(old['bypass'])}; to end that, add --no-bypass")
+            output.warning(
+                f"the rule still exempts {', '.join(old['bypass'])}; to end that, add --no-bypass"
+            )
         rule = {"strict": old.get("strict"), "bypass": old.get("bypass")} | rule
         if "reporters" not in old and "reporters" not in rule:
-            output.warning(f"{ANY_REPORTER}, even those of a token limited to other refs; to choose, add --reporter NAME")
+            output.warning(
+                f"{ANY_REPORTER}, even those of a token limited to other refs; to choose, "
+                "add --reporter NAME"
+            )
     if rule is None and refs in ALWAYS and "/" in key:
         output.warning(f"{refs} keeps the default rule; to open it: {see} '{refs}' --force write")
     elif rule is None and refs not in own:
         output.warning(f"there was no rule for {refs}; see: {see}")
     head, inherited = _context(url, name) if "/" in key else ("HEAD", [])
-    others = [(each, "") for each in sorted(own.keys() - {refs})] + [(each["pattern"], each["owner"]) for each in inherited]
+    others = [(each, "") for each in sorted(own.keys() - {refs})] + [
+        (each["pattern"], each["owner"]) for each in inherited
+    ]
     for other, owner in others:
         if overlap(*(head if each == "HEAD" else each for each in (refs, other))):
             whose = f"the rule of {owner}" if owner else "the rule"
@@ -140,14 +188,22 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
 
 
 def _show(url: str, name: str, key: str, output: Output) -> None:
-    """Shows the rules by pattern. The key of an inherited rule begins with its owner and a colon, which no ref contains."""
-    own = {refs: _DEFAULT | rule for refs, rule in _own(key, record(url, key, entries=False)).items()}
+    """Shows the rules by pattern.
+    The key of an inherited rule begins with its owner and a colon, which no ref contains."""
+    own = {
+        refs: _DEFAULT | rule for refs, rule in _own(key, record(url, key, entries=False)).items()
+    }
     inherited = _inherited(url, name) if "/" in key else []
-    rules: dict[str, ShownRule | ProtectionRule] = {**own, **{f"{each['owner']}:{each['pattern']}": each for each in inherited}}
+    rules: dict[str, ShownRule | ProtectionRule] = {
+        **own,
+        **{f"{each['owner']}:{each['pattern']}": each for each in inherited},
+    }
     columns = {
         "refs": [*own, *(each["pattern"] for each in inherited)],
         "who may push": [", ".join(rule["push"]) for rule in rules.values()],
-        "who may also force-push, delete, move a tag": [", ".join(rule["force"]) for rule in rules.values()],
+        "who may also force-push, delete, move a tag": [
+            ", ".join(rule["force"]) for rule in rules.values()
+        ],
     }
     required = list(map(_required, rules.values()))
     if any(required):
@@ -155,14 +211,20 @@ def _show(url: str, name: str, key: str, output: Output) -> None:
     if inherited:
         columns["inherited from"] = [""] * len(own) + [each["owner"] or "" for each in inherited]
     rows = list(zip(*columns.values(), strict=True))
-    output.result(rules, table(tuple(columns), rows) if rules else f"{key} has no rules for all of its repositories")
+    output.result(
+        rules,
+        table(tuple(columns), rows) if rules else f"{key} has no rules for all of its repositories",
+    )
 
 
 def _required(rule: ShownRule | ProtectionRule) -> str:
     notes = ["strict"] if rule.get("strict") else []
     if bypass := rule.get("bypass"):
         notes.append(f"bypass: {', '.join(bypass)}")
-    if rule.get("statuses") and (reporters := tuple(rule.get("reporters", EVERY_WRITER))) != EVERY_WRITER:
+    if (
+        rule.get("statuses")
+        and (reporters := tuple(rule.get("reporters", EVERY_WRITER))) != EVERY_WRITER
+    ):
         notes.append(f"reported by: {', '.join(reporters) or 'nobody'}")
     return "; ".join(filter(None, (", ".join(map(quote, rule.get("statuses", ()))), *notes)))
 
@@ -181,8 +243,11 @@ def _inherited(url: str, name: str) -> list[ProtectionRule]:
 
 
 def _context(url: str, name: str) -> tuple[str, list[ProtectionRule]]:
-    """Fetches the default branch and the inherited rules for warnings. It never fails, because the change has succeeded."""
+    """Fetches the default branch and the inherited rules for warnings.
+    It never fails, because the change has succeeded."""
     try:
-        return get(url, path_of(repository_name(name))).body_as(Repository).get("head", "HEAD"), _inherited(url, name)
+        return get(url, path_of(repository_name(name))).body_as(Repository).get(
+            "head", "HEAD"
+        ), _inherited(url, name)
     except (NodeSilent, CommandError):
         return "HEAD", []

@@ -18,15 +18,24 @@ from node.common.text.sizes import size_text
 
 _SIZE = re.compile(r"(\d{1,16}(?:\.\d{1,3})?) ?(?:([kmgt])(i?)b|b)?", re.ASCII)
 
-Name = Annotated[str, typer.Argument(help="A repository (acme/web), an account or a group.", metavar="NAME")]
-Size = Annotated[str, typer.Argument(help="For example 500MiB or 10GB. none removes the quota.", metavar="SIZE")]
+Name = Annotated[
+    str, typer.Argument(help="A repository (acme/web), an account or a group.", metavar="NAME")
+]
+Size = Annotated[
+    str, typer.Argument(help="For example 500MiB or 10GB. none removes the quota.", metavar="SIZE")
+]
 
 
 def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
     """Set or remove a quota. Requires a cluster admin."""
     key = _key(name)
     limit = _bytes_of(size)
-    change(url, {key: {"quota_bytes": limit}}, f"the quota of {name} is unchanged", check_with=f"gitquorum quota show {name}")
+    change(
+        url,
+        {key: {"quota_bytes": limit}},
+        f"the quota of {name} is unchanged",
+        check_with=f"gitquorum quota show {name}",
+    )
     shown = show(url, name, output)
     if limit is not None and shown["used_bytes"] > limit:
         output.warning(f"{name} is over its quota: it keeps its data, and accepts no more")
@@ -41,7 +50,11 @@ def show(url: NodeUrl, name: Name, output: Output) -> Quota:
 
 def show_list(url: NodeUrl, output: Output) -> None:
     """List the quotas of everything that you administer."""
-    found = [_usage(url, name) for name, record in records(url, entries=False).items() if "quota_bytes" in record]
+    found = [
+        _usage(url, name)
+        for name, record in records(url, entries=False).items()
+        if "quota_bytes" in record
+    ]
     output.result(found, _table(found) if found else "nothing that you administer has a quota")
 
 
@@ -54,9 +67,13 @@ def _bytes_of(size: str) -> int | None:
         return None
     found = _SIZE.fullmatch(size.lower())
     if not found:
-        raise CommandError(f"{size!r} is not a size: use a value such as 500MiB, 10GB or none", Exit.USAGE)
+        raise CommandError(
+            f"{size!r} is not a size: use a value such as 500MiB, 10GB or none", Exit.USAGE
+        )
     number, prefix, binary = found.groups()
-    return int(Decimal(number) * (1024 if binary else 1000) ** ("kmgt".index(prefix) + 1 if prefix else 0))
+    return int(
+        Decimal(number) * (1024 if binary else 1000) ** ("kmgt".index(prefix) + 1 if prefix else 0)
+    )
 
 
 def _usage(url: str, key: str) -> Quota:
@@ -66,7 +83,11 @@ def _usage(url: str, key: str) -> Quota:
 
 def _table(found: Sequence[Quota]) -> Table:
     rows = [
-        (each["name"], size_text(each["used_bytes"]), "none" if each["quota_bytes"] is None else size_text(each["quota_bytes"]))
+        (
+            each["name"],
+            size_text(each["used_bytes"]),
+            "none" if each["quota_bytes"] is None else size_text(each["quota_bytes"]),
+        )
         for each in found
     ]
     return table(("name", "used", "quota"), rows)

@@ -16,12 +16,14 @@ New = Annotated[str, typer.Argument(help="The new name.", metavar="NEW_NAME")]
 
 
 def user(url: NodeUrl, name: Old, new_name: New, output: Output) -> None:
-    """Rename an account. Its rights, credentials and old URLs keep working. If interrupted, run it again."""
+    """Rename an account. Its rights, credentials and old URLs keep working.
+    If interrupted, run it again."""
     _rename(url, "user", name, new_name, output)
 
 
 def group(url: NodeUrl, name: Old, new_name: New, output: Output) -> None:
-    """Rename a group. Its members, rights and old URLs keep working. If interrupted, run it again."""
+    """Rename a group. Its members, rights and old URLs keep working.
+    If interrupted, run it again."""
     _rename(url, "group", name, new_name, output)
 
 
@@ -40,6 +42,14 @@ def _rename(url: str, kind: str, name: str, new_name: str, output: Output) -> No
         if not step["finished"]:
             output.progress(f"{said} so far")
     for issuer in step["issuers"]:
-        output.warning(f"the groups of the issuer {issuer} in node.toml still say {old}; sign-ins follow the rename to {new}")
-    result = {"account" if kind == "user" else "group": new, "previous": old, "repositories_moved": moved, "changed": changed}
+        output.warning(
+            f"the groups of the issuer {issuer} in node.toml still say {old}; "
+            f"sign-ins follow the rename to {new}"
+        )
+    result = {
+        "account" if kind == "user" else "group": new,
+        "previous": old,
+        "repositories_moved": moved,
+        "changed": changed,
+    }
     output.result(result, f"{said}, and the old URLs keep working")

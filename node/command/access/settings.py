@@ -18,7 +18,9 @@ from node.command.output import Output, table
 from node.command.repo import outposts
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
-Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")]
+Role = Annotated[
+    Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")
+]
 
 
 def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) -> None:
@@ -26,7 +28,8 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
     repository = repository_key(name)
     holder = owner_name(who)
     wanted = None if role == "none" else role
-    had_no_settings = wanted is None and not has_record(url, repository)  # then the edit creates a record, which is a change
+    # Then the edit creates a record, which is a change.
+    had_no_settings = wanted is None and not has_record(url, repository)
     body = applied(
         url,
         {repository: {"grants": {holder: wanted}}},
@@ -36,14 +39,20 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
     changed = bool(body.get("changed"))
     notes = show_notes(body, output)
     if had_no_settings or (wanted is None and not changed):
-        output.warning(f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}")
+        output.warning(
+            f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}"
+        )
     if wanted is None:
         with suppress(CommandError, NodeSilent):  # the command has already succeeded
             left = roles(url, repository, holder)
             for each in left["access"]:
                 if each["who"] in (left["account"], "everybody", "all"):
-                    output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
-    output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed, **notes})
+                    output.warning(
+                        f"{each['who']} still has {each['may']} on {name}: {each['because']}"
+                    )
+    output.result(
+        {"repo_id": repository, "who": holder, "role": wanted, "changed": changed, **notes}
+    )
 
 
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
@@ -58,25 +67,40 @@ def edit_command(
     name: RepoName,
     output: Output,
     public: Annotated[
-        bool | None, typer.Option("--public/--private", help="Let anyone read, or only those with a role.")
+        bool | None,
+        typer.Option("--public/--private", help="Let anyone read, or only those with a role."),
     ] = None,
     internal: Annotated[
-        bool, typer.Option("--internal", help="Let every account read, but not guests or other repositories' tokens and keys.")
+        bool,
+        typer.Option(
+            "--internal",
+            help="Let every account read, but not guests or other repositories' tokens and keys.",
+        ),
     ] = False,
     about: Annotated[str | None, typer.Option(help="Description, up to 350 characters.")] = None,
-    default_branch: Annotated[str | None, typer.Option(help="The branch that a clone checks out.", metavar="BRANCH")] = None,
+    default_branch: Annotated[
+        str | None, typer.Option(help="The branch that a clone checks out.", metavar="BRANCH")
+    ] = None,
     archived: Annotated[
-        bool | None, typer.Option("--archived/--no-archived", help="An archived repository rejects pushes.")
+        bool | None,
+        typer.Option("--archived/--no-archived", help="An archived repository rejects pushes."),
     ] = None,
     archive_lfs: Annotated[
         bool | None,
         typer.Option(
             "--archive-lfs/--no-archive-lfs",
-            help="Put large files instead of their pointers into tar and zip downloads. This changes their checksums.",
+            help=(
+                "Put large files instead of their pointers into tar and zip downloads. "
+                "This changes their checksums."
+            ),
         ),
     ] = None,
     outpost: Annotated[
-        str | None, typer.Option(metavar="REGION", help="Let that region accept pushes, or change its outpost's settings.")
+        str | None,
+        typer.Option(
+            metavar="REGION",
+            help="Let that region accept pushes, or change its outpost's settings.",
+        ),
     ] = None,
     writes: Annotated[
         Literal["cut-off", "always"] | None,
@@ -84,33 +108,59 @@ def edit_command(
     ] = None,
     policy: Annotated[
         Literal["keep-both", "last-writer-wins", "manual"] | None,
-        typer.Option(help="How the outpost's conflicts with home are resolved. A new outpost starts with keep-both."),
+        typer.Option(
+            help=(
+                "How the outpost's conflicts with home are resolved. "
+                "A new outpost starts with keep-both."
+            )
+        ),
     ] = None,
     no_outpost: Annotated[
         str | None,
-        typer.Option("--no-outpost", metavar="REGION", help="Remove that outpost, once its pushes have reached home."),
+        typer.Option(
+            "--no-outpost",
+            metavar="REGION",
+            help="Remove that outpost, once its pushes have reached home.",
+        ),
     ] = None,
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="With --no-outpost: discard its pushes that have not reached home.")
+        bool,
+        typer.Option(
+            "--accept-loss",
+            help="With --no-outpost: discard its pushes that have not reached home.",
+        ),
     ] = False,
     node: At = None,
 ) -> None:
     """Change a repository's settings. Omitted settings are unchanged."""
     if internal and public is not None:
         raise CommandError("--internal cannot be used with --public or --private", Exit.USAGE)
-    wanted = {"public": public, "internal": internal or None, "about": about, "archived": archived, "archive_lfs": archive_lfs}
+    wanted = {
+        "public": public,
+        "internal": internal or None,
+        "about": about,
+        "archived": archived,
+        "archive_lfs": archive_lfs,
+    }
     others = any(value is not None for value in (*wanted.values(), default_branch))
-    outposts.check_options(outpost, no_outpost, tuned=bool(writes or policy), accept_loss=accept_loss, others=others)
+    outposts.check_options(
+        outpost, no_outpost, tuned=bool(writes or policy), accept_loss=accept_loss, others=others
+    )
     if outpost is not None:
-        outposts.configure(url_of(context, node), name, outpost, output, writes=writes, policy=policy)
+        outposts.configure(
+            url_of(context, node), name, outpost, output, writes=writes, policy=policy
+        )
     elif no_outpost is not None:
         outposts.remove(url_of(context, node), name, no_outpost, output, accept_loss=accept_loss)
     else:
         edit(url_of(context, node), name, output, wanted, default_branch)
 
 
-def edit(url: str, name: str, output: Output, settings: Mapping[str, object], default_branch: str | None) -> None:
-    """Changes only the given settings. The default branch is set first, because the node may refuse that change."""
+def edit(
+    url: str, name: str, output: Output, settings: Mapping[str, object], default_branch: str | None
+) -> None:
+    """Changes only the given settings.
+    The default branch is set first, because the node may refuse that change."""
     repository = repository_name(name)
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:
@@ -119,8 +169,16 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
     wanted_head = {}
     notes = Noted()
     if default_branch is not None:
-        head = default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
-        answer = write(url, "PATCH", path_of(repository), {"head": head}, check_with=f"gitquorum repo show {name}")
+        head = (
+            default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
+        )
+        answer = write(
+            url,
+            "PATCH",
+            path_of(repository),
+            {"head": head},
+            check_with=f"gitquorum repo show {name}",
+        )
         settled(answer, f"the default branch of {name} is unchanged", Edited)
         changed = True
         wanted_head = {"head": head}
@@ -129,7 +187,9 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
         body = applied(url, {repository.key: wanted}, failed, check_with=_show_command(name))
         changed = bool(body.get("changed")) or changed
         notes = show_notes(body, output)
-    output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed, **notes})
+    output.result(
+        {"repo_id": str(repository), **wanted_head, **wanted, "changed": changed, **notes}
+    )
 
 
 def _show_command(name: str) -> str:

@@ -1,7 +1,8 @@
-"""``gitquorum token create | list | rotate | revoke | operator``: secrets that identify an account or a repository.
+"""``gitquorum token create | list | rotate | revoke | operator``: secrets that identify an account
+or a repository.
 
-A secret is printed once. Only the secret goes to stdout, so ``TOKEN=$(gitquorum token create ci)`` works. The rest of the line
-goes to stderr.
+A secret is printed once. Only the secret goes to stdout, so ``TOKEN=$(gitquorum token create ci)``
+works. The rest of the line goes to stderr.
 """
 
 import sys
@@ -17,7 +18,15 @@ from node.access.protect import full_pattern
 from node.answers.access import TokenMade, WhoAmI
 from node.answers.records import ShownToken
 from node.client.errors import CommandError, Exit
-from node.client.records import change, made_by, owner_name, portions, record, records, repository_key
+from node.client.records import (
+    change,
+    made_by,
+    owner_name,
+    portions,
+    record,
+    records,
+    repository_key,
+)
 from node.client.rest import NodeSilent, authorization, linearizable_reads, request
 from node.client.writes import redone, settled, write
 from node.command.access.last_use import described, last_uses
@@ -32,19 +41,35 @@ FIRST = "first"
 ACCOUNT_DAYS = 365
 
 Name = Annotated[str, typer.Argument(help="Name of the token, for example laptop.", metavar="NAME")]
-User = Annotated[str | None, typer.Option("--user", help="The token of another account.", metavar="NAME")]
-Repo = Annotated[str | None, typer.Option("--repo", help="A token for one repository only, as for CI.", metavar="OWNER/REPO")]
+User = Annotated[
+    str | None, typer.Option("--user", help="The token of another account.", metavar="NAME")
+]
+Repo = Annotated[
+    str | None,
+    typer.Option(
+        "--repo", help="A token for one repository only, as for CI.", metavar="OWNER/REPO"
+    ),
+]
 Days = Annotated[
     int | None,
     typer.Option(
-        min=0, max=36_500, help="Days until it expires; 0: never. Default: 365 for an account, never for a repository."
+        min=0,
+        max=36_500,
+        help=(
+            "Days until it expires; 0: never. Default: 365 for an account, never for a repository."
+        ),
     ),
 ]
-Minutes = Annotated[int | None, typer.Option(min=1, max=525_600, help="Minutes until it expires, instead of --days.")]
+Minutes = Annotated[
+    int | None,
+    typer.Option(min=1, max=525_600, help="Minutes until it expires, instead of --days."),
+]
 Refs = Annotated[
     list[str] | None,
     typer.Option(
-        "--refs", help="Write only these refs: main, 'bot/*', 'env/*/live' or 'refs/tags/v*'. Repeatable.", metavar="PATTERN"
+        "--refs",
+        help="Write only these refs: main, 'bot/*', 'env/*/live' or 'refs/tags/v*'. Repeatable.",
+        metavar="PATTERN",
     ),
 ]
 
@@ -55,7 +80,8 @@ class Holder:
 
     name: str
     given: bool = True
-    """Whether the command line names the holder. If not, the holder is the user who runs the command."""
+    """Whether the command line names the holder.
+    If not, the holder is the user who runs the command."""
 
     @property
     def option(self) -> str:
@@ -64,9 +90,12 @@ class Holder:
 
 
 def whose(url: str, user: str | None, repository: str | None, what: str = "token") -> Holder:
-    """Determines the holder. Raises ``CommandError`` (USAGE) if none is specified and the caller has no token."""
+    """Determines the holder.
+    Raises ``CommandError`` (USAGE) if none is specified and the caller has no token."""
     if user is not None and repository is not None:
-        raise CommandError(f"--user and --repo cannot be used together: a {what} has only one holder", Exit.USAGE)
+        raise CommandError(
+            f"--user and --repo cannot be used together: a {what} has only one holder", Exit.USAGE
+        )
     if user is not None:
         return Holder(owner_name(user))
     if repository is not None:
@@ -76,7 +105,8 @@ def whose(url: str, user: str | None, repository: str | None, what: str = "token
     )
     if not answer.get("account"):
         raise CommandError(
-            f"cannot determine the {what}'s owner, because you are not signed in: add --user NAME, or --repo OWNER/REPO",
+            f"cannot determine the {what}'s owner, because you are not signed in: "
+            "add --user NAME, or --repo OWNER/REPO",
             Exit.USAGE,
         )
     return Holder(answer["account"], given=False)
@@ -95,9 +125,12 @@ def create(
     name: Name,
     output: Output,
     *,
-    read: Annotated[bool, typer.Option("--read", help="Read-only access: short for --may read.")] = False,
+    read: Annotated[
+        bool, typer.Option("--read", help="Read-only access: short for --may read.")
+    ] = False,
     may: Annotated[
-        Literal["read", "write", "all"], typer.Option(help="Scope of the token. all includes settings and other tokens.")
+        Literal["read", "write", "all"],
+        typer.Option(help="Scope of the token. all includes settings and other tokens."),
     ] = "write",
     days: Days = None,
     minutes: Minutes = None,
@@ -107,12 +140,20 @@ def create(
     _check_lifetime(days, minutes)
     if days is None:
         days = 0 if "/" in holder.name else ACCOUNT_DAYS
-    made = issue(url, holder.name, name, "read" if read else may, days, minutes=minutes, refs=refs or ())
+    made = issue(
+        url, holder.name, name, "read" if read else may, days, minutes=minutes, refs=refs or ()
+    )
     _show(made, holder, name, output)
 
 
 def rotate(
-    url: NodeUrl, holder: TokenHolder, name: Name, output: Output, *, days: Days = None, minutes: Minutes = None
+    url: NodeUrl,
+    holder: TokenHolder,
+    name: Name,
+    output: Output,
+    *,
+    days: Days = None,
+    minutes: Minutes = None,
 ) -> None:
     """Replace a token. The old one works for another day."""
     _check_lifetime(days, minutes)
@@ -121,16 +162,23 @@ def rotate(
         token = _held(url, holder, name)
         if token.get("expires_at") and days is None and minutes is None:
             raise CommandError(
-                f"the token {name} is short-lived: specify its new lifetime with --minutes or --days", Exit.USAGE
+                f"the token {name} is short-lived: "
+                "specify its new lifetime with --minutes or --days",
+                Exit.USAGE,
             )
         lifetime = (ACCOUNT_DAYS if token.get("ends") else 0) if days is None else days
         basis = basis_of({holder.name: {"tokens": {name: {}}}}, lambda _: {"tokens": {name: token}})
         may = token.get("may", "write")
-        return token, issue(url, holder.name, name, may, lifetime, replace=True, minutes=minutes, basis=basis)
+        return token, issue(
+            url, holder.name, name, may, lifetime, replace=True, minutes=minutes, basis=basis
+        )
 
     token, made = redone(attempt)
     _show(made, holder, name, output)
-    output.progress("the old one works until the end of tomorrow" + ", unless it expires first" * ("expires_at" in token))
+    output.progress(
+        "the old one works until the end of tomorrow"
+        + ", unless it expires first" * ("expires_at" in token)
+    )
 
 
 def issue(
@@ -158,7 +206,8 @@ def issue(
         raise CommandError(f"{holder} has a token {name} already; to replace it: {again}")
     if answer.status == 202:
         raise CommandError(
-            f"outcome unknown: {holder} may have a token {name} now, but its secret was not received; to replace it: {again}",
+            f"outcome unknown: {holder} may have a token {name} now, "
+            f"but its secret was not received; to replace it: {again}",
             Exit.UNKNOWN,
         )
     return settled(answer, f"{holder} has no new token", TokenMade)
@@ -172,10 +221,21 @@ def show_list(url: NodeUrl, holder: TokenHolder, output: Output) -> None:
     """List tokens, with the day of their last use. Their secrets are not stored."""
     tokens = record(url, holder.name).get("tokens", {})
     uses = last_uses(url, holder.name, tokens, output)
-    found = [{"name": name, "may": "write", "ends": None, **token, **uses[name]} for name, token in tokens.items()]
-    columns = ("token", "may", "expires", "last used", *(("made by",) if "/" in holder.name else ()))
+    found = [
+        {"name": name, "may": "write", "ends": None, **token, **uses[name]}
+        for name, token in tokens.items()
+    ]
+    columns = (
+        "token",
+        "may",
+        "expires",
+        "last used",
+        *(("made by",) if "/" in holder.name else ()),
+    )
     rows = [
-        (name, scope_of(t), expiry_of(t) or "never", described(uses[name]), t.get("by"))[: len(columns)]
+        (name, scope_of(t), expiry_of(t) or "never", described(uses[name]), t.get("by"))[
+            : len(columns)
+        ]
         for name, t in tokens.items()
     ]
     output.result(found, table(columns, rows) if found else f"{holder.name} has no tokens")
@@ -189,15 +249,23 @@ def revoke_command(
     name: Annotated[str | None, typer.Argument(help="Name of the token.", metavar="[NAME]")] = None,
     user: User = None,
     repo: Repo = None,
-    all_: Annotated[bool, typer.Option("--all", help="All tokens of that account or repository.")] = False,
+    all_: Annotated[
+        bool, typer.Option("--all", help="All tokens of that account or repository.")
+    ] = False,
     everybody: Annotated[
-        bool, typer.Option("--everybody", help="With --all: revoke the tokens of every account and repository. Asks first.")
+        bool,
+        typer.Option(
+            "--everybody",
+            help="With --all: revoke the tokens of every account and repository. Asks first.",
+        ),
     ] = False,
     node: At = None,
 ) -> None:
     """Revoke a token immediately."""
     if all_ == (name is not None) or (everybody and (not all_ or user or repo)):
-        raise CommandError("specify exactly one of: a token name, --all, or --all --everybody", Exit.USAGE)
+        raise CommandError(
+            "specify exactly one of: a token name, --all, or --all --everybody", Exit.USAGE
+        )
     url = url_of(context, node)
     if everybody:
         revoke_everybodys(url, output, ask)
@@ -212,13 +280,19 @@ def revoke_command(
 
 
 def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
-    """Revokes a token. If it was rotated, also revokes the old token, which would otherwise keep working for a day."""
+    """Revokes a token.
+    If it was rotated, also revokes the old token, which would otherwise keep working for a day."""
     failed = f"{holder.name}'s token {name} still works"
     check_with = f"gitquorum token list{holder.option}"
     token = f"{holder.name}/{name}"
     who = _caller(url)
     found = made_by(url, token) if who and who.get("name") in (token, f"{token}~") else None
-    if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, check_with=check_with):
+    if not change(
+        url,
+        {holder.name: {"tokens": {name: None, f"{name}~": None}}},
+        failed,
+        check_with=check_with,
+    ):
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     left, said = found or made_by(url, token)
     result = {"revoked": token, "left": left}
@@ -236,13 +310,17 @@ def revoke_all(url: str, holder: Holder, output: Output) -> None:
     change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
     left, said = found or made_by(url, holder.name)
     if has_keys:
-        said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")
+        said.append(
+            "SSH keys still work, and a token may have added one; see: "
+            f"gitquorum key list{holder.option}"
+        )
     result = {"revoked": holder.name, "left": left}
     output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
 
 
 def _caller(url: str) -> WhoAmI | None:
-    """Identifies the caller. ``made_by`` may read all records, so it precedes a revocation only if it needs a revoked token."""
+    """Identifies the caller. ``made_by`` may read all records, so it precedes a revocation only if
+    it needs a revoked token."""
     with suppress(CommandError, NodeSilent):
         return request(url, "GET", "/whoami").body_as(WhoAmI)
     return None
@@ -250,18 +328,25 @@ def _caller(url: str) -> WhoAmI | None:
 
 @linearizable_reads()
 def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
-    """Revokes the tokens of all accounts and repositories. The caller's tokens are revoked last, as this command uses them."""
+    """Revokes the tokens of all accounts and repositories.
+    The caller's tokens are revoked last, as this command uses them."""
     who = request(url, "GET", "/whoami").require("nothing was done", WhoAmI)
     if not who.get("cluster_admin"):
         raise CommandError("only a cluster admin can revoke everybody's tokens")
     before = records(url)
     holders = [name for name, each in before.items() if each.get("tokens")]
-    if not confirm(f"Revoke all tokens of {len(holders)} accounts and repositories? All users and CI jobs will need new ones."):
+    if not confirm(
+        f"Revoke all tokens of {len(holders)} accounts and repositories? All users and CI jobs "
+        "will need new ones."
+    ):
         raise CommandError("no token was revoked")
     holders.sort(key=lambda name: name == who.get("account"))
     done = 0
     for portion in portions({name: {"tokens": None} for name in holders}, before):
-        failed = f"the tokens of {done} holders are revoked, but those of {len(holders) - done} still work; run it again"
+        failed = (
+            f"the tokens of {done} holders are revoked, "
+            f"but those of {len(holders) - done} still work; run it again"
+        )
         change(url, portion, failed, check_with="gitquorum user list")
         done += len(portion)
     try:
@@ -271,28 +356,42 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
             raise
         after = {}
         output.warning(
-            "your token is revoked too; to check for tokens created meanwhile, run as operator: gitquorum access log"
+            "your token is revoked too; to check for tokens created meanwhile, run as operator: "
+            "gitquorum access log"
         )
     again = [name for name, each in after.items() if each.get("tokens")]
     if again:
-        raise CommandError(f"new tokens were created in the meantime for {', '.join(again[:5])}: run the command again")
+        raise CommandError(
+            f"new tokens were created in the meantime for {', '.join(again[:5])}: "
+            "run the command again"
+        )
     keyed = sum(bool(each.get("keys")) for each in before.values())
     if keyed:
         output.warning(
-            f"SSH keys of {keyed} accounts and repositories still work; an operator can list them with: gitquorum audit"
+            f"SSH keys of {keyed} accounts and repositories still work; "
+            "an operator can list them with: gitquorum audit"
         )
-    output.result({"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked")
+    output.result(
+        {"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked"
+    )
 
 
 def operator(home: Home, output: Output) -> None:
-    """Print an operator's password for git. It needs a node's private key, but no account and no majority."""
+    """Print an operator's password for git.
+    It needs a node's private key, but no account and no majority."""
     home.load()
     secret = CredentialStore(home).operator()
     if not secret:
         raise CommandError(
-            "cannot read any node's private key: run this command on a node's machine, as the user that runs the node"
+            "cannot read any node's private key: run this command on a node's machine, "
+            "as the user that runs the node"
         )
-    _print_secret(secret, "valid for ten minutes, as password for git with any user name", output, {"token": secret})
+    _print_secret(
+        secret,
+        "valid for ten minutes, as password for git with any user name",
+        output,
+        {"token": secret},
+    )
 
 
 def _check_lifetime(days: int | None, minutes: int | None) -> None:
@@ -303,7 +402,10 @@ def _check_lifetime(days: int | None, minutes: int | None) -> None:
 def _held(url: str, holder: Holder, name: str) -> ShownToken:
     tokens = record(url, holder.name).get("tokens", {})
     if name not in tokens:
-        raise CommandError(f"{holder.name} has no token {name}; see: gitquorum token list{holder.option}", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{holder.name} has no token {name}; see: gitquorum token list{holder.option}",
+            Exit.NOT_FOUND,
+        )
     return tokens[name]
 
 

@@ -1,7 +1,9 @@
-"""``gitquorum access export | import``: all accounts, groups, rights and hooks as one JSON document.
+"""``gitquorum access export | import``: all accounts, groups, rights and hooks as one JSON
+document.
 
-An import makes the cluster match the document. It first shows the differences, and applies them only with ``--yes``. It sends
-only those differences, so it does not overwrite concurrent changes to other settings.
+An import makes the cluster match the document. It first shows the differences, and applies them
+only with ``--yes``. It sends only those differences, so it does not overwrite concurrent changes to
+other settings.
 """
 
 import json
@@ -42,8 +44,9 @@ VALUE_LENGTH_MAX = 60
 
 def export(url: NodeUrl) -> None:
     """Print all records as JSON: accounts, groups, repository settings and token hashes."""
-    # The output includes full hook URLs. It also includes token hashes, so that tokens still work after an import. The secrets
-    # themselves are not stored. An imported hook keeps its secret if the cluster has the same ``hook_key``.
+    # The output includes full hook URLs. It also includes token hashes, so that tokens still work
+    # after an import. The secrets themselves are not stored. An imported hook keeps its secret if
+    # the cluster has the same ``hook_key``.
     _check_admin(url)
     found = dict(sorted(records(url).items()))
     Output(as_json=True).result(found)
@@ -52,12 +55,15 @@ def export(url: NodeUrl) -> None:
 @linearizable_reads()
 def import_(
     url: NodeUrl,
-    file: Annotated[Path, typer.Argument(help="As printed by: gitquorum access export", metavar="FILE")],
+    file: Annotated[
+        Path, typer.Argument(help="As printed by: gitquorum access export", metavar="FILE")
+    ],
     output: Output,
     *,
     yes: Apply = False,
 ) -> dict[str, Any]:
-    """Replace all access records with the records in a file, and remove all others. Without --yes, this is a dry run."""
+    """Replace all access records with the records in a file, and remove all others.
+    Without --yes, this is a dry run."""
     wanted = _read(file)
     _check_admin(url)
     before = records(url)
@@ -67,15 +73,24 @@ def import_(
     _check_not_renamed(url, file, wanted, there)
     possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
-        output.progress(f"skipped because they no longer exist: {', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}")
+        output.progress(
+            "skipped because they no longer exist: "
+            f"{', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}"
+        )
     patch = difference(_living(before), as_migrated(possible, before))
     patch |= {name: wanted[name] for name in renames_in(wanted) if name not in before}
     if not patch:
-        output.result({"patch": {}, "changed": False, "changes": []}, "the cluster already matches the file")
+        output.result(
+            {"patch": {}, "changed": False, "changes": []}, "the cluster already matches the file"
+        )
         return {}
     steps = steps_of(patch, before)
     changes = _dry_run_steps(steps, before)
-    rows = [(name, setting, _short(value)) for name, each in patch.items() for setting, value in _leaves(name, each)]
+    rows = [
+        (name, setting, _short(value))
+        for name, each in patch.items()
+        for setting, value in _leaves(name, each)
+    ]
     if not yes:
         said = table(("record", "setting", "would be"), rows)
         output.result({"patch": patch, "changed": False, "changes": changes}, said)
@@ -84,30 +99,51 @@ def import_(
     for number, (portion, basis) in enumerate(with_bases(steps, before), start=1):
         failed = f"stopped before step {number} of {len(steps)}; run it again to resume"
         show_notes(
-            applied(url, portion, failed, check_with=f"gitquorum access import {file}", wikis=False, basis=basis), output
+            applied(
+                url,
+                portion,
+                failed,
+                check_with=f"gitquorum access import {file}",
+                wikis=False,
+                basis=basis,
+            ),
+            output,
         )
-    output.result({"patch": patch, "changed": True, "changes": changes}, table(("record", "setting", "is now"), rows))
+    output.result(
+        {"patch": patch, "changed": True, "changes": changes},
+        table(("record", "setting", "is now"), rows),
+    )
     return patch
 
 
-def _check_same_names(file: Path, wanted: dict[str, ShownRecord], before: dict[str, ShownRecord]) -> None:
-    """Refuses a file that has an account or a group under another name, because the import would remove that owner."""
+def _check_same_names(
+    file: Path, wanted: dict[str, ShownRecord], before: dict[str, ShownRecord]
+) -> None:
+    """Refuses a file that has an account or a group under another name, because the import would
+    remove that owner."""
     for old, new in renames_in(before).items():
         if old in wanted and wanted[old].get("kind") != "removed":
             advice = f"export again, or use the new name in {file}, also for its repositories"
-            raise CommandError(f"nothing was changed: {old} was renamed to {new}; {advice}", Exit.USAGE)
+            raise CommandError(
+                f"nothing was changed: {old} was renamed to {new}; {advice}", Exit.USAGE
+            )
     for kind, old, new in renames_missing_from(before, wanted):
         problem = f"nothing was changed: in {file}, {old} is renamed to {new}"
         raise CommandError(f"{problem}; first run: gitquorum {kind} rename {old} {new}", Exit.USAGE)
 
 
-def _check_not_renamed(url: str, file: Path, wanted: Mapping[str, ShownRecord], there: AbstractSet[str]) -> None:
-    """Refuses a file that has a repository only under a former name, because the import would remove its settings."""
+def _check_not_renamed(
+    url: str, file: Path, wanted: Mapping[str, ShownRecord], there: AbstractSet[str]
+) -> None:
+    """Refuses a file that has a repository only under a former name, because the import would
+    remove its settings."""
     for name in sorted(each for each in wanted.keys() - there if "/" in each):
         present = present_name(url, name).lower()
         if present not in wanted:
             advice = f"export again, or use the new name in {file}"
-            raise CommandError(f"nothing was changed: {name} was renamed to {present}; {advice}", Exit.USAGE)
+            raise CommandError(
+                f"nothing was changed: {name} was renamed to {present}; {advice}", Exit.USAGE
+            )
 
 
 def _living(everything: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
@@ -116,12 +152,17 @@ def _living(everything: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
 
 
 def _dry_run_steps(steps: list[Patch], before: dict[str, ShownRecord]) -> list[SettingChange]:
-    """Tries the steps on a local copy, validating them as a node would, and returns their changes. This way a bad file cannot
-    stop an import halfway."""
+    """Tries the steps on a local copy, validating them as a node would, and returns their changes.
+    This way a bad file cannot stop an import halfway."""
     new_id = partial(secrets.token_hex, ID_BYTES)
     changes = list[SettingChange]()
     copy = AccessState().updated(
-        tags_of({name: split(decode(name, json.dumps(each).encode()), new_id) for name, each in before.items()})
+        tags_of(
+            {
+                name: split(decode(name, json.dumps(each).encode()), new_id)
+                for name, each in before.items()
+            }
+        )
     )
     for step in steps:
         try:
@@ -136,24 +177,40 @@ def _read(file: Path) -> dict[str, ShownRecord]:
     try:
         found = read_json(file, FILE_BYTES_MAX)
     except InvalidFile as error:
-        raise CommandError(f"{error}; expected the output of: gitquorum access export", Exit.USAGE) from error
+        raise CommandError(
+            f"{error}; expected the output of: gitquorum access export", Exit.USAGE
+        ) from error
     except OSError as error:
         raise CommandError(
-            f"{file} cannot be read: {error}; to create the file, run: gitquorum access export", Exit.USAGE
+            f"{file} cannot be read: {error}; to create the file, run: gitquorum access export",
+            Exit.USAGE,
         ) from error
-    if not isinstance(found, dict) or not all(isinstance(record, dict) for record in found.values()) or not found:
-        raise CommandError(f"{file} has no access records; to create a valid file, run: gitquorum access export", Exit.USAGE)
+    if (
+        not isinstance(found, dict)
+        or not all(isinstance(record, dict) for record in found.values())
+        or not found
+    ):
+        raise CommandError(
+            f"{file} has no access records; to create a valid file, run: gitquorum access export",
+            Exit.USAGE,
+        )
     try:
         return as_stored(found)
     except RecordRefused as error:
-        raise CommandError(f"nothing was changed: {error}; fix the error in {file}", Exit.USAGE) from error
+        raise CommandError(
+            f"nothing was changed: {error}; fix the error in {file}", Exit.USAGE
+        ) from error
 
 
 def _check_admin(url: str) -> None:
-    """Requires a cluster admin. Other callers see only some records, so their export or import would be incomplete."""
+    """Requires a cluster admin.
+    Other callers see only some records, so their export or import would be incomplete."""
     answer = get(url, "/whoami").require("access records cannot be read", WhoAmI)
     if not answer.get("cluster_admin"):
-        raise CommandError(f"{answer.get('name', 'anonymous')} cannot see all records: this requires a cluster admin")
+        raise CommandError(
+            f"{answer.get('name', 'anonymous')} cannot see all records: "
+            "this requires a cluster admin"
+        )
 
 
 def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:
@@ -168,7 +225,14 @@ def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:
 def _short(value: Any) -> str:
     if value is None:
         return "removed"
-    if isinstance(value, dict) and "sha256" in value:  # a token, whose scope matters more than its hash
-        value = {"may": "write"} | {field: each for field, each in value.items() if field != "sha256"}
+    # A token, whose scope matters more than its hash.
+    if isinstance(value, dict) and "sha256" in value:
+        value = {"may": "write"} | {
+            field: each for field, each in value.items() if field != "sha256"
+        }
     text = value if isinstance(value, str) else json.dumps(value)
-    return text if len(text) <= VALUE_LENGTH_MAX or not isinstance(value, str) else f"{text[:VALUE_LENGTH_MAX]}…"
+    return (
+        text
+        if len(text) <= VALUE_LENGTH_MAX or not isinstance(value, str)
+        else f"{text[:VALUE_LENGTH_MAX]}…"
+    )

@@ -32,19 +32,25 @@ def add(
     name: Account,
     output: Output,
     *,
-    admin: Annotated[bool, typer.Option("--admin", help="Make the account a cluster admin.")] = False,
+    admin: Annotated[
+        bool, typer.Option("--admin", help="Make the account a cluster admin.")
+    ] = False,
 ) -> dict[str, object]:
     """Add an account, and print its first token once."""
     # If an earlier run stopped before it created the token, this run finishes the job.
     account = owner_name(name)
-    if not change(url, {account: {"kind": "user"}}, f"{account} was not added", check_with=LIST_COMMAND) and not _is_blank(
-        url, account, admin
-    ):
-        advice = f"; to make it a cluster admin: gitquorum user edit {account} --admin" if admin else ""
-        raise CommandError(
-            f"{account} exists already; for another token: gitquorum token create NAME --user {account} --may all{advice}"
+    if not change(
+        url, {account: {"kind": "user"}}, f"{account} was not added", check_with=LIST_COMMAND
+    ) and not _is_blank(url, account, admin):
+        advice = (
+            f"; to make it a cluster admin: gitquorum user edit {account} --admin" if admin else ""
         )
-    # Of several runs at once, only one gets the first token, and only that one may make the account an admin.
+        raise CommandError(
+            f"{account} exists already; for another token: "
+            f"gitquorum token create NAME --user {account} --may all{advice}"
+        )
+    # Of several runs at once, only one gets the first token, and only that one may make the account
+    # an admin.
     token = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS)
     failure = None
     try:
@@ -53,7 +59,8 @@ def add(
     except CommandError as error:  # the token must still be shown
         admin = False
         failure = error
-    older = _owned_by(url, account)  # this call must not raise, or the new token would never be shown
+    # This call must not raise, or the new token would never be shown.
+    older = _owned_by(url, account)
     lines = [
         f"{account} can use git now. Git will ask for",
         f"  Username: {account}",
@@ -69,11 +76,15 @@ def add(
 
 
 def _is_blank(url: str, account: str, admin: bool) -> bool:
-    """Whether the account has no credentials, grants, groups or repositories, so that it is safe to treat it as new."""
+    """Whether the account has no credentials, grants, groups or repositories, so that it is safe to
+    treat it as new."""
     everything = records(url)
     if everything.pop(account, None) not in ({"kind": "user"}, {"kind": "user", "admin": admin}):
         return False
-    named = any(account in each.get("members", ()) or account in each.get("grants", ()) for each in everything.values())
+    named = any(
+        account in each.get("members", ()) or account in each.get("grants", ())
+        for each in everything.values()
+    )
     return not named and not owned_by(url, account)
 
 
@@ -85,7 +96,10 @@ def _owned_by(url: str, account: str) -> list[str]:
 
 
 def set_admin(url: str, account: str, admin: bool) -> bool:
-    failed = f"{account} exists, but its admin role was not changed; try again: gitquorum user edit {account} --admin"
+    failed = (
+        f"{account} exists, but its admin role was not changed; try again: "
+        f"gitquorum user edit {account} --admin"
+    )
     return change(url, {account: {"admin": admin}}, failed, check_with=LIST_COMMAND)
 
 
@@ -94,7 +108,9 @@ def edit(
     name: Account,
     output: Output,
     *,
-    admin: Annotated[bool, typer.Option("--admin/--no-admin", help="Whether this is a cluster admin.")],
+    admin: Annotated[
+        bool, typer.Option("--admin/--no-admin", help="Whether this is a cluster admin.")
+    ],
 ) -> None:
     """Grant or revoke the cluster admin role."""
     account = owner_name(name)
@@ -122,14 +138,32 @@ def show_list(url: NodeUrl, output: Output) -> None:
         if record.get("kind") == "user"
     ]
     rows = [
-        (u["account"], "locked out" if u["disabled"] else "admin" if u["admin"] else "", u["tokens"], ", ".join(u["groups"]))
+        (
+            u["account"],
+            "locked out" if u["disabled"] else "admin" if u["admin"] else "",
+            u["tokens"],
+            ", ".join(u["groups"]),
+        )
         for u in found
     ]
-    output.result(found, table(("account", "state", "tokens", "groups"), rows) if found else "no accounts that you may edit")
+    output.result(
+        found,
+        table(("account", "state", "tokens", "groups"), rows)
+        if found
+        else "no accounts that you may edit",
+    )
 
 
 def enable(url: NodeUrl, name: Account, output: Output) -> None:
     """Enable a disabled account."""
     account = owner_name(name)
-    change(url, {account: {"disabled": False}}, f"{account} is still locked out", check_with=LIST_COMMAND)
-    output.result({"account": account, "disabled": False}, f"{account} can use git again, with the same tokens as before")
+    change(
+        url,
+        {account: {"disabled": False}},
+        f"{account} is still locked out",
+        check_with=LIST_COMMAND,
+    )
+    output.result(
+        {"account": account, "disabled": False},
+        f"{account} can use git again, with the same tokens as before",
+    )

@@ -1,1 +1,2 @@
-"""``gitquorum audit``: shows who wrote what, when and from where, and verifies the proof of each change."""
+"""``gitquorum audit``: shows who wrote what, when and from where, and verifies the proof of each
+change."""

@@ -1,7 +1,8 @@
-"""``gitquorum audit``: shows who wrote what, when and from which node. It also shows all changes of rights, the current rights,
-and whether the audited disk is encrypted.
+"""``gitquorum audit``: shows who wrote what, when and from which node. It also shows all changes of
+rights, the current rights, and whether the audited disk is encrypted.
 
-It reads a node's disk, so it needs neither the cluster nor a majority, and no running node can falsify the answer.
+It reads a node's disk, so it needs neither the cluster nor a majority, and no running node can
+falsify the answer.
 """
 
 import sqlite3
@@ -25,7 +26,13 @@ from node.client.disk_lists import ReadBlobs
 from node.client.disk_map import disk_set
 from node.client.errors import CommandError, Exit
 from node.client.records import owner_name, repository_key
-from node.command.audit.cluster import elsewhere, list_blobs, owner_names, selection, settings_changed
+from node.command.audit.cluster import (
+    elsewhere,
+    list_blobs,
+    owner_names,
+    selection,
+    settings_changed,
+)
 from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
@@ -65,11 +72,17 @@ class AuditFilter:
 
     def request(self, change: Change, request: Request) -> bool:
         mine = not self.account or holder_of(request.actor) in self.accounts
-        return self._then(request.at_ms) and mine and (not self.repository or change.repository in self.selected.ids)
+        return (
+            self._then(request.at_ms)
+            and mine
+            and (not self.repository or change.repository in self.selected.ids)
+        )
 
     def record(self, change: RecordChange) -> bool:
         mine = not self.account or concerns(change, *self.accounts)
-        about = self.repository in ("", ACCESS_REPOSITORY.key, change.name) or self.selected.has(change)
+        about = self.repository in ("", ACCESS_REPOSITORY.key, change.name) or self.selected.has(
+            change
+        )
         return self._then(change.at_ms) and mine and about
 
     def _then(self, at_ms: int) -> bool:
@@ -79,14 +92,29 @@ class AuditFilter:
 def audit(
     home: OwnedHome,
     output: Output,
-    since: Annotated[datetime | None, typer.Option(help="Only changes from this time on (UTC).")] = None,
-    until: Annotated[datetime | None, typer.Option(help="Only changes before this time (UTC).")] = None,
-    account: Annotated[str | None, typer.Option(help="Only changes made by or to this account.", metavar="NAME")] = None,
-    repo: Annotated[str | None, typer.Option(help="Only this repository and its permissions.", metavar="OWNER/REPO")] = None,
-    node: Annotated[str | None, typer.Option(help="Node whose disk is read (id or number). Default: the first here.")] = None,
+    since: Annotated[
+        datetime | None, typer.Option(help="Only changes from this time on (UTC).")
+    ] = None,
+    until: Annotated[
+        datetime | None, typer.Option(help="Only changes before this time (UTC).")
+    ] = None,
+    account: Annotated[
+        str | None, typer.Option(help="Only changes made by or to this account.", metavar="NAME")
+    ] = None,
+    repo: Annotated[
+        str | None,
+        typer.Option(help="Only this repository and its permissions.", metavar="OWNER/REPO"),
+    ] = None,
+    node: Annotated[
+        str | None,
+        typer.Option(help="Node whose disk is read (id or number). Default: the first here."),
+    ] = None,
     members: Annotated[
         list[str] | None,
-        typer.Option(help="Members of the cluster at an earlier time, if they have changed. Repeatable.", metavar="NODE,…"),
+        typer.Option(
+            help="Members of the cluster at an earlier time, if they have changed. Repeatable.",
+            metavar="NODE,…",
+        ),
     ] = None,
     as_csv: Annotated[bool, typer.Option("--csv", help="Print the changes as CSV.")] = False,
 ) -> None:
@@ -99,7 +127,9 @@ def audit(
         if at is not None
     }
     wanted = AuditFilter(
-        **times, account=owner_name(account) if account else "", repository=repository_key(repo) if repo else ""
+        **times,
+        account=owner_name(account) if account else "",
+        repository=repository_key(repo) if repo else "",
     )
     writer = Csv() if as_csv else Json() if output.as_json else Text()
     earlier = [each.split(",") for each in members or ()]
@@ -108,17 +138,34 @@ def audit(
     try:
         with copied(config.data_dir) as db, records_of(config.data_dir) as read:
             disk = {"node": place.id, "encrypted": encrypted(config.data_dir)}
-            flaws = write(db, proofs_for(config, load_nodes(config.data_dir), earlier), read, wanted, writer, disk)
+            flaws = write(
+                db,
+                proofs_for(config, load_nodes(config.data_dir), earlier),
+                read,
+                wanted,
+                writer,
+                disk,
+            )
     except (OSError, StorageError, sqlite3.Error) as error:
-        raise CommandError(f"the journal of {place.id} cannot be read: {error}; try another node with --node") from error
+        raise CommandError(
+            f"the journal of {place.id} cannot be read: {error}; try another node with --node"
+        ) from error
     if flaws:
-        raise CommandError(f"{flaws} entries on {place.id} failed verification; check another node with --node")
+        raise CommandError(
+            f"{flaws} entries on {place.id} failed verification; check another node with --node"
+        )
 
 
-def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()) -> Proofs:
-    """Builds the verifier. ``nodes`` may be forged, so it is used only if the configuration does not identify the founders."""
+def proofs_for(
+    config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()
+) -> Proofs:
+    """Builds the verifier. ``nodes`` may be forged, so it is used only if the configuration does
+    not identify the founders."""
     if nodes and config.existing_cluster:
-        Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
+        Output().warning(
+            f"{config.me} has existing_cluster set, "
+            "so the founders and keys in its nodes.json are trusted too"
+        )
         proofs = Proofs(config, earlier)
         proofs.trust(nodes)
         return proofs
@@ -128,7 +175,14 @@ def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequenc
     return Proofs(config, earlier)
 
 
-def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: AuditFilter, writer: Writer, disk: Line) -> int:
+def write(
+    db: sqlite3.Connection,
+    proofs: Proofs,
+    read: ReadBlobs,
+    wanted: AuditFilter,
+    writer: Writer,
+    disk: Line,
+) -> int:
     """Writes the audit, and returns the number of entries that failed verification."""
     rights = Rights()
     flaws = 0
@@ -136,7 +190,10 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
     wanted = replace(wanted, accounts=owner_names(proofs.renames, wanted.account))
     wanted = replace(wanted, selected=selection(proofs.lists, proofs.renames, wanted.repository))
     if former := wanted.accounts[1:]:
-        Output().warning(f"{wanted.accounts[0]} was renamed: the audit includes its former names ({', '.join(former)})")
+        Output().warning(
+            f"{wanted.accounts[0]} was renamed: "
+            f"the audit includes its former names ({', '.join(former)})"
+        )
     ids = wanted.selected.ids
     absent = disk_set(each for each in elsewhere(db, proofs.lists) if not ids or each in ids).keys()
     rows = chain(proofs.changes(db), gaps(db))
@@ -162,36 +219,67 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
                     if wanted.request(row.change, request):
                         name = proofs.lists.name_of(row.repository)
                         for line in _of_request(row.change, request):
-                            writer.line(line if name.lower() == row.repository else {**line, "name": name})
-    writer.end(rights.accounts(), rights.tokens(time.time_ns() // 1_000_000), {**disk, "elsewhere": absent} if absent else disk)
+                            writer.line(
+                                line if name.lower() == row.repository else {**line, "name": name}
+                            )
+    writer.end(
+        rights.accounts(),
+        rights.tokens(time.time_ns() // 1_000_000),
+        {**disk, "elsewhere": absent} if absent else disk,
+    )
     if count := len(absent):
-        some = ", ".join(map(proofs.lists.name_of, islice(absent, 3))) + (f" and {count - 3:,} more" if count > 3 else "")
-        Output().warning(f"{disk['node']} does not store {some}: audit other nodes too; see: gitquorum repo where")
+        some = ", ".join(map(proofs.lists.name_of, islice(absent, 3))) + (
+            f" and {count - 3:,} more" if count > 3 else ""
+        )
+        Output().warning(
+            f"{disk['node']} does not store {some}: audit other nodes too; see: "
+            "gitquorum repo where"
+        )
     return flaws
 
 
 def _changes_rights(change: Change) -> bool:
-    """Ignores changes without a ``value``. They date from release c5eb477, where anyone could create ``gitquorum/access``."""
-    return change.repository == ACCESS_REPOSITORY.key and change.kind is ChangeKind.UPDATE and bool(change.value)
+    """Ignores changes without a ``value``.
+    They date from release c5eb477, where anyone could create ``gitquorum/access``."""
+    return (
+        change.repository == ACCESS_REPOSITORY.key
+        and change.kind is ChangeKind.UPDATE
+        and bool(change.value)
+    )
 
 
 def _of_cluster(change: Change, blobs: Mapping[Oid, bytes], wanted: AuditFilter) -> Iterator[Line]:
     for request in change.requests:
-        common = _line(request.at_ms, request.actor, request.node, change.repository, change.position.version)
+        common = _line(
+            request.at_ms, request.actor, request.node, change.repository, change.position.version
+        )
         for update in request.updates if wanted.request(change, request) else ():
-            yield from ({**common, "what": what, "change": how} for what, how in settings_changed(update, blobs))
+            yield from (
+                {**common, "what": what, "change": how}
+                for what, how in settings_changed(update, blobs)
+            )
 
 
 def _of_request(change: Change, request: Request) -> Iterator[Line]:
-    common = _line(request.at_ms, request.actor, request.node, change.repository, change.position.version)
+    common = _line(
+        request.at_ms, request.actor, request.node, change.repository, change.position.version
+    )
     if change.kind is ChangeKind.PACK:
         yield {**common, "what": "packs", "change": f"{len(request.replaces)} joined"}
     elif change.kind is ChangeKind.MARK:
-        yield {**common, "what": "packs", "change": f"marked for a sweep that keeps version {request.keeps_from} and later"}
+        yield {
+            **common,
+            "what": "packs",
+            "change": f"marked for a sweep that keeps version {request.keeps_from} and later",
+        }
     elif change.kind is ChangeKind.SWEEP:
         yield {**common, "what": "packs", "change": f"{len(request.replaces)} swept"}
     elif handover := request.handover:
-        yield {**common, "what": "voters", "change": f"{' '.join(handover.old.nodes)} → {' '.join(handover.new.nodes)}"}
+        yield {
+            **common,
+            "what": "voters",
+            "change": f"{' '.join(handover.old.nodes)} → {' '.join(handover.new.nodes)}",
+        }
     elif request.label:
         event = Event.of(request.label.text)
         yield {
@@ -200,7 +288,10 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
             "change": f"{event.action}: {' → '.join(dict.fromkeys((event.previous, event.name)))}",
         }
     elif lfs := request.lfs:
-        yield from ({**common, "what": f"file {file.sha256}", "change": f"{file.size_bytes} bytes"} for file in lfs.adds)
+        yield from (
+            {**common, "what": f"file {file.sha256}", "change": f"{file.size_bytes} bytes"}
+            for file in lfs.adds
+        )
         yield from ({**common, "what": f"file {name}", "change": "dropped"} for name in lfs.drops)
         lock = lfs.locks or lfs.unlocks
         if lock:
@@ -211,7 +302,11 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
             }
     elif change.kind is not ChangeKind.UPDATE:
         created = f"created as a fork of {request.parent}" if request.parent else "created"
-        yield {**common, "what": "repository", "change": created if change.kind is ChangeKind.CREATE else "deleted"}
+        yield {
+            **common,
+            "what": "repository",
+            "change": created if change.kind is ChangeKind.CREATE else "deleted",
+        }
     elif request.head is not None:
         yield {**common, "what": "HEAD", "change": request.head}
     elif request.packs and not request.updates:
@@ -224,21 +319,53 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
 
 
 def _of_record(change: RecordChange) -> Line:
-    """Describes a change to a record, both in words and in machine-readable form. Secrets are omitted."""
-    before, after = (None if record is None else for_logs(record, hashes=True) for record in (change.before, change.after))
+    """Describes a change to a record, both in words and in machine-readable form.
+    Secrets are omitted."""
+    before, after = (
+        None if record is None else for_logs(record, hashes=True)
+        for record in (change.before, change.after)
+    )
     common = _line(change.at_ms, change.actor, change.node, ACCESS_REPOSITORY.key, change.version)
-    said = "" if change.problem else "; ".join(words(before, after))  # a changed hash reveals a replaced secret
-    before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
-    return {**common, "what": change.name, "change": said, "problem": change.problem, "before": before, "after": after}
+    # A changed hash reveals a replaced secret.
+    said = "" if change.problem else "; ".join(words(before, after))
+    before, after = (
+        None if record is None else for_logs(record) for record in (change.before, change.after)
+    )
+    return {
+        **common,
+        "what": change.name,
+        "change": said,
+        "problem": change.problem,
+        "before": before,
+        "after": after,
+    }
 
 
 def _flawed(row: Checked) -> Line:
-    return {**_line(None, "", "", row.repository, row.version), "what": "", "change": "", "problem": row.flaw}
+    return {
+        **_line(None, "", "", row.repository, row.version),
+        "what": "",
+        "change": "",
+        "problem": row.flaw,
+    }
 
 
-def _line(at_ms: int | None, who: str, node: str, repository: str, version: int) -> dict[str, object]:
-    at = "" if at_ms is None else datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    return {"time": at, "who": who, "node": node, "repository": repository, "version": version, "problem": ""}
+def _line(
+    at_ms: int | None, who: str, node: str, repository: str, version: int
+) -> dict[str, object]:
+    at = (
+        ""
+        if at_ms is None
+        else datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
+    )
+    return {
+        "time": at,
+        "who": who,
+        "node": node,
+        "repository": repository,
+        "version": version,
+        "problem": "",
+    }
 
 
 def _audited_node(home: Home, node: str | None) -> ClusterNode:
@@ -248,7 +375,9 @@ def _audited_node(home: Home, node: str | None) -> ClusterNode:
     for place in cluster.nodes:
         if place.config.is_file():
             return place
-    raise CommandError("no node configuration found: run this command on a node's machine", Exit.NOT_FOUND)
+    raise CommandError(
+        "no node configuration found: run this command on a node's machine", Exit.NOT_FOUND
+    )
 
 
 @contextmanager

@@ -1,4 +1,5 @@
-"""The cluster-wide part of an audit. It reports node and setting changes, and names the repositories that this node lacks."""
+"""The cluster-wide part of an audit.
+It reports node and setting changes, and names the repositories that this node lacks."""
 
 import sqlite3
 from collections.abc import Iterator, Mapping
@@ -12,7 +13,12 @@ from node.storage.journal import inspection
 
 
 def list_updates(change: Change) -> Iterator[RefUpdate]:
-    return (update for request in change.requests for update in request.updates if update.ref.startswith(LIST_PREFIXES))
+    return (
+        update
+        for request in change.requests
+        for update in request.updates
+        if update.ref.startswith(LIST_PREFIXES)
+    )
 
 
 def list_blobs(change: Change) -> set[Oid]:
@@ -23,30 +29,51 @@ def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[
     """Yields (setting, new value) for an update of a cluster record, and nothing for other tags."""
     if not update.ref.startswith(CLUSTER_PREFIX):
         return
-    old, new = (_settings(update.ref.removeprefix(CLUSTER_PREFIX), blobs.get(oid)) for oid in (update.old, update.new))
-    yield from ((what, new.get(what, "none")) for what in sorted(old | new) if old.get(what) != new.get(what))
+    old, new = (
+        _settings(update.ref.removeprefix(CLUSTER_PREFIX), blobs.get(oid))
+        for oid in (update.old, update.new)
+    )
+    yield from (
+        (what, new.get(what, "none"))
+        for what in sorted(old | new)
+        if old.get(what) != new.get(what)
+    )
 
 
 def _settings(key: str, blob: bytes | None) -> dict[str, str]:
-    if blob is None or (key.startswith("lists/") and key != ENABLED):  # skip the intermediate steps of enabling lists
+    # Skip the intermediate steps of enabling lists.
+    if blob is None or (key.startswith("lists/") and key != ENABLED):
         return {}
     if key != NODES_KEY:
         return {f"cluster {key}": blob.decode(errors="replace")}
     listed = decode_nodes(blob)
-    found = {f"node {node}": f"invited, {each.record.url}" for node, each in listed.invitations.items()}
+    found = {
+        f"node {node}": f"invited, {each.record.url}" for node, each in listed.invitations.items()
+    }
     for node, each in listed.nodes.items():
-        placement = (each.zone and f"zone {each.zone}", f"weight {each.weight:g}" if each.weight != 1 else "")
-        found[f"node {node}"] = ", ".join(filter(None, (each.state, each.url, *placement, *each.public_keys)))
+        placement = (
+            each.zone and f"zone {each.zone}",
+            f"weight {each.weight:g}" if each.weight != 1 else "",
+        )
+        found[f"node {node}"] = ", ".join(
+            filter(None, (each.state, each.url, *placement, *each.public_keys))
+        )
     return found | {"cluster replicas": str(listed.replicas or "all")}
 
 
 def elsewhere(db: sqlite3.Connection, lists: Lists) -> Iterator[str]:
-    """Yields the ids of the listed repositories that have no history on this node. Deleted repositories are included."""
-    return (key for key, entry in lists.entries.items() if entry.listing and not inspection.has_history(db, key))
+    """Yields the ids of the listed repositories that have no history on this node.
+    Deleted repositories are included."""
+    return (
+        key
+        for key, entry in lists.entries.items()
+        if entry.listing and not inspection.has_history(db, key)
+    )
 
 
 def owner_names(renames: Mapping[str, str], name: str) -> tuple[str, ...]:
-    """Returns the present name and then the former names of the account or group that has had this name."""
+    """Returns the present name and then the former names of the account or group that has had this
+    name."""
     present = renames.get(name, name)
     return present, *sorted(former for former, now in renames.items() if now == present)
 
@@ -57,4 +84,8 @@ def selection(lists: Lists, renames: Mapping[str, str], name: str) -> Selection:
     def aliases(ids: set[str]) -> Iterator[str]:
         return (key for key, entry in lists.entries.items() if entry.leads_to in ids)
 
-    return Selection.of(lists, owner_names(renames, name.partition("/")[0]), name, aliases) if name else Selection()
+    return (
+        Selection.of(lists, owner_names(renames, name.partition("/")[0]), name, aliases)
+        if name
+        else Selection()
+    )

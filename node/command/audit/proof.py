@@ -1,12 +1,15 @@
 """Reads all changes of a journal, and checks each one before it is shown.
 
-A change's digest covers its content, and the signatures in its certificate cover the digest. Forging the journal therefore
-requires the keys of a quorum. The journal's own checksums are ignored, because a forger can recompute them.
+A change's digest covers its content, and the signatures in its certificate cover the digest.
+Forging the journal therefore requires the keys of a quorum. The journal's own checksums are
+ignored, because a forger can recompute them.
 
-Trust starts at the configured members. The proven history of ``gitquorum/access`` adds the keys of later nodes and the first
-voters of each repository, and each proven handover names the next voters (P12).
+Trust starts at the configured members. The proven history of ``gitquorum/access`` adds the keys of
+later nodes and the first voters of each repository, and each proven handover names the next voters
+(P12).
 
-The checks cannot detect a forger who removes the newest changes and also their repository's row. Other nodes still have them.
+The checks cannot detect a forger who removes the newest changes and also their repository's row.
+Other nodes still have them.
 """
 
 import sqlite3
@@ -47,7 +50,8 @@ class Proofs:
     """Checks certificates with the public keys of a configuration, retired ones included."""
 
     def __init__(self, config: Config, earlier: Iterable[Sequence[str]] = ()) -> None:
-        """Initially trusts only the current and ``earlier`` member sets, so that a single node cannot pose as a quorum."""
+        """Initially trusts only the current and ``earlier`` member sets, so that a single node
+        cannot pose as a quorum."""
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
         self.lists = Lists()
         self.renames: Mapping[str, str] = {}
@@ -56,7 +60,9 @@ class Proofs:
         self._handed_to: DiskMap[str, VoterSet] = DiskMap(VoterSet)
         """Maps each repository to the voters named by its most recently checked handover."""
         self._keys: dict[NodeId, list[VerifyKey]] = {
-            NodeId(member.id): [read_public(key) for key in (*member.public_keys, *member.retired_keys)]
+            NodeId(member.id): [
+                read_public(key) for key in (*member.public_keys, *member.retired_keys)
+            ]
             for member in config.members
         }
 
@@ -67,10 +73,15 @@ class Proofs:
             self._founders.append(founders)
         for node, record in nodes.nodes.items():
             known = self._keys.setdefault(node, [])
-            known += [key for key in map(read_public, (*record.public_keys, *record.retired_keys)) if key not in known]
+            known += [
+                key
+                for key in map(read_public, (*record.public_keys, *record.retired_keys))
+                if key not in known
+            ]
 
     def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
-        """Reads the lists and the renames. Call this before ``changes``, as a change may precede its repository's entry."""
+        """Reads the lists and the renames.
+        Call this before ``changes``, as a change may precede its repository's entry."""
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
         owners: DiskMap[str, Oid] = DiskMap(Oid)
         for row in self._checked(db, inspection.changes_of(db, ACCESS_REPOSITORY.key)):
@@ -79,16 +90,21 @@ class Proofs:
                     owners[update.ref.removeprefix(OWNER_PREFIX)] = update.new
             for update in list_updates(row.change) if row.change and row.change.value else ():
                 oids[update.ref] = update.new
-                if update.ref == cluster_tag(NODES_KEY) and (blob := read([update.new]).get(update.new)):
+                if update.ref == cluster_tag(NODES_KEY) and (
+                    blob := read([update.new]).get(update.new)
+                ):
                     self.trust(decode_nodes(blob))
         self.lists = lists_of(oids.items(), read)
         self.renames = renames_of((each for each in owners.items() if each[1] != ZERO_OID), read)
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
-        """Yields the changes in order of arrival, except that a change always follows its base. Memory use is constant."""
+        """Yields the changes in order of arrival, except that a change always follows its base.
+        Memory use is constant."""
         return self._checked(db, inspection.all_changes(db))
 
-    def _checked(self, db: sqlite3.Connection, rows: Iterable[inspection.ChangeRow]) -> Iterator[Checked]:
+    def _checked(
+        self, db: sqlite3.Connection, rows: Iterable[inspection.ChangeRow]
+    ) -> Iterator[Checked]:
         self._handed_to = DiskMap(VoterSet)
         for repository, version, text, certificate in rows:
             try:
@@ -101,8 +117,16 @@ class Proofs:
                 self._handed_to[repository] = change.handover.new
             yield Checked(repository, version, None if flaw else change, flaw)
 
-    def _flaw(self, db: sqlite3.Connection, repository: str, version: int, change: Change, certificate: str | None) -> str:
-        """Checks the change against the nodes' signatures. Returns why the check failed, or an empty string on success."""
+    def _flaw(
+        self,
+        db: sqlite3.Connection,
+        repository: str,
+        version: int,
+        change: Change,
+        certificate: str | None,
+    ) -> str:
+        """Checks the change against the nodes' signatures.
+        Returns why the check failed, or an empty string on success."""
         if (change.repository, change.position.version) != (repository, version):
             return "it is stored under the wrong repository or version"
         listing = self.lists.get(repository)
@@ -112,7 +136,9 @@ class Proofs:
             return self._unproven(change.position, repository, certificate, believed)
         return self._unproven_by_later(db, change, believed)
 
-    def _unproven(self, position: Position, repository: str, text: str, believed: Sequence[VoterSet]) -> str:
+    def _unproven(
+        self, position: Position, repository: str, text: str, believed: Sequence[VoterSet]
+    ) -> str:
         certificate = read_certificate(text)
         if (certificate.repository, certificate.position) != (repository, position):
             return "it was edited: its certificate is for different content"
@@ -120,15 +146,22 @@ class Proofs:
         if voters is None and self.lists.enabled:
             return "it was not decided by the voters that its verified history names"
         if voters is None:
-            return "it was decided by nodes that are not the members; if they were members once, name them with --members"
+            return (
+                "it was decided by nodes that are not the members; if they were members once, "
+                "name them with --members"
+            )
         return certificate.flaw(voters, self._verify) or ""
 
-    def _unproven_by_later(self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]) -> str:
-        """Verifies an uncertified change using a later change's certificate. Returns why that failed, or an empty string."""
+    def _unproven_by_later(
+        self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]
+    ) -> str:
+        """Verifies an uncertified change using a later change's certificate.
+        Returns why that failed, or an empty string."""
         position = change.position
         later = change
         for version in count(position.version + 1):
-            if handover := later.handover:  # trust the new voters only if the handover does not shrink the majority
+            # Trust the new voters only if the handover does not shrink the majority.
+            if handover := later.handover:
                 if (
                     handover.old not in believed
                     or handover.objection(handover.old)
@@ -152,6 +185,9 @@ class Proofs:
 
 
 def gaps(db: sqlite3.Connection) -> Iterator[Checked]:
-    """Yields the repositories with missing changes. The changes in a damaged block of old history count as missing."""
+    """Yields the repositories with missing changes.
+    The changes in a damaged block of old history count as missing."""
     for repository, version, there in inspection.gaps(db):
-        yield Checked(repository, version, None, f"{version - there} of its {version} changes are missing")
+        yield Checked(
+            repository, version, None, f"{version - there} of its {version} changes are missing"
+        )

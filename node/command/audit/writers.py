@@ -1,7 +1,8 @@
-"""The three output formats of an audit. Each line is written immediately, so years of history need not fit into memory.
+"""The three output formats of an audit. Each line is written immediately, so years of history need
+not fit into memory.
 
-A line has the fields of ``FIELDS``; ``what`` is a ref, or the access record that changed. ``repository`` is an ID,
-so a line also has the present ``name`` if that differs.
+A line has the fields of ``FIELDS``; ``what`` is a ref, or the access record that changed.
+``repository`` is an ID, so a line also has the present ``name`` if that differs.
 """
 
 import csv
@@ -17,7 +18,8 @@ from node.common.text.printable import printable
 FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem", "name")
 
 _FORMULA = re.compile(r'(^|;)([\s"]*[-+=@])')
-"""Matches where a spreadsheet would start a formula. In many locales, semicolons split cells even inside quotes."""
+"""Matches where a spreadsheet would start a formula.
+In many locales, semicolons split cells even inside quotes."""
 
 Line = Mapping[str, Any]
 
@@ -35,27 +37,48 @@ class Text:
     def line(self, line: Line) -> None:
         if line["problem"]:
             sys.stdout.write(
-                printable(f"NOT PROVEN           {line['repository']} version {line['version']}: {line['problem']}") + "\n"
+                printable(
+                    f"NOT PROVEN           {line['repository']} version {line['version']}: "
+                    f"{line['problem']}"
+                )
+                + "\n"
             )
             return
-        repository = f"{line['name']} (ID {line['repository']})" if "name" in line else line["repository"]
-        columns = f"{line['time'][:19].replace('T', ' ')}  {line['who']:<20}  {line['node']:<8}  {repository:<20}"
+        repository = (
+            f"{line['name']} (ID {line['repository']})" if "name" in line else line["repository"]
+        )
+        columns = (
+            f"{line['time'][:19].replace('T', ' ')}  {line['who']:<20}  {line['node']:<8}  "
+            f"{repository:<20}"
+        )
         sys.stdout.write(printable(f"{columns}  {line['what']} {line['change']}".rstrip()) + "\n")
 
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
         sys.stdout.write("\n")
-        rows = [(_account(each), each["kind"], each["state"], ", ".join(each["rights"])) for each in accounts]
+        rows = [
+            (_account(each), each["kind"], each["state"], ", ".join(each["rights"]))
+            for each in accounts
+        ]
         self._output.result(None, table(("account", "kind", "state", "has"), rows))
         sys.stdout.write("\n")
-        held = [(*(t[k] for k in ("token", "may", "made")), _age(t), t["ends"] or "never", t["made_by"]) for t in tokens]
-        self._output.result(None, table(("token", "may", "made", "age", "expires", "made by"), held))
+        held = [
+            (*(t[k] for k in ("token", "may", "made")), _age(t), t["ends"] or "never", t["made_by"])
+            for t in tokens
+        ]
+        self._output.result(
+            None, table(("token", "may", "made", "age", "expires", "made by"), held)
+        )
         state = {True: "encrypted", False: "not encrypted", None: "encryption unknown"}
         sys.stdout.write(f"\ndisk of {disk['node']}: {state[disk['encrypted']]}\n")
 
 
 def _account(account: Line) -> str:
     former = account.get("former_names")
-    return f"{account['account']} (formerly {', '.join(former)})" if former else str(account["account"])
+    return (
+        f"{account['account']} (formerly {', '.join(former)})"
+        if former
+        else str(account["account"])
+    )
 
 
 def _age(token: Line) -> str:
@@ -82,16 +105,22 @@ class Json:
 
 
 class Csv:
-    """Writes the changes as CSV. The lists of accounts and tokens are omitted, because they would need different columns."""
+    """Writes the changes as CSV. The lists of accounts and tokens are omitted, because they would
+    need different columns."""
 
     def __init__(self) -> None:
         csv.writer(sys.stdout).writerow(FIELDS)
 
     def line(self, line: Line) -> None:
         values = (line.get(field) for field in FIELDS)
-        cells = ["" if value is None else _FORMULA.sub(r"\1'\2", printable(str(value))) for value in values]
+        cells = [
+            "" if value is None else _FORMULA.sub(r"\1'\2", printable(str(value)))
+            for value in values
+        ]
         quoted = any(";" in cell for cell in cells)
-        csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL).writerow(cells)
+        csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL).writerow(
+            cells
+        )
 
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
         pass

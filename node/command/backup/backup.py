@@ -18,23 +18,34 @@ from node.crypto.invitations import Welcome
 def make(
     url: NodeUrl,
     path: BackupFolder,
-    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove old backups, as backup prune does.")],
+    keep: Annotated[
+        int | None,
+        typer.Option(min=1, metavar="N", help="Then remove old backups, as backup prune does."),
+    ],
     output: Output,
     home: Home,
     *,
     with_keys: Annotated[
         bool,
-        typer.Option("--with-keys", help="On a node's machine: also save the shared keys and settings, for setup --restore."),
+        typer.Option(
+            "--with-keys",
+            help=(
+                "On a node's machine: also save the shared keys and settings, for setup --restore."
+            ),
+        ),
     ] = False,
 ) -> None:
-    """Back up a running cluster. Copies only data that is not yet in the folder. The word "make" is optional."""
+    """Back up a running cluster. Copies only data that is not yet in the folder.
+    The word "make" is optional."""
     keys = keys_at(home, url) if with_keys else None
     with as_backup_owner(home, path):
         backup(url, path, keep, output, keys)
     record_good_backup(home, path)
 
 
-def backup(url: str, path: Path, keep: int | None, output: Output, keys: Welcome | None = None) -> dict[str, Any]:
+def backup(
+    url: str, path: Path, keep: int | None, output: Output, keys: Welcome | None = None
+) -> dict[str, Any]:
     """Makes a backup, and returns its summary. Raises ``CommandError`` if it lacks anything."""
     outcome = make_backup(url, path, output, keep=keep, keys=keys)
     result = _as_json(outcome)

@@ -20,14 +20,20 @@ from node.storage.node_list import load_nodes
 
 
 def shared_by(config_file: Path) -> Welcome:
-    """Returns what a node would pass to a new one. That includes no node's own key. Raises ``CommandError``."""
+    """Returns what a node would pass to a new one. That includes no node's own key.
+    Raises ``CommandError``."""
     try:
         config = Config.from_file(config_file)
         members = config.members
         listed = load_nodes(config.data_dir, config.private_key)
         if listed:
-            records = {node: listed.nodes[node] for node in listed.within(listed.home, "active", "gone")}
-            members = tuple(Member(id=node, url=each.url, public_keys=each.public_keys) for node, each in records.items())
+            records = {
+                node: listed.nodes[node] for node in listed.within(listed.home, "active", "gone")
+            }
+            members = tuple(
+                Member(id=node, url=each.url, public_keys=each.public_keys)
+                for node, each in records.items()
+            )
         return welcome(config, members)
     except (OSError, KeyRefused) as error:
         raise CommandError(f"the cluster's keys cannot be read: {error}") from error
@@ -35,14 +41,21 @@ def shared_by(config_file: Path) -> Welcome:
 
 def keys_at(home: Home, url: str) -> Welcome:
     if not (home.config.is_file() and home.has_node(url)):
-        raise CommandError("--with-keys needs a node's files, so run it on a machine of this cluster", Exit.USAGE)
+        raise CommandError(
+            "--with-keys needs a node's files, so run it on a machine of this cluster", Exit.USAGE
+        )
     with as_owner_of(home.folder):
         return shared_by(home.config)
 
 
 def as_backup_owner(home: Home, backup: Path) -> AbstractContextManager[None]:
-    """Root writes as the service's user in that user's folder, because the nightly backup could not use root's files."""
-    is_services = isinstance(home, MachineNode) and backup.is_dir() and backup.stat().st_uid == home.folder.stat().st_uid
+    """Root writes as the service's user in that user's folder, because the nightly backup could not
+    use root's files."""
+    is_services = (
+        isinstance(home, MachineNode)
+        and backup.is_dir()
+        and backup.stat().st_uid == home.folder.stat().st_uid
+    )
     return as_owner_of(backup) if is_services else nullcontext()
 
 

@@ -15,15 +15,20 @@ def prune(
     keep: Annotated[int, typer.Option(min=1, metavar="N", help="Keep the last N backups.")],
     output: Output,
     *,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be removed.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only show what would be removed.")
+    ] = False,
     give_up: Annotated[
         list[int] | None,
         typer.Option(
-            min=1, metavar="NUMBER", help="Remove this backup, even if it has the only copy of something. Repeatable."
+            min=1,
+            metavar="NUMBER",
+            help="Remove this backup, even if it has the only copy of something. Repeatable.",
         ),
     ] = None,
 ) -> dict[str, Any]:
-    """Remove old backups, except those with the only copy of something. Needs no cluster and no free space."""
+    """Remove old backups, except those with the only copy of something.
+    Needs no cluster and no free space."""
     pruned = prune_backups(path, keep, give_up or (), dry_run=dry_run)
     result = {
         "folder": str(path),
@@ -35,8 +40,14 @@ def prune(
         "files_removed": pruned.files,
         "bytes_freed": pruned.size_bytes,
     }
-    backups = f"backup{'s' * (len(pruned.removed) > 1)} {some(pruned.removed)}" if pruned.removed else "no backup"
-    told = f"{'would remove' if dry_run else 'removed'} {backups} and {counted(pruned.files, 'file')}"
+    backups = (
+        f"backup{'s' * (len(pruned.removed) > 1)} {some(pruned.removed)}"
+        if pruned.removed
+        else "no backup"
+    )
+    told = (
+        f"{'would remove' if dry_run else 'removed'} {backups} and {counted(pruned.files, 'file')}"
+    )
     told += f", {megabytes(pruned.size_bytes)}; {counted(len(pruned.kept), 'backup')} kept"
     output.result(result, "\n".join([told, *notices(path, pruned.protected, pruned.last_copies)]))
     return result

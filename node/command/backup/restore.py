@@ -14,27 +14,53 @@ def restore(
     path: BackupFolder,
     output: Output,
     *,
-    number: Annotated[int | None, typer.Option(min=1, metavar="N", help="Which backup. Default: the last.")] = None,
+    number: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="Which backup. Default: the last.")
+    ] = None,
     only: Annotated[
-        list[str] | None, typer.Option(metavar="OWNER/REPO", help="Only this repository, and no accounts. Repeatable.")
+        list[str] | None,
+        typer.Option(
+            metavar="OWNER/REPO", help="Only this repository, and no accounts. Repeatable."
+        ),
     ] = None,
     as_: Annotated[
-        str | None, typer.Option("--as", metavar="OWNER/NEW", help="With one --only: restore it under this name.")
+        str | None,
+        typer.Option(
+            "--as", metavar="OWNER/NEW", help="With one --only: restore it under this name."
+        ),
     ] = None,
     trust_names: Annotated[
         bool,
         typer.Option(
-            "--trust-names", help="On another cluster: let its accounts and groups own the repositories under their names."
+            "--trust-names",
+            help=(
+                "On another cluster: let its accounts and groups own the repositories "
+                "under their names."
+            ),
         ),
     ] = False,
     accounts: Annotated[
         bool,
-        typer.Option("--accounts", help="After a rollback: overwrite accounts and rights with the saved ones, and do no more."),
+        typer.Option(
+            "--accounts",
+            help=(
+                "After a rollback: overwrite accounts and rights with the saved ones, "
+                "and do no more."
+            ),
+        ),
     ] = False,
 ) -> dict[str, Any]:
-    """Restore missing repositories from a backup, and on a new cluster the accounts. Never overwrites a repository."""
+    """Restore missing repositories from a backup, and on a new cluster the accounts.
+    Never overwrites a repository."""
     with restoring(
-        url, path, output, number=number, only=only or (), new_name=as_, trust_names=trust_names, accounts=accounts
+        url,
+        path,
+        output,
+        number=number,
+        only=only or (),
+        new_name=as_,
+        trust_names=trust_names,
+        accounts=accounts,
     ) as report:
         result = report.as_json()
         output.result(result, report.text())

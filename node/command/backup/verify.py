@@ -10,15 +10,30 @@ from node.command.output import Output
 
 
 def verify(path: BackupFolder, output: Output) -> None:
-    """List the backups, and check every byte and signature. Needs no cluster. Exit code 1 if anything is damaged."""
+    """List the backups, and check every byte and signature. Needs no cluster.
+    Exit code 1 if anything is damaged."""
     check = verify_backups(path, output)
     backups = [asdict(each) for each in check.backups]
     damaged = [
-        {"file": file, "flaw": damage.flaw, "backups": sorted(damage.backups), "repositories": sorted(damage.repositories)}
+        {
+            "file": file,
+            "flaw": damage.flaw,
+            "backups": sorted(damage.backups),
+            "repositories": sorted(damage.repositories),
+        }
         for file, damage in sorted(check.damages.items())
     ]
-    result = {"folder": str(path), "backups": backups, "files": check.files, "bytes": check.size_bytes, "damaged": damaged}
-    lines = [*map(_backup_line, check.backups), *(_damage_line(file, damage) for file, damage in sorted(check.damages.items()))]
+    result = {
+        "folder": str(path),
+        "backups": backups,
+        "files": check.files,
+        "bytes": check.size_bytes,
+        "damaged": damaged,
+    }
+    lines = [
+        *map(_backup_line, check.backups),
+        *(_damage_line(file, damage) for file, damage in sorted(check.damages.items())),
+    ]
     whole = f"no damage found: {check.files} files, {megabytes(check.size_bytes)}"
     output.result(result, "\n".join(lines if damaged else [*lines, whole]))
     if damaged:

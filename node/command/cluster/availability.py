@@ -1,6 +1,8 @@
-"""Determines which nodes of a cluster are working, and which operations are blocked by failed nodes.
+"""Determines which nodes of a cluster are working, and which operations are blocked by failed
+nodes.
 
-``doctor`` bases its advice on the result. Commands that wait use the result to detect that waiting will not help.
+``doctor`` bases its advice on the result. Commands that wait use the result to detect that waiting
+will not help.
 """
 
 from collections.abc import Mapping
@@ -21,14 +23,17 @@ from node.quorum_loss.reports import Stored
 
 
 class Availability:
-    """Derives the cluster's availability from the node statuses. Fetches further details from a working node on demand."""
+    """Derives the cluster's availability from the node statuses.
+    Fetches further details from a working node on demand."""
 
     def __init__(self, statuses: Mapping[ClusterNode, NodeStatus], *, every: bool = False) -> None:
         self._every = every
         self.by_id = {node.id: node for node in statuses}
         self._statuses = {node.id: state for node, state in statuses.items()}
         self._health = {name: state["health"] or {} for name, state in self._statuses.items()}
-        self.working = sorted(self._standing("member"), key=lambda name: not self._health[name].get("write_ready"))
+        self.working = sorted(
+            self._standing("member"), key=lambda name: not self._health[name].get("write_ready")
+        )
         """The members that answer, with the writable members listed first."""
         self.is_sampled = False
         """True if the search for stranded repositories stopped before the end of the list."""
@@ -38,7 +43,9 @@ class Availability:
         return cls(dict(zip(home.load().nodes, node_statuses(home), strict=True)))
 
     def _standing(self, *standings: str) -> list[str]:
-        return [name for name, health in self._health.items() if health.get("standing") in standings]
+        return [
+            name for name, health in self._health.items() if health.get("standing") in standings
+        ]
 
     @cached_property
     def survey(self) -> ListedNodes | None:
@@ -50,7 +57,9 @@ class Availability:
 
     @cached_property
     def members(self) -> dict[str, ListedNode]:
-        return {each["node_id"]: each for each in self.survey.get("nodes", ())} if self.survey else {}
+        return (
+            {each["node_id"]: each for each in self.survey.get("nodes", ())} if self.survey else {}
+        )
 
     def having(self, *states: str) -> list[str]:
         return [name for name, each in self.members.items() if each["state"] in states]
@@ -61,13 +70,19 @@ class Availability:
         return [
             name
             for name, each in self.members.items()
-            if not (each["reachable"] or (name in self._statuses and self._statuses[name]["running"]))
+            if not (
+                each["reachable"] or (name in self._statuses and self._statuses[name]["running"])
+            )
         ]
 
     @property
     def rejoining(self) -> list[str]:
         """The members that are running but have lost their data."""
-        return [name for name in self._standing("new", "rejoining") if name in self.having("active", "draining", "gone")]
+        return [
+            name
+            for name in self._standing("new", "rejoining")
+            if name in self.having("active", "draining", "gone")
+        ]
 
     @property
     def unlisted(self) -> list[str]:
@@ -85,18 +100,23 @@ class Availability:
 
     @cached_property
     def stranded(self) -> list[Stored]:
-        """The repositories that have too few working voters. A voter that has only missed a heartbeat counts as working."""
+        """The repositories that have too few working voters.
+        A voter that has only missed a heartbeat counts as working."""
         found: list[Stored] = []
         if self.working:
-            with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
-                all_work = self.members and self.members.keys() <= {*self.working} and not self.restoring
+            # Releases before 0.4.0 do not list stranded repositories.
+            with suppress(CommandError, NodeSilent):
+                all_work = (
+                    self.members and self.members.keys() <= {*self.working} and not self.restoring
+                )
                 limit = HEALTHY_PAGES_MAX if all_work and not self._every else None
                 pages = list(islice(stranded_pages(self.by_id[self.working[0]].url), limit))
                 found, self.is_sampled = in_order(pages), pages[-1].next is not None
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:
-        """Returns the reachable voters that still store the repository. Ignores removed nodes in a stale voter list."""
+        """Returns the reachable voters that still store the repository.
+        Ignores removed nodes in a stale voter list."""
         missing = {*self.silent, *self.rejoining, *repository.unrestored}
         return [node for node in repository.voters if node in self.members and node not in missing]
 
@@ -108,8 +128,8 @@ class Availability:
         return all(each.id != ACCESS_REPOSITORY.key for each in self.stranded)
 
     def cannot_rejoin(self, node: str) -> str:
-        """Returns why the node cannot finish rejoining, or an empty string if nothing blocks it. A blocked node has to wait
-        until other nodes return or an operator accepts a loss."""
+        """Returns why the node cannot finish rejoining, or an empty string if nothing blocks it. A
+        blocked node has to wait until other nodes return or an operator accepts a loss."""
         health = self._health[node]
         if health.get("standing") == "stopped":
             return health["standing_reason"]
@@ -121,13 +141,22 @@ class Availability:
             absent = {*self.silent, *self.rejoining}
             present = [name for name in grantors if name not in absent]
             if len(present) < (needed := majority(len(grantors))):
-                return f"it needs {needed} other members with their data, and only has {', '.join(present) or 'none'}"
+                return (
+                    f"it needs {needed} other members with their data, "
+                    f"and only has {', '.join(present) or 'none'}"
+                )
             waited_for = [each for each in self.stranded if each.id == ACCESS_REPOSITORY.key]
         else:
             waited_for = self.stranded if node in self.restoring else []
-        return f"too few voters of {some([each.reference for each in waited_for])} have their data" if waited_for else ""
+        return (
+            f"too few voters of {some([each.reference for each in waited_for])} have their data"
+            if waited_for
+            else ""
+        )
 
 
 def some(names: list[str], shown: int = 3) -> str:
     """Formats the first few names for a message."""
-    return ", ".join(names[:shown]) + (f" and {len(names) - shown:,} more" if len(names) > shown else "")
+    return ", ".join(names[:shown]) + (
+        f" and {len(names) - shown:,} more" if len(names) > shown else ""
+    )

@@ -1,4 +1,5 @@
-"""``gitquorum open``: opens the web UI, signed in as operator for an hour. This needs no majority and no account."""
+"""``gitquorum open``: opens the web UI, signed in as operator for an hour.
+This needs no majority and no account."""
 
 import os
 import sys
@@ -23,7 +24,9 @@ def open_page(
     home: Home,
     url: NodeUrl,
     output: Output,
-    repository: Annotated[str, typer.Argument(help="OWNER/REPO. Default: the repository list.")] = "",
+    repository: Annotated[
+        str, typer.Argument(help="OWNER/REPO. Default: the repository list.")
+    ] = "",
 ) -> None:
     """Open the web UI in a browser, signed in as operator for an hour."""
     try:
@@ -42,12 +45,16 @@ def open_page(
 
 def _has_a_screen() -> bool:
     return sys.stdout.isatty() and (
-        sys.platform == "darwin" or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
+        sys.platform == "darwin"
+        or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
     )
 
 
 def _leading_to(home: Home, address: str) -> str:
-    """Writes a private file that redirects to ``address``, so that the secret does not appear on the browser's command line."""
+    """Writes a private file that redirects to ``address``, so that the secret does not appear on
+    the browser's command line."""
     file = home.folder / "open.html"
-    write_private_text(file, f'<!doctype html><meta http-equiv="refresh" content="0; url={escape(address)}">\n')
+    write_private_text(
+        file, f'<!doctype html><meta http-equiv="refresh" content="0; url={escape(address)}">\n'
+    )
     return file.as_uri()

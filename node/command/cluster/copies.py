@@ -1,7 +1,8 @@
-"""Says how many copies a push has, for as long as the failure of one machine would stop the cluster or lose data.
+"""Says how many copies a push has, for as long as the failure of one machine would stop the cluster
+or lose data.
 
-Only voters count, because a push is acknowledged before any read replica has it. A node that has just joined counts for a
-repository only when it has received its copy.
+Only voters count, because a push is acknowledged before any read replica has it. A node that has
+just joined counts for a repository only when it has received its copy.
 """
 
 from collections.abc import Sequence
@@ -20,7 +21,10 @@ ENOUGH = 3
 TIMEOUT_S = 5.0
 
 _WATCH = "gitquorum node list --watch"
-_ONE = "if a machine fails, its repositories are unavailable, and if its disk is lost, only a backup has them"
+_ONE = (
+    "if a machine fails, its repositories are unavailable, and if its disk is lost, "
+    "only a backup has them"
+)
 _TWO = "if a machine fails, no push is lost, but its repositories are unavailable until it is back"
 
 Members = Sequence[ListedNode]
@@ -42,7 +46,8 @@ class Copies:
 
 
 def copies_at(url: str, *, local: bool = False) -> Copies | None:
-    """Asks a node. Returns ``None`` if there are enough copies, or if the node does not show its list to the caller."""
+    """Asks a node. Returns ``None`` if there are enough copies, or if the node does not show its
+    list to the caller."""
     with suppress(NodeSilent, CommandError):
         answer = get(url, PATH, TIMEOUT_S)
         if answer.ok:
@@ -51,12 +56,17 @@ def copies_at(url: str, *, local: bool = False) -> Copies | None:
 
 
 def copies_of(listed: ListedNodes, *, local: bool = False) -> Copies | None:
-    """Describes the region whose repositories have the fewest voters. ``local`` is true for a cluster of ``gitquorum up``."""
+    """Describes the region whose repositories have the fewest voters.
+    ``local`` is true for a cluster of ``gitquorum up``."""
     home = listed.get("home", "")
     regions = dict[str, list[ListedNode]]()
     for each in listed.get("nodes", ()):
         regions.setdefault(each.get("region", home), []).append(each)
-    voting = [name for name, members in regions.items() if name == home or any(each["repositories"] for each in members)]
+    voting = [
+        name
+        for name, members in regions.items()
+        if name == home or any(each["repositories"] for each in members)
+    ]
     voting = [name for name in voting if _having(regions[name], "active")]
     if not voting:
         return None
@@ -71,7 +81,9 @@ def copies_of(listed: ListedNodes, *, local: bool = False) -> Copies | None:
         detail = f"in the region {region}, {detail}"
         if listed["read_replicas"]:
             detail += "; read replicas get a push later, and do not vote"
-    return Copies(count, complete, detail, _fix(listed, members, region if len(regions) > 1 else "", local))
+    return Copies(
+        count, complete, detail, _fix(listed, members, region if len(regions) > 1 else "", local)
+    )
 
 
 def _having(members: Members, *states: str) -> int:
@@ -84,19 +96,34 @@ def _count(listed: ListedNodes, members: Members) -> int:
 
 
 def _may_lack_copies(listed: ListedNodes, members: Members) -> bool:
-    """Whether missing copies are being made. Just after a node has joined, the others have not counted them yet."""
+    """Whether missing copies are being made.
+    Just after a node has joined, the others have not counted them yet."""
     if listed["settled"]:
         return False
-    if any(each["incoming"] or each["outgoing"] or each["state"] == "draining" for each in listed["nodes"]):
+    if any(
+        each["incoming"] or each["outgoing"] or each["state"] == "draining"
+        for each in listed["nodes"]
+    ):
         return bool(listed["under_replicated"]) and any(each["incoming"] for each in members)
     return _having(members, "active") <= ENOUGH
 
 
 def _detail(count: int, complete: bool) -> str:
     if complete:
-        return f"a push has only 1 copy: {_ONE}" if count == 1 else f"a push has 2 copies, and needs both: {_TWO}"
-    risk = "may survive fewer failures" if count > ENOUGH else "may be unavailable or lost if a machine fails"
-    return f"copies are still being made, so a push may have fewer than {count} copies: its repository {risk}"
+        return (
+            f"a push has only 1 copy: {_ONE}"
+            if count == 1
+            else f"a push has 2 copies, and needs both: {_TWO}"
+        )
+    risk = (
+        "may survive fewer failures"
+        if count > ENOUGH
+        else "may be unavailable or lost if a machine fails"
+    )
+    return (
+        f"copies are still being made, so a push may have fewer than {count} copies: "
+        f"its repository {risk}"
+    )
 
 
 def _fix(listed: ListedNodes, members: Members, region: str, local: bool) -> str:

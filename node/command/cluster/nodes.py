@@ -25,7 +25,8 @@ from node.protocol.model.reasons import Reason, received
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
-"""The timeout is long because every repository is processed when the first node is added, or when any node is removed."""
+"""The timeout is long because every repository is processed when the first node is added, or when
+any node is removed."""
 SURVEY_TIMEOUT_S = 30.0
 JOIN_TIMEOUT_S = 120.0
 POD_START_S = 300.0
@@ -38,8 +39,13 @@ URL = "The address at which the other nodes reach it."
 ZONE = "Its failure domain, such as a rack. The copies of a repository are spread over zones."
 REGION = "Its site, such as eu. Outside the home region, nodes keep read replicas."
 WEIGHT = "Its share of the repositories, relative to other nodes."
-NewRegion = Annotated[bool, typer.Option("--new-region", help="Confirm an unknown region, in a cluster that has several.")]
-Watch = Annotated[bool, typer.Option("--watch", help="Show progress until the repositories have moved.")]
+NewRegion = Annotated[
+    bool,
+    typer.Option("--new-region", help="Confirm an unknown region, in a cluster that has several."),
+]
+Watch = Annotated[
+    bool, typer.Option("--watch", help="Show progress until the repositories have moved.")
+]
 
 
 def _other_node(context: typer.Context, name: NodeName, node: At) -> str:
@@ -68,14 +74,26 @@ def add_node(
     new_region: NewRegion = False,
     zone: Annotated[str, typer.Option(help=ZONE)] = "",
     weight: Annotated[float, typer.Option(help=WEIGHT)] = 1.0,
-    key: Annotated[str | None, typer.Option(help="Public key of a node that is already running. Needs no invitation.")] = None,
+    key: Annotated[
+        str | None,
+        typer.Option(help="Public key of a node that is already running. Needs no invitation."),
+    ] = None,
 ) -> None:
-    """Print an invitation for a new machine. To grow a local cluster, use: gitquorum up --nodes N."""
-    body = {"node_id": name, "url": url, "region": region, "new_region": new_region, "zone": zone, "weight": weight}
+    """Print an invitation for a new machine.
+    To grow a local cluster, use: gitquorum up --nodes N."""
+    body = {
+        "node_id": name,
+        "url": url,
+        "region": region,
+        "new_region": new_region,
+        "zone": zone,
+        "weight": weight,
+    }
     if key is None:
         made = call(at, "POST", "/-/invitations", f"cannot add {name}", NodeInvitation, body)
         output.progress(
-            f"Run this as root on the new machine before {made['expires_at']}. Keep it secret: it grants full access."
+            f"Run this as root on the new machine before {made['expires_at']}. Keep it secret: "
+            "it grants full access."
         )
         output.result(made, f"gitquorum setup --join {made['invitation']}")
     else:
@@ -85,12 +103,14 @@ def add_node(
 
 
 def _await_pod(at: str, url: str, output: Output) -> None:
-    """Helm returns before a new pod runs, and DNS learns of it later still. If it never answers, the cluster says why."""
+    """Helm returns before a new pod runs, and DNS learns of it later still.
+    If it never answers, the cluster says why."""
     if all(helm_release(urlsplit(each).hostname or "") for each in (at, node_url(url))):
         give_up_at = time.monotonic() + POD_START_S
         with output.waiting(f"waiting for {url} to start …"):
             while time.monotonic() < give_up_at:
-                with suppress(NodeSilent):  # the cluster's CA is trusted only for members, and this request has no credential
+                # The cluster's CA is trusted only for members, and this request has no credential.
+                with suppress(NodeSilent):
                     request(url, "GET", "/livez", timeout_s=PROBE_S, unknown=True, verify=False)
                     return
                 time.sleep(2 * POLL_S)
@@ -103,14 +123,19 @@ def drain(
     stop: Annotated[bool, typer.Option("--stop", help="Make the node active again.")] = False,
     watching: Watch = False,
 ) -> None:
-    """Move all repositories off a node, even if it is down. A running node keeps serving clients during the move."""
+    """Move all repositories off a node, even if it is down.
+    A running node keeps serving clients during the move."""
     name = resolve(url, name)
     listed = update(url, name, {"draining": not stop})
     if not stop:
         warn_of_small_region(listed, name, output)
     show(watch(url, output) if watching else listed, output)
     if not stop:
-        output.progress(f"next: gitquorum node remove {name}" if watching else "follow it with: gitquorum node list --watch")
+        output.progress(
+            f"next: gitquorum node remove {name}"
+            if watching
+            else "follow it with: gitquorum node list --watch"
+        )
 
 
 def update_node(
@@ -122,13 +147,18 @@ def update_node(
     new_region: NewRegion = False,
     zone: Annotated[str | None, typer.Option(help=ZONE)] = None,
     weight: Annotated[float | None, typer.Option(help=WEIGHT)] = None,
-    key: Annotated[str | None, typer.Option(help="The public key that it now runs with. Retires its other keys.")] = None,
+    key: Annotated[
+        str | None,
+        typer.Option(help="The public key that it now runs with. Retires its other keys."),
+    ] = None,
     node: At = None,
 ) -> None:
     """Change a node's address, region, zone, weight or key. The other nodes need no restart."""
     body = {"url": url, "region": region, "zone": zone, "weight": weight, "public_key": key}
     if all(value is None for value in body.values()):
-        raise CommandError("nothing to change: specify --url, --region, --zone, --weight or --key", Exit.USAGE)
+        raise CommandError(
+            "nothing to change: specify --url, --region, --zone, --weight or --key", Exit.USAGE
+        )
     at = _other_node(context, name, node)
     show(update(at, resolve(at, name), body | {"new_region": new_region}), output)
 
@@ -139,7 +169,11 @@ def survey(url: str) -> ListedNodes:
 
 def resolve(url: str, name: str) -> str:
     """Expands ``2`` to ``node-2``, unless a node has the id ``2``."""
-    return f"node-{name}" if name.isdecimal() and all(each["node_id"] != name for each in survey(url)["nodes"]) else name
+    return (
+        f"node-{name}"
+        if name.isdecimal() and all(each["node_id"] != name for each in survey(url)["nodes"])
+        else name
+    )
 
 
 def add(url: str, body: Mapping[str, Any]) -> None:
@@ -156,12 +190,19 @@ def add(url: str, body: Mapping[str, Any]) -> None:
 
 
 def update(url: str, name: str, body: Mapping[str, Any]) -> ListedNodes:
-    return call(url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", ListedNodes, body)
+    return call(
+        url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", ListedNodes, body
+    )
 
 
 def set_replicas(
     url: NodeUrl,
-    number: Annotated[str, typer.Argument(metavar="N|all", help="Three replicas survive one failure, and five survive two.")],
+    number: Annotated[
+        str,
+        typer.Argument(
+            metavar="N|all", help="Three replicas survive one failure, and five survive two."
+        ),
+    ],
     output: Output,
     confirm: Confirm,
     dry_run: DryRun = False,
@@ -175,7 +216,10 @@ def set_replicas(
     after = _copies(listed | {"replicas": replicas})
     if after < before:
         failures = counted((after - 1) // 2, "failed node")
-        output.warning(f"With {counted(after, 'replica')} instead of {before}, a repository survives {failures}.")
+        output.warning(
+            f"With {counted(after, 'replica')} instead of {before}, "
+            f"a repository survives {failures}."
+        )
     surplus = counted(max(0, before - after), "copy", "copies")
     statement = f"This deletes {surplus} of each repository, and keeps {after}."
     if dry_run:
@@ -189,7 +233,9 @@ def set_replicas(
 
 def set_read_replicas(
     url: NodeUrl,
-    number: Annotated[int, typer.Argument(metavar="N", min=0, help="With 0, all reads go to the home region.")],
+    number: Annotated[
+        int, typer.Argument(metavar="N", min=0, help="With 0, all reads go to the home region.")
+    ],
     output: Output,
 ) -> None:
     """Set how many copies of a repository are kept in each region other than the home region."""
@@ -198,7 +244,9 @@ def set_read_replicas(
 
 def set_home(
     url: NodeUrl,
-    region: Annotated[str, typer.Argument(help="The new home region. With only one region, its new name.")],
+    region: Annotated[
+        str, typer.Argument(help="The new home region. With only one region, its new name.")
+    ],
     output: Output,
     confirm: Confirm,
 ) -> None:
@@ -210,17 +258,29 @@ def set_home(
         confirm(f"Move the voters of all repositories from {before} to {region}?")
     listed = set_placement(url, {"home": region})
     if region != before:
-        output.progress(f"the home moves from {before} to {region}" if moves else f"the home region is now called {region}")
+        output.progress(
+            f"the home moves from {before} to {region}"
+            if moves
+            else f"the home region is now called {region}"
+        )
     show(listed, output)
 
 
 def warn_of_small_region(listed: ListedNodes, drained: str, output: Output) -> None:
-    """Warns if a drain leaves a region with fewer nodes than replicas. In the home region, such a drain is refused."""
+    """Warns if a drain leaves a region with fewer nodes than replicas.
+    In the home region, such a drain is refused."""
     region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
     members = [each for each in listed["nodes"] if each["region"] == region]
     left = len([each for each in members if each["state"] == "active"])
-    if region != listed["home"] and 0 < left < _copies(listed) and any(each["repositories"] for each in members):
-        output.warning(f"Repositories and outposts that {region} votes on will have only {counted(left, 'voter')}.")
+    if (
+        region != listed["home"]
+        and 0 < left < _copies(listed)
+        and any(each["repositories"] for each in members)
+    ):
+        output.warning(
+            f"Repositories and outposts that {region} votes on will have only "
+            f"{counted(left, 'voter')}."
+        )
 
 
 def set_placement(url: str, body: Mapping[str, Any]) -> ListedNodes:
@@ -232,12 +292,21 @@ def wait_active(url: str, names: Collection[str], output: Output) -> ListedNodes
     with output.waiting(f"waiting for {', '.join(names)} to join …"):
         while True:
             listed = survey(url)
-            joining = [each for each in listed["nodes"] if each["node_id"] in names and each["state"] == "joining"]
+            joining = [
+                each
+                for each in listed["nodes"]
+                if each["node_id"] in names and each["state"] == "joining"
+            ]
             if not joining:
                 return listed
             if time.monotonic() >= give_up_at:
-                reasons = "; ".join(f"{each['node_id']} is still joining ({each['problem']})" for each in joining)
-                raise CommandError(f"{reasons}. The join continues; to cancel: gitquorum node remove NODE", Exit.UNKNOWN)
+                reasons = "; ".join(
+                    f"{each['node_id']} is still joining ({each['problem']})" for each in joining
+                )
+                raise CommandError(
+                    f"{reasons}. The join continues; to cancel: gitquorum node remove NODE",
+                    Exit.UNKNOWN,
+                )
             time.sleep(POLL_S)
 
 
@@ -245,15 +314,19 @@ def watch(url: str, output: Output) -> ListedNodes:
     """Waits until all repositories have moved. Interrupting the wait does not stop the moves.
 
     Raises:
-        CommandError: UNAVAILABLE if nothing has moved for a while and the remaining moves are blocked.
+        CommandError: UNAVAILABLE if nothing has moved for a while and the remaining moves are
+            blocked.
     """
     shown = ""
     before = list[str]()
     changed_at = time.monotonic()
     while not (listed := survey(url))["settled"]:
-        states = ((each["node_id"], _joined(_moving(each), each["problem"])) for each in listed["nodes"])
+        states = (
+            (each["node_id"], _joined(_moving(each), each["problem"])) for each in listed["nodes"]
+        )
         line = (
-            "; ".join(f"{node}: {state}" for node, state in states if state) or "waiting for the nodes to count their copies …"
+            "; ".join(f"{node}: {state}" for node, state in states if state)
+            or "waiting for the nodes to count their copies …"
         )
         if line != shown:
             shown = line
@@ -265,21 +338,32 @@ def watch(url: str, output: Output) -> ListedNodes:
         elif time.monotonic() - changed_at >= STUCK_S:
             obstacle = _obstacle(url, listed)
             if obstacle:
-                raise CommandError(f"the moves cannot finish: {obstacle}; for a fix, run: gitquorum doctor", Exit.UNAVAILABLE)
+                raise CommandError(
+                    f"the moves cannot finish: {obstacle}; for a fix, run: gitquorum doctor",
+                    Exit.UNAVAILABLE,
+                )
             changed_at = time.monotonic()
         time.sleep(2 * POLL_S)
     return listed
 
 
 def _obstacle(url: str, listed: ListedNodes) -> str:
-    """Returns the reason why the moves are blocked, or an empty string if a large repository may still be in transit. A
-    draining node does not count as an obstacle, even if it is down."""
-    with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
+    """Returns the reason why the moves are blocked, or an empty string if a large repository may
+    still be in transit. A draining node does not count as an obstacle, even if it is down."""
+    # Releases before 0.4.0 do not list stranded repositories.
+    with suppress(CommandError, NodeSilent):
         all_work = all(each["reachable"] and not each["problem"] for each in listed["nodes"])
         lost = in_order(islice(stranded_pages(url), HEALTHY_PAGES_MAX if all_work else None))
         if lost:
-            return f"{counted(len(lost), 'repository has', 'repositories have')} no majority, such as {lost[0].reference}"
-    unwell = [each for each in listed["nodes"] if each["problem"] and (each["reachable"] or each["state"] == "active")]
+            return (
+                f"{counted(len(lost), 'repository has', 'repositories have')} no majority, "
+                f"such as {lost[0].reference}"
+            )
+    unwell = [
+        each
+        for each in listed["nodes"]
+        if each["problem"] and (each["reachable"] or each["state"] == "active")
+    ]
     copying = any(each["incoming"] and not each["problem"] for each in listed["nodes"])
     if copying and not any(each["reachable"] for each in unwell):
         return ""
@@ -287,7 +371,9 @@ def _obstacle(url: str, listed: ListedNodes) -> str:
 
 
 def show(listed: ListedNodes, output: Output) -> None:
-    places: tuple[Literal["region", "zone"], ...] = ("region", "zone") if len(_regions(listed)) > 1 else ("zone",)
+    places: tuple[Literal["region", "zone"], ...] = (
+        ("region", "zone") if len(_regions(listed)) > 1 else ("zone",)
+    )
     rows = [
         [
             each["node_id"],
@@ -305,10 +391,15 @@ def show(listed: ListedNodes, output: Output) -> None:
     if listed["replicas"] == "all" and _copies(listed) > 3:
         notes[0] += " (every node stores everything; to spread the load: gitquorum node replicas 3)"
     if "region" in places:
-        notes.append(f"home region: {listed['home']}; read replicas in each other region: {listed['read_replicas']}")
+        notes.append(
+            f"home region: {listed['home']}; read replicas in each other region: "
+            f"{listed['read_replicas']}"
+        )
     if listed["under_replicated"]:
         notes.append(f"repositories with too few copies: {listed['under_replicated']:,}")
-    notes += [f"{each['node_id']}: {each['problem']}" for each in listed["nodes"] if each["problem"]]
+    notes += [
+        f"{each['node_id']}: {each['problem']}" for each in listed["nodes"] if each["problem"]
+    ]
     notes += [f"{name}: invited" for name in listed["invited"]]
     columns = ("node", "url", *places, "weight", "state", "repositories", "free", "moving")
     output.result(listed, Group(table(columns, rows), "", *notes))
@@ -319,13 +410,19 @@ def _stored(node: ListedNode) -> object:
         return node["repositories"]
     behind = f"{node['behind_s']:,.0f} s behind" if node["behind_s"] else ""
     return _joined(
-        f"{node['repositories']:,}" if node["repositories"] else "", counted(node["read_replicas"], "read replica"), behind
+        f"{node['repositories']:,}" if node["repositories"] else "",
+        counted(node["read_replicas"], "read replica"),
+        behind,
     )
 
 
 def _moving(node: ListedNode) -> str:
     return _joined(
-        *(f"{count:,} {way}" for way, count in (("incoming", node["incoming"]), ("outgoing", node["outgoing"])) if count)
+        *(
+            f"{count:,} {way}"
+            for way, count in (("incoming", node["incoming"]), ("outgoing", node["outgoing"]))
+            if count
+        )
     )
 
 
@@ -338,22 +435,45 @@ def _regions(listed: ListedNodes) -> set[str]:
 
 
 def _copies(listed: ListedNodes) -> int:
-    active = len([each for each in listed["nodes"] if each["state"] == "active" and each["region"] == listed["home"]])
+    active = len(
+        [
+            each
+            for each in listed["nodes"]
+            if each["state"] == "active" and each["region"] == listed["home"]
+        ]
+    )
     return active if listed["replicas"] == "all" else min(active, listed["replicas"])
 
 
 class PartlyChecked(CommandError):
-    """The node has checked only some of many repositories. It continues when the request is repeated."""
+    """The node has checked only some of many repositories.
+    It continues when the request is repeated."""
 
 
-def call(url: str, method: str, path: str, what: str, shape: type[Body], body: Mapping[str, Any] | None = None) -> Body:
+def call(
+    url: str,
+    method: str,
+    path: str,
+    what: str,
+    shape: type[Body],
+    body: Mapping[str, Any] | None = None,
+) -> Body:
     try:
-        answer = request(url, method, path, body=body, timeout_s=SURVEY_TIMEOUT_S if method == "GET" else TIMEOUT_S)
+        answer = request(
+            url,
+            method,
+            path,
+            body=body,
+            timeout_s=SURVEY_TIMEOUT_S if method == "GET" else TIMEOUT_S,
+        )
     except NodeSilent as error:
         code = Exit.UNKNOWN if error.sent and method != "GET" else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
     if answer.problem.get("type", "").endswith("/no-such-path"):
-        raise CommandError(f"{what}: {url} runs a version that is too old; upgrade the cluster first (docs/run/upgrading.md)")
+        raise CommandError(
+            f"{what}: {url} runs a version that is too old; "
+            "upgrade the cluster first (docs/run/upgrading.md)"
+        )
     if answer.problem.get("type", "").endswith("/address-not-recorded"):
         raise CommandError(answer.reason, Exit.UNKNOWN)
     if received(answer.problem.get("code"), answer.reason) is Reason.PARTLY_CHECKED:

@@ -1,10 +1,19 @@
-"""``gitquorum node remove``: removes a node for good, and tells the operator which secrets its machine still holds."""
+"""``gitquorum node remove``: removes a node for good, and tells the operator which secrets its
+machine still holds."""
 
 from contextlib import suppress
 from urllib.parse import quote
 
 from node.answers.members import ListedNodes
-from node.command.cluster.nodes import PATH, OtherNodeUrl, PartlyChecked, call, resolve, show, survey
+from node.command.cluster.nodes import (
+    PATH,
+    OtherNodeUrl,
+    PartlyChecked,
+    call,
+    resolve,
+    show,
+    survey,
+)
 from node.command.local.grow import forget
 from node.command.local.home import Home
 from node.command.options import Confirm, NodeName
@@ -29,17 +38,41 @@ def _removed(url: str, name: str, output: Output) -> ListedNodes:
     """Repeats the request until the node has checked every repository."""
     while True:
         with suppress(PartlyChecked):
-            return call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}", ListedNodes)
+            return call(
+                url,
+                "DELETE",
+                f"{PATH}/{quote(name, safe='')}",
+                f"cannot remove {name}",
+                ListedNodes,
+            )
         output.progress(f"still checking that {name} votes on no repository …")
 
 
 def _remaining_secrets(node: str, *, tls: bool) -> str:
     lines = [
-        f"The key of {node} is retired, but its machine still holds the shared keys. Unless you erase its disk, replace them:",
-        *["  gitquorum ca rotate      # with the key of the cluster's CA, it can pose as any node to clients"] * tls,
-        "  gitquorum ssh rotate     # with the host keys, it can pose as the cluster to SSH clients",
+        (
+            f"The key of {node} is retired, but its machine still holds the shared keys. "
+            "Unless you erase its disk, replace them:"
+        ),
+        *[
+            (
+                "  gitquorum ca rotate      # with the key of the cluster's CA, "
+                "it can pose as any node to clients"
+            )
+        ]
+        * tls,
+        (
+            "  gitquorum ssh rotate     # with the host keys, "
+            "it can pose as the cluster to SSH clients"
+        ),
         "  gitquorum hook rotate    # with the webhook key, it can forge events",
-        "If a rotation is in progress, it has the new key too: finish that rotation, and start another.",
-        "It also has any broker and bucket credentials: see docs/run/keys.md, After a machine is lost or stolen.",
+        (
+            "If a rotation is in progress, it has the new key too: finish that rotation, "
+            "and start another."
+        ),
+        (
+            "It also has any broker and bucket credentials: see docs/run/keys.md, "
+            "After a machine is lost or stolen."
+        ),
     ]
     return "\n".join(lines)

@@ -1,4 +1,5 @@
-"""``gitquorum node replace``: gives the name and the address of a lost node to a new one, with a new key and no data."""
+"""``gitquorum node replace``: gives the name and the address of a lost node to a new one, with a
+new key and no data."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
@@ -21,12 +22,19 @@ from node.command.output import Output
 
 def replace_nodes(
     home: Home,
-    names: Annotated[list[str], typer.Argument(help="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE…")],
+    names: Annotated[
+        list[str],
+        typer.Argument(help="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE…"),
+    ],
     output: Output,
     confirm: Confirm,
     *,
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="On machines without a majority: give up the pushes that only lost nodes had.")
+        bool,
+        typer.Option(
+            "--accept-loss",
+            help="On machines without a majority: give up the pushes that only lost nodes had.",
+        ),
     ] = False,
 ) -> None:
     """Replace lost nodes, under their names and addresses. Prints the command for each new machine.
@@ -37,49 +45,80 @@ def replace_nodes(
     if home.exists:
         replace_local(home, names, output, confirm)
     else:
-        _invite(home, list(dict.fromkeys(map(cluster.node, names))), output, confirm, accept_loss=accept_loss)
+        _invite(
+            home,
+            list(dict.fromkeys(map(cluster.node, names))),
+            output,
+            confirm,
+            accept_loss=accept_loss,
+        )
 
 
 def _invite(
-    home: Home, lost: Sequence[ClusterNode], output: Output, confirm: Callable[[str], None], *, accept_loss: bool
+    home: Home,
+    lost: Sequence[ClusterNode],
+    output: Output,
+    confirm: Callable[[str], None],
+    *,
+    accept_loss: bool,
 ) -> None:
     if lost[0].installation.kind in ("compose", "kubernetes"):
         raise CommandError(
-            "a container's key is kept outside it, so replace only its volume (docs/run/recovery.md, Replace a dead machine)",
+            "a container's key is kept outside it, "
+            "so replace only its volume (docs/run/recovery.md, Replace a dead machine)",
             Exit.USAGE,
         )
     cluster = Availability.of(home)
     names = ", ".join(node.id for node in lost)
     if not cluster.members:
-        raise CommandError("no node with data answers; for the next step, run: gitquorum doctor", Exit.UNAVAILABLE)
+        raise CommandError(
+            "no node with data answers; for the next step, run: gitquorum doctor", Exit.UNAVAILABLE
+        )
     running = [node.id for node in lost if node.id not in cluster.silent]
     if running:
-        raise CommandError(f"{running[0]} is running; only a node that is switched off for good can be replaced", Exit.USAGE)
+        raise CommandError(
+            f"{running[0]} is running; only a node that is switched off for good can be replaced",
+            Exit.USAGE,
+        )
     losses = rejoin_losses(cluster) if accept_loss or not cluster.has_majority else ()
-    output.warning(f"Once a new machine has joined, the old key of its node stops working. Keep {names} switched off.")
+    output.warning(
+        "Once a new machine has joined, the old key of its node stops working. "
+        f"Keep {names} switched off."
+    )
     for line in shown_losses(losses):
         output.warning(line)
     if not (cluster.has_majority or accept_loss):
         output.result({"replaced": [], "may_lose": [asdict(each) for each in losses]})
         raise CommandError(
-            f"nothing was changed, because {', '.join(cluster.working)} cannot know what only the lost nodes have stored; "
-            "if they will not return, add --accept-loss",
+            f"nothing was changed, because {', '.join(cluster.working)} cannot know what only the "
+            "lost nodes have stored; if they will not return, add --accept-loss",
             Exit.USAGE,
         )
     confirm(f"Replace {names}?")
     url = cluster.by_id[cluster.working[0]].url
     body = {"accept_loss_from": cluster.working * accept_loss}
     made = [
-        call(url, "POST", f"{PATH}/{quote(node.id)}/replacement", f"cannot replace {node.id}", NodeInvitation, body)
+        call(
+            url,
+            "POST",
+            f"{PATH}/{quote(node.id)}/replacement",
+            f"cannot replace {node.id}",
+            NodeInvitation,
+            body,
+        )
         for node in lost
     ]
     output.progress(
-        f"Run this as root on each new machine, after make install, and before {made[0]['expires_at']}. "
-        "Keep it secret: it grants full access."
+        "Run this as root on each new machine, after make install, "
+        f"and before {made[0]['expires_at']}. Keep it secret: it grants full access."
     )
     lines = (
         f"# {node.installation.place}\ngitquorum setup --join {each['invitation']}"
         for node, each in zip(lost, made, strict=True)
     )
-    result = {"replaced": [node.id for node in lost], "invitations": made, "may_lose": [asdict(each) for each in losses]}
+    result = {
+        "replaced": [node.id for node in lost],
+        "invitations": made,
+        "may_lose": [asdict(each) for each in losses],
+    }
     output.result(result, "\n".join(lines))

@@ -13,7 +13,11 @@ from node.command.output import Output
 
 
 def _urls(context: typer.Context, node: At) -> list[str]:
-    return [url_of(context, node)] if node else [each.url for each in cluster_of(context, partial=True).load().nodes]
+    return (
+        [url_of(context, node)]
+        if node
+        else [each.url for each in cluster_of(context, partial=True).load().nodes]
+    )
 
 
 def known_hosts(urls: Annotated[list[str], From(_urls)], output: Output) -> None:
@@ -26,7 +30,9 @@ def known_hosts(urls: Annotated[list[str], From(_urls)], output: Output) -> None
         else:
             lines |= dict.fromkeys(answer)
     if not lines:
-        raise CommandError("no node returned its host keys; see: gitquorum status", Exit.UNAVAILABLE)
+        raise CommandError(
+            "no node returned its host keys; see: gitquorum status", Exit.UNAVAILABLE
+        )
     if output.as_json:
         output.result(list(lines))
     else:

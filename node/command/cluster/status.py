@@ -1,8 +1,10 @@
-"""The cluster's current state: every node's process and health, the broker, every repository's version on every node.
+"""The cluster's current state: every node's process and health, the broker, every repository's
+version on every node.
 
-Nodes are queried in parallel, each with its own timeout, so a hung node delays the result by at most that timeout. The first
-node that answers lists the repositories, and collects their versions (``GET …/replicas``). All reads are ``local``: the state
-of a cluster must be visible even without a majority. If the cluster is down, that is reported as its state, not as an error.
+Nodes are queried in parallel, each with its own timeout, so a hung node delays the result by at
+most that timeout. The first node that answers lists the repositories, and collects their versions
+(``GET …/replicas``). All reads are ``local``: the state of a cluster must be visible even without a
+majority. If the cluster is down, that is reported as its state, not as an error.
 """
 
 from dataclasses import asdict
@@ -74,7 +76,9 @@ def status(home: PartialCluster, output: Output) -> ClusterStatus:
     nodes = node_statuses(home)
     remote = isinstance(home, RemoteHome)
     broker = broker_status(home, cluster) | (_reported_broker(nodes) if remote else {})
-    serving = sorted((node for node in nodes if node["serving"]), key=lambda node: not node["ready"])
+    serving = sorted(
+        (node for node in nodes if node["serving"]), key=lambda node: not node["ready"]
+    )
     repositories, more = _repositories([node["url"] for node in serving])
     versions = summarize(node["health"] for node in nodes)
     copies = copies_at(serving[0]["url"], local=not remote and home.exists) if serving else None
@@ -88,7 +92,10 @@ def status(home: PartialCluster, output: Output) -> ClusterStatus:
         "broker": broker,
         "repositories": repositories,
         "more_repositories": more,
-        "outposts": outposts.survey({node["url"]: node["health"] or {} for node in nodes if node["serving"]}, REPOSITORIES_MAX),
+        "outposts": outposts.survey(
+            {node["url"]: node["health"] or {} for node in nodes if node["serving"]},
+            REPOSITORIES_MAX,
+        ),
     }
     shown = link.status(home, cluster)
     if shown:
@@ -98,14 +105,23 @@ def status(home: PartialCluster, output: Output) -> ClusterStatus:
 
 
 def node_statuses(home: Home) -> list[NodeStatus]:
-    """Returns each node's status. If a remote node is unreachable from here, ``seen_by`` names a peer that can reach it."""
+    """Returns each node's status.
+    If a remote node is unreachable from here, ``seen_by`` names a peer that can reach it."""
     nodes = at_once(node_status, home.load().nodes)
     if isinstance(home, RemoteHome):
-        links = [(node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())]
+        links = [
+            (node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())
+        ]
         seen_by = {peer["node_id"]: name for name, peer in links if peer["state"] == "alive"}
         for node in nodes:
             if not node["serving"] and (name := seen_by.get(node["id"])):
-                node.update({"running": True, "seen_by": name, "reason": f"{name} reaches it, but from here {node['reason']}"})
+                node.update(
+                    {
+                        "running": True,
+                        "seen_by": name,
+                        "reason": f"{name} reaches it, but from here {node['reason']}",
+                    }
+                )
     return nodes
 
 
@@ -139,7 +155,8 @@ def node_status(node: ClusterNode) -> NodeStatus:
 
 
 def broker_status(home: Home, cluster: Cluster) -> dict[str, Any]:
-    """The broker's state as seen by this command. Each node's own view of the broker is in its health report."""
+    """The broker's state as seen by this command.
+    Each node's own view of the broker is in its health report."""
     choice = cluster.broker
     running = brokers.broker_of(home, cluster).running() if choice.kind != "direct" else None
     return {
@@ -159,16 +176,23 @@ def _reported_broker(nodes: list[NodeStatus]) -> dict[str, Any]:
         return {"kind": "unknown", "title": "shown only to cluster admins"}
     if views[0]["name"] == "direct":
         return {}
-    return {"kind": "url", "title": f"RabbitMQ ({views[0]['detail']})", "running": any(view["state"] == "up" for view in views)}
+    return {
+        "kind": "url",
+        "title": f"RabbitMQ ({views[0]['detail']})",
+        "running": any(view["state"] == "up" for view in views),
+    }
 
 
 def _repositories(urls: list[str]) -> tuple[list[RepositoryStatus], bool]:
-    """Returns the repositories with their version on each node, and whether the list was truncated. The list may be stale."""
+    """Returns the repositories with their version on each node, and whether the list was truncated.
+    The list may be stale."""
     if not urls:
         return [], False
     try:
         found, more = list_repos(urls[0], REPOSITORIES_MAX)
-        asked = at_once(lambda repo: get(urls[0], f"/repos/{repo['repo_id']}/replicas", local=True), found)
+        asked = at_once(
+            lambda repo: get(urls[0], f"/repos/{repo['repo_id']}/replicas", local=True), found
+        )
     except NodeSilent:
         return [], True
     except CommandError as error:
@@ -183,7 +207,13 @@ def _repositories(urls: list[str]) -> tuple[list[RepositoryStatus], bool]:
 
 def _human(state: ClusterStatus) -> Group:
     nodes = [
-        (node["id"], node["url"], node["pid"], "ready" if node["ready"] else _word(node), node["reason"])
+        (
+            node["id"],
+            node["url"],
+            node["pid"],
+            "ready" if node["ready"] else _word(node),
+            node["reason"],
+        )
         for node in state["nodes"]
     ]
     parts: list[Any] = [table(("node", "url", "pid", "state", "reason"), nodes), ""]
@@ -191,21 +221,37 @@ def _human(state: ClusterStatus) -> Group:
         parts += [Text(str(Copies(**copies))), ""]
     lacking = [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]
     if lacking:
-        parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: do not remove another disk until then", ""]
+        parts += [
+            (
+                f"not all past changes are downloaded yet on {', '.join(lacking)}: "
+                "do not remove another disk until then"
+            ),
+            "",
+        ]
     regions = _regions(state["nodes"])
     if regions:
         parts += [*regions, ""]
     if state["outposts"]:
         parts += [outposts.table_of(state["outposts"]), ""]
-    repairs = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("last_repair"))]
+    repairs = [
+        f"{node['id']}: {said}"
+        for node in state["nodes"]
+        if (said := (node["health"] or {}).get("last_repair"))
+    ]
     if repairs:
         parts += ["damage found on disk and repaired:", *repairs, ""]
-    done = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("maintenance"))]
+    done = [
+        f"{node['id']}: {said}"
+        for node in state["nodes"]
+        if (said := (node["health"] or {}).get("maintenance"))
+    ]
     if done:
         parts += ["maintenance since each node started:", *done, ""]
     versions = summarize(node["health"] for node in state["nodes"])
     if versions:
-        parts.append(Text(f"{versions.detail}: {versions.fix}" if versions.fix else versions.detail))
+        parts.append(
+            Text(f"{versions.detail}: {versions.fix}" if versions.fix else versions.detail)
+        )
     broker = state["broker"]
     down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
     lost = [node["id"] for node in state["nodes"] if _has_lost_broker(node)]
@@ -215,9 +261,15 @@ def _human(state: ClusterStatus) -> Group:
     if "link" in state:
         parts.append(link.summary(state["link"]))
     if broker["management_url"]:
-        parts.append("management: {management_url}  user {management_user}, password in {passwords}".format_map(broker))
+        parts.append(
+            "management: {management_url}  user {management_user}, password in {passwords}".format_map(
+                broker
+            )
+        )
     if state["repositories"]:
-        listed = [replica["node_id"] for repo in state["repositories"] for replica in repo["replicas"]]
+        listed = [
+            replica["node_id"] for repo in state["repositories"] for replica in repo["replicas"]
+        ]
         names = [node["id"] for node in state["nodes"]] if state["cluster"] else sorted(set(listed))
         parts += ["", _versions_table(state["repositories"], names)]
     if state["more_repositories"]:
@@ -238,7 +290,9 @@ def _regions(nodes: list[NodeStatus]) -> list[str]:
         count = sum(each["read_replicas"] for each in members)
         if count:
             behind_s = max(each["behind_s"] for each in members)
-            line += f"; {counted(count, 'read replica')}, " + (f"{behind_s:,.0f} s behind" if behind_s else "current")
+            line += f"; {counted(count, 'read replica')}, " + (
+                f"{behind_s:,.0f} s behind" if behind_s else "current"
+            )
         lines.append(line)
     return lines
 
@@ -261,12 +315,20 @@ def _word(node: NodeStatus) -> str:
 def _versions_table(repositories: list[RepositoryStatus], names: list[str]) -> Table:
     if len(names) <= COLUMNS_MAX:
         return table(("repository", *names), [_replica_row(repo, names) for repo in repositories])
-    return table(("repository", "copies"), [(repo["repo_id"], _copies(repo)) for repo in repositories])
+    return table(
+        ("repository", "copies"), [(repo["repo_id"], _copies(repo)) for repo in repositories]
+    )
 
 
 def _copies(repo: RepositoryStatus) -> str:
     names = [replica["node_id"] for replica in repo["replicas"]]
-    return ", ".join(f"{name} {cell}" for name, cell in zip(names, _replica_row(repo, names)[1:], strict=True)) or "?"
+    return (
+        ", ".join(
+            f"{name} {cell}"
+            for name, cell in zip(names, _replica_row(repo, names)[1:], strict=True)
+        )
+        or "?"
+    )
 
 
 def _replica_row(repo: RepositoryStatus, names: list[str]) -> list[str]:

@@ -14,22 +14,27 @@ from node.client.rest import get
 from node.quorum_loss.reports import Stored, StoredPage
 
 TIMEOUT_S = 120.0
-"""The timeout is long because one page may have to wait for several nodes that have just stopped answering."""
+"""The timeout is long because one page may have to wait for several nodes that have just stopped
+answering."""
 HEALTHY_PAGES_MAX = 20
-"""If all members are working, the search for repositories without a majority stops after this many pages."""
+"""If all members are working, the search for repositories without a majority stops after this many
+pages."""
 
 
 def stored(url: str, repository: str) -> Stored:
     answer = get(url, f"/-/stored/{repository_name(repository).key}", TIMEOUT_S)
     if answer.status == 404 and answer.problem.get("type", "").endswith("/repository-absent"):
         raise CommandError(
-            f"no repository has the ID {repository}; to select a repository by name, leave out --id", Exit.NOT_FOUND
+            f"no repository has the ID {repository}; to select a repository by name, "
+            "leave out --id",
+            Exit.NOT_FOUND,
         )
     return msgspec.convert(answer.require(f"--id {repository}"), Stored)
 
 
 def stranded(url: str, voter: str = "") -> list[Stored]:
-    """Returns the repositories that have lost their majority or have ``voter`` as a voter. The list is in recovery order."""
+    """Returns the repositories that have lost their majority or have ``voter`` as a voter.
+    The list is in recovery order."""
     return in_order(stranded_pages(url, voter))
 
 

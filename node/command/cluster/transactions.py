@@ -1,4 +1,5 @@
-"""``gitquorum tx show``: shows a push's outcome, each node's vote, a breakdown of its duration, and which node settled it.
+"""``gitquorum tx show``: shows a push's outcome, each node's vote, a breakdown of its duration, and
+which node settled it.
 
 Any node can answer, because it queries the others.
 """
@@ -27,27 +28,47 @@ def show(
     url: NodeUrl,
     transaction: Annotated[
         str,
-        typer.Argument(help="Transaction id, as printed by a push. Or, in quotes, the URL returned with an unknown outcome."),
+        typer.Argument(
+            help=(
+                "Transaction id, as printed by a push. Or, in quotes, "
+                "the URL returned with an unknown outcome."
+            )
+        ),
     ],
     output: Output,
-    repo: Annotated[str | None, typer.Option(metavar="OWNER/REPO", help="The repository in that URL; with --base.")] = None,
+    repo: Annotated[
+        str | None,
+        typer.Option(metavar="OWNER/REPO", help="The repository in that URL; with --base."),
+    ] = None,
     base: Annotated[
-        int | None, typer.Option(min=0, help="The base in that URL: finds the outcome even after its record has expired.")
+        int | None,
+        typer.Option(
+            min=0, help="The base in that URL: finds the outcome even after its record has expired."
+        ),
     ] = None,
 ) -> TransactionState:
     """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
-    # Extract only the id, repository and base. The node in the URL may be gone, so never send a token to that address.
-    txn, repo, base = address_parts(transaction, repo, base) if "/transactions/" in transaction else (transaction, repo, base)
+    # Extract only the id, repository and base. The node in the URL may be gone, so never send a
+    # token to that address.
+    txn, repo, base = (
+        address_parts(transaction, repo, base)
+        if "/transactions/" in transaction
+        else (transaction, repo, base)
+    )
     try:
         check_txn_id(txn)
     except BadIdentifier as error:
         raise CommandError(f"{txn!r}: {error}", Exit.USAGE) from error
     if (repo is None) != (base is None):
         raise CommandError(
-            "--repo and --base must be used together; you can find their values in the transaction's URL", Exit.USAGE
+            "--repo and --base must be used together; "
+            "you can find their values in the transaction's URL",
+            Exit.USAGE,
         )
     query = "" if repo is None else "?" + urlencode({"repo": repo, "base": base}, safe="/")
-    body = get(url, f"/transactions/{quote(txn, safe='')}{query}").require(f"transaction {txn}", TransactionState)
+    body = get(url, f"/transactions/{quote(txn, safe='')}{query}").require(
+        f"transaction {txn}", TransactionState
+    )
     output.result(body, None if output.as_json else _human(body))
     return body
 
@@ -55,9 +76,20 @@ def show(
 def _human(body: TransactionState) -> Group:
     parts: list[Any] = [facts({name: value for name, value in body.items() if name not in _TABLES})]
     if votes := body.get("votes"):
-        parts += ["", table(("voter", "vote", "reason"), [(v.get("node_id"), v.get("vote"), v.get("reason")) for v in votes])]
+        parts += [
+            "",
+            table(
+                ("voter", "vote", "reason"),
+                [(v.get("node_id"), v.get("vote"), v.get("reason")) for v in votes],
+            ),
+        ]
     if rejections := body.get("rejections"):
-        parts += ["", table(("ref", "reason"), [(each.get("ref"), each.get("reason")) for each in rejections])]
+        parts += [
+            "",
+            table(
+                ("ref", "reason"), [(each.get("ref"), each.get("reason")) for each in rejections]
+            ),
+        ]
     if body.get("phases_ms"):
         parts += ["", _picture(body)]
         sentences = timeline.causes(body)

@@ -1,4 +1,5 @@
-"""``gitquorum upgrade``: shows and raises the cluster level. Also sums up versions and levels for ``status`` and ``doctor``."""
+"""``gitquorum upgrade``: shows and raises the cluster level.
+Also sums up versions and levels for ``status`` and ``doctor``."""
 
 from collections.abc import Iterable, Sequence
 from typing import Annotated, NamedTuple
@@ -18,9 +19,18 @@ PATH = "/-/upgrade"
 FINALIZE_TIMEOUT_S = 20.0
 
 _STATES = {
-    "blocked": "The cluster is at level {level}. Level {supported_level} needs every node up and running the new version.",
-    "ready": "The cluster is at level {level}. To raise it to level {supported_level}, run: gitquorum upgrade finalize",
-    "finalizing": "The cluster is moving to level {supported_level}. It finishes once every node is up with the new version.",
+    "blocked": (
+        "The cluster is at level {level}. "
+        "Level {supported_level} needs every node up and running the new version."
+    ),
+    "ready": (
+        "The cluster is at level {level}. To raise it to level {supported_level}, run: "
+        "gitquorum upgrade finalize"
+    ),
+    "finalizing": (
+        "The cluster is moving to level {supported_level}. "
+        "It finishes once every node is up with the new version."
+    ),
     "finalized": "The cluster is at level {level}, the highest that this version supports.",
 }
 
@@ -40,32 +50,45 @@ def status(urls: Annotated[Sequence[str], From(_urls)], output: Output) -> None:
 def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confirm: Confirm) -> None:
     """Raise the cluster level, which enables the features of the new version.
 
-    Every node must be up and run the new version. Afterwards no node can go back to an older one, so make a backup first.
-    The command is safe to repeat. On a terminal it asks for confirmation.
+    Every node must be up and run the new version. Afterwards no node can go back to an older one,
+    so make a backup first. The command is safe to repeat. On a terminal it asks for confirmation.
     """
     url, state = _survey(urls)
     level = state["supported_level"]
     if state["state"] == "blocked":
         _show(state, output)
-        obstacles = "; ".join(f"{each['node_id']}: {each['obstacle']}" for each in state["members"] if each["obstacle"])
+        obstacles = "; ".join(
+            f"{each['node_id']}: {each['obstacle']}"
+            for each in state["members"]
+            if each["obstacle"]
+        )
         raise CommandError(f"nothing was changed: {obstacles}")
-    question = f"At level {level}, no node can go back to an older version, except from a backup made before now. Finalize?"
+    question = (
+        f"At level {level}, no node can go back to an older version, "
+        "except from a backup made before now. Finalize?"
+    )
     if state["state"] == "ready":
         confirm(question)
         output.progress(f"raising the cluster from level {state['level']} to {level} …")
     try:
-        answer = request(url, "POST", f"{PATH}/finalize", body={"level": level}, timeout_s=FINALIZE_TIMEOUT_S)
+        answer = request(
+            url, "POST", f"{PATH}/finalize", body={"level": level}, timeout_s=FINALIZE_TIMEOUT_S
+        )
     except NodeSilent as error:
         code = Exit.UNKNOWN if error.sent else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
     state = answer.require("cannot finalize the upgrade", UpgradeStatus)
     _show(state, output)
     if state["state"] != "finalized":
-        raise CommandError("the upgrade has not finished yet; follow it with: gitquorum upgrade status", Exit.UNKNOWN)
+        raise CommandError(
+            "the upgrade has not finished yet; follow it with: gitquorum upgrade status",
+            Exit.UNKNOWN,
+        )
 
 
 def _survey(urls: Sequence[str]) -> tuple[str, UpgradeStatus]:
-    """Fetches the upgrade state, preferably from an up-to-date node. Older nodes may not know the route or the new level."""
+    """Fetches the upgrade state, preferably from an up-to-date node.
+    Older nodes may not know the route or the new level."""
     failures = []
     code = Exit.UNAVAILABLE
     older = []
@@ -81,7 +104,9 @@ def _survey(urls: Sequence[str]) -> tuple[str, UpgradeStatus]:
         if answer.ok:
             older.append((url, _corrected(state)))
         elif answer.status == 404:
-            failures.append(f"{url} runs a version that supports only level {LOWEST}: upgrade it first")
+            failures.append(
+                f"{url} runs a version that supports only level {LOWEST}: upgrade it first"
+            )
             code = Exit.FAILED
         elif answer.status == 503:
             failures.append(f"{url}: {answer.reason}")
@@ -93,7 +118,8 @@ def _survey(urls: Sequence[str]) -> tuple[str, UpgradeStatus]:
 
 
 def _corrected(state: UpgradeStatus) -> UpgradeStatus:
-    """Corrects the upgrade state from an old node, which reports "finalized" even if other nodes support a higher level."""
+    """Corrects the upgrade state from an old node, which reports "finalized" even if other nodes
+    support a higher level."""
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
         return state
@@ -108,11 +134,20 @@ def _corrected(state: UpgradeStatus) -> UpgradeStatus:
 
 def _show(state: UpgradeStatus, output: Output) -> None:
     rows = [
-        (each["node_id"], each["version"], each["level"], each["prepared_level"], each["supported_level"], each["obstacle"])
+        (
+            each["node_id"],
+            each["version"],
+            each["level"],
+            each["prepared_level"],
+            each["supported_level"],
+            each["obstacle"],
+        )
         for each in state["members"]
     ]
     columns = ("node", "version", "level", "prepared for", "supports", "problem")
-    said = _STATES[state["state"]].format(level=state["level"], supported_level=state["supported_level"])
+    said = _STATES[state["state"]].format(
+        level=state["level"], supported_level=state["supported_level"]
+    )
     output.result(state, Group(table(columns, rows), "", said))
 
 
@@ -126,22 +161,40 @@ class Summary(NamedTuple):
 
 
 def summarize(reports: Iterable[Health | None]) -> Summary | None:
-    """Summarizes the nodes' ``/health`` reports. Returns ``None`` if no report has a version (only admins see versions)."""
-    nodes = [Health(level=LOWEST, supported_level=LOWEST) | report for report in reports if report and report.get("version")]
+    """Summarizes the nodes' ``/health`` reports.
+    Returns ``None`` if no report has a version (only admins see versions)."""
+    nodes = [
+        Health(level=LOWEST, supported_level=LOWEST) | report
+        for report in reports
+        if report and report.get("version")
+    ]
     if not nodes:
         return None
     level = max(node["level"] for node in nodes)
     versions = {node["version"] for node in nodes}
     mixed = len(versions) > 1
-    running = ", ".join(f"{node['node_id']} runs {node['version']}" for node in nodes) if mixed else f"version {min(versions)}"
+    running = (
+        ", ".join(f"{node['node_id']} runs {node['version']}" for node in nodes)
+        if mixed
+        else f"version {min(versions)}"
+    )
     detail = f"{running}, cluster level {level}"
     needed = max(node.get("prepared_level", LOWEST) for node in nodes)
     outdated = ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed)
     if outdated:
-        return Summary(level, "problem", f"{detail}; too old for level {needed}: {outdated}", f"upgrade {outdated}")
+        return Summary(
+            level,
+            "problem",
+            f"{detail}; too old for level {needed}: {outdated}",
+            f"upgrade {outdated}",
+        )
     if mixed or any(node["level"] < needed for node in nodes):
-        return Summary(level, "note", f"{detail}; an upgrade is in progress", "gitquorum upgrade status")
+        return Summary(
+            level, "note", f"{detail}; an upgrade is in progress", "gitquorum upgrade status"
+        )
     available = min(node["supported_level"] for node in nodes)
     if available > level:
-        return Summary(level, "note", f"{detail}; level {available} is available", "gitquorum upgrade finalize")
+        return Summary(
+            level, "note", f"{detail}; level {available} is available", "gitquorum upgrade finalize"
+        )
     return Summary(level, "ok", detail)

@@ -1,4 +1,5 @@
-"""Waits until a node serves requests. Reports the reason for any delay, and fails early if an operator must intervene."""
+"""Waits until a node serves requests.
+Reports the reason for any delay, and fails early if an operator must intervene."""
 
 import time
 from collections.abc import Callable
@@ -11,7 +12,8 @@ from node.command.output import Output
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0
-"""The wait fails if an unready node reports no new reason for this long. A rejoin reports new reasons as it progresses."""
+"""The wait fails if an unready node reports no new reason for this long.
+A rejoin reports new reasons as it progresses."""
 WAIT_S_MAX = 600.0
 PROGRESS_S = 15.0
 """The interval between progress messages during a long wait."""
@@ -22,32 +24,40 @@ DOCTOR = "for a fix, run: gitquorum doctor"
 
 
 def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] = str) -> None:
-    """Waits until the node serves. Raises ``CommandError`` on failure, or as soon as ``obstacle`` returns an error message."""
+    """Waits until the node serves.
+    Raises ``CommandError`` on failure, or as soon as ``obstacle`` returns an error message."""
     began_at = news_at = reported_at = examined_at = time.monotonic()
     reason = ""
     reasons = set[str]()
     while True:
         try:
             ready = get(node.url, "/readyz", timeout_s=3.0)
-            if ready.ok or ready.problem.get("type") == "/problems/access-unknown":  # the other nodes may start later
+            # The other nodes may start later.
+            if ready.ok or ready.problem.get("type") == "/problems/access-unknown":
                 return
-            if (reason := f": {ready.reason}") not in reasons:  # a repeated reason does not count as progress
+            # A repeated reason does not count as progress.
+            if (reason := f": {ready.reason}") not in reasons:
                 reasons.add(reason)
                 news_at = time.monotonic()
         except NodeSilent:
             pass
         if not node.address and processes.running(node) is None:
-            lines = [line for line in processes.last_lines(node.log) if line.strip()] or ["no output"]
+            lines = [line for line in processes.last_lines(node.log) if line.strip()] or [
+                "no output"
+            ]
             raise CommandError(f"{node.id} exited: {lines[-1].strip()[:300]} (log: {node.log})")
         now = time.monotonic()
         if now >= min(news_at + NEWS_TIMEOUT_S, began_at + WAIT_S_MAX):
             raise CommandError(
-                f"{node.id} is still not serving after {now - began_at:.0f} s{reason} ({DOCTOR})", Exit.UNAVAILABLE
+                f"{node.id} is still not serving after {now - began_at:.0f} s{reason} ({DOCTOR})",
+                Exit.UNAVAILABLE,
             )
         if reason and now >= examined_at + EXAMINE_S:
             why = obstacle()
             if why:
-                raise CommandError(f"{node.id} is running, but cannot serve: {why}; {DOCTOR}", Exit.UNAVAILABLE)
+                raise CommandError(
+                    f"{node.id} is running, but cannot serve: {why}; {DOCTOR}", Exit.UNAVAILABLE
+                )
             examined_at = now
         if reason and now >= reported_at + PROGRESS_S:
             output.progress(f"{node.id} does not serve yet{reason}")

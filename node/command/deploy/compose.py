@@ -1,6 +1,8 @@
-"""``gitquorum init --compose``: makes the keys, passwords and configurations that ``compose.yaml`` needs.
+"""``gitquorum init --compose``: makes the keys, passwords and configurations that ``compose.yaml``
+needs.
 
-    .env                       beside compose.yaml: where the secrets are, who may read them, ports; no secret in it
+    .env                       beside compose.yaml: where the secrets are, who may read them, ports;
+                               no secret in it
     .gitquorum-compose/        mode 0700
       passwords.json           the broker users' passwords    ┐ the sources, which are generated only once
       node-1/hook.key ssh.key  keys for webhooks and SSH      │
@@ -11,14 +13,16 @@
       broker/erlang.cookie     the broker cluster's cookie    ┘
       observability/           with --observability: see ``node.command.observability.containers``
 
-Existing files are not changed. Missing ones are made, and missing lines are added at the end of ``.env``. If an option differs
-from an existing setting, the command reports that. As in Compose, a variable in the environment overrides ``.env``.
+Existing files are not changed. Missing ones are made, and missing lines are added at the end of
+``.env``. If an option differs from an existing setting, the command reports that. As in Compose, a
+variable in the environment overrides ``.env``.
 
-The node containers run as the user who runs this command, who can read the private files. If that is root, they run as the
-image's user instead, who then owns the nodes' files, because a node should not run as root. Symbolic links are refused, since
-root would change the owner of their targets. RabbitMQ's uid differs between images, so its two files are world-readable in the
-container. On the host, the folder's mode protects them (the passwords in them are salted hashes). The cookie is read by the
-container's root user.
+The node containers run as the user who runs this command, who can read the private files. If that
+is root, they run as the image's user instead, who then owns the nodes' files, because a node should
+not run as root. Symbolic links are refused, since root would change the owner of their targets.
+RabbitMQ's uid differs between images, so its two files are world-readable in the container. On the
+host, the folder's mode protects them (the passwords in them are salted hashes). The cookie is read
+by the container's root user.
 """
 
 import json
@@ -52,7 +56,8 @@ FOLDER = ".gitquorum-compose"
 NODES = 3
 """The number of nodes in compose.yaml."""
 BROKERS = ("rabbitmq", "rabbitmq-2", "rabbitmq-3")
-"""The host names of the brokers. The first always runs. The others run only if their Compose profile is enabled."""
+"""The host names of the brokers. The first always runs.
+The others run only if their Compose profile is enabled."""
 PROFILE = "broker-cluster"
 NODE_PORT = 3001
 """The port that a node listens on inside its container."""
@@ -73,31 +78,46 @@ class ComposeOptions:
     name: str = "gitquorum"
     broker_cluster: bool = False
     images: dict[str, str] = field(default_factory=dict)
-    """``BASE_IMAGE`` and ``RABBITMQ_IMAGE``, if set. They are written to ``.env``, so later commands need not repeat them."""
+    """``BASE_IMAGE`` and ``RABBITMQ_IMAGE``, if set.
+    They are written to ``.env``, so later commands need not repeat them."""
     access: str = "tokens"
     observability: bool = False
     receiver: Receiver | None = None
 
 
 def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict[str, list[str]]:
-    """Creates the missing files in the folder of ``compose.yaml``. Prints and returns the files created or extended.
+    """Creates the missing files in the folder of ``compose.yaml``. Prints and returns the files
+    created or extended.
 
     Raises:
-        CommandError: USAGE for invalid options; FAILED if a source file is missing although files derived from it exist.
+        CommandError: USAGE for invalid options; FAILED if a source file is missing although files
+            derived from it exist.
     """
     if not (project / "compose.yaml").is_file():
-        raise CommandError(f"no compose.yaml in {project}; run this command in gitquorum's source folder", Exit.USAGE)
+        raise CommandError(
+            f"no compose.yaml in {project}; run this command in gitquorum's source folder",
+            Exit.USAGE,
+        )
     if options.nodes != NODES:
         raise CommandError(f"compose.yaml has {NODES} nodes, not {options.nodes}", Exit.USAGE)
-    if not 1 <= options.base_port <= 65_535 - SSH_ABOVE - NODES or not 1 <= options.management_port <= 65_535:
+    if (
+        not 1 <= options.base_port <= 65_535 - SSH_ABOVE - NODES
+        or not 1 <= options.management_port <= 65_535
+    ):
         raise CommandError("ports must be between 1 and 65535", Exit.USAGE)
-    ports = [options.base_port + above + number for above in (0, SSH_ABOVE) for number in range(NODES)]
+    ports = [
+        options.base_port + above + number for above in (0, SSH_ABOVE) for number in range(NODES)
+    ]
     if options.management_port in ports:
-        raise CommandError(f"port {options.management_port} cannot be used for both a node and the management UI", Exit.USAGE)
+        raise CommandError(
+            f"port {options.management_port} cannot be used for both a node and the management UI",
+            Exit.USAGE,
+        )
     check_name(options.name)
     if options.receiver and options.receiver.is_local:
         raise CommandError(
-            f"{options.receiver.host} would refer to Alertmanager's own container; use a host that Alertmanager can reach",
+            f"{options.receiver.host} would refer to Alertmanager's own container; "
+            "use a host that Alertmanager can reach",
             Exit.USAGE,
         )
     task = _Project(project, options)
@@ -108,10 +128,17 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
     for line in (*task.kept(), *task.notes):
         output.progress(line)
     named = dict.fromkeys(re.sub(f"(?<=/{watchers.FOLDER}/).*", "", name) for name in made)
-    output.progress(f"made {', '.join(named)}" if made else f"nothing is missing ({FOLDER}/ and .env); nothing was changed")
+    output.progress(
+        f"made {', '.join(named)}"
+        if made
+        else f"nothing is missing ({FOLDER}/ and .env); nothing was changed"
+    )
     output.progress("next: docker compose up -d   (or: docker-compose up -d)")
     if options.access != "open":
-        output.progress("then, for the first account: docker compose exec node-1 gitquorum user add NAME --admin")
+        output.progress(
+            "then, for the first account: "
+            "docker compose exec node-1 gitquorum user add NAME --admin"
+        )
     if options.observability:
         output.progress(f"graphs will be at {task.grafana_url()}")
     return {"made": made}
@@ -125,7 +152,9 @@ class _Project:
         self._env = project / ".env"
         self._home = Home(project / FOLDER)
         self._broker = self._home.folder / "broker"
-        places = tuple(self._home.local_node(f"node-{number}", NODE_PORT) for number in range(1, NODES + 1))
+        places = tuple(
+            self._home.local_node(f"node-{number}", NODE_PORT) for number in range(1, NODES + 1)
+        )
         self._cluster = Cluster(options.name, places, BrokerChoice())
         self._made: list[Path] = []
         self.notes: list[str] = []
@@ -150,7 +179,8 @@ class _Project:
         return self._made
 
     def kept(self) -> Iterator[str]:
-        """Yields a message for each option that conflicts with an existing setting. Ignores options with default values."""
+        """Yields a message for each option that conflicts with an existing setting.
+        Ignores options with default values."""
         usual = ComposeOptions()
         there = self._settings()
         asked = dict(self._options.images)
@@ -160,16 +190,31 @@ class _Project:
             asked["GITQUORUM_MANAGEMENT_PORT"] = str(self._options.management_port)
         for name, value in asked.items():
             if there[name] != value:
-                yield f"kept {name}={there[name]} (not {value}): {self._source(name)} says so; change it there"
+                yield (
+                    f"kept {name}={there[name]} (not {value}): {self._source(name)} says so; "
+                    "change it there"
+                )
         for name, value in read_env(self._env, os.environ).items():
             if name in self._wanted(self._kind()) and there[name] != value:
-                yield f"in this shell, Compose uses {name}={there[name]} from the environment, not {value} from {self._env}"
-        if there.get("COMPOSE_ENV_FILES") or there.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true"):
-            yield f"Compose may not read {self._env}: unset COMPOSE_ENV_FILES and COMPOSE_DISABLE_ENV_FILE"
+                yield (
+                    f"in this shell, Compose uses {name}={there[name]} from the environment, "
+                    f"not {value} from {self._env}"
+                )
+        if there.get("COMPOSE_ENV_FILES") or there.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in (
+            "1",
+            "t",
+            "true",
+        ):
+            yield (
+                f"Compose may not read {self._env}: "
+                "unset COMPOSE_ENV_FILES and COMPOSE_DISABLE_ENV_FILE"
+            )
         for place in self._cluster.nodes:
             name = read_toml(place.config).get("cluster", usual.name)
             if self._options.name not in (usual.name, name):
-                yield f"kept cluster = {name!r} (not {self._options.name!r}): {place.config} says so"
+                yield (
+                    f"kept cluster = {name!r} (not {self._options.name!r}): {place.config} says so"
+                )
                 return
 
     def grafana_url(self) -> str:
@@ -182,49 +227,77 @@ class _Project:
         """Refuses to continue if any file to be read, written or chowned is a symbolic link."""
         folder = self._home.folder
         files = [self._env, self._home.passwords, folder / "lock"]
-        files += [self._broker, *(self._broker / name for name in ("definitions.json", "rabbitmq.conf", "erlang.cookie"))]
+        files += [
+            self._broker,
+            *(
+                self._broker / name
+                for name in ("definitions.json", "rabbitmq.conf", "erlang.cookie")
+            ),
+        ]
         for place in self._cluster.nodes:
-            files += [place.folder, place.key, place.config, *(place.folder / file for file in shared_keys.FILES)]
+            files += [
+                place.folder,
+                place.key,
+                place.config,
+                *(place.folder / file for file in shared_keys.FILES),
+            ]
         fresh = [path.with_name(path.name + ".new") for path in files]
         for path in (folder, *files, *fresh):
             if path.is_symlink():
-                raise CommandError(f"{path} is a symbolic link; replace it with a regular file or folder")
+                raise CommandError(
+                    f"{path} is a symbolic link; replace it with a regular file or folder"
+                )
 
     def _check_env(self) -> None:
-        """Rejects empty or invalid values in ``.env``. Otherwise Compose would wrongly advise the user to rerun ``init``."""
+        """Rejects empty or invalid values in ``.env``.
+        Otherwise Compose would wrongly advise the user to rerun ``init``."""
         there = self._settings()
         folder = self._home.folder
         uid = there.get("GITQUORUM_UID")
         secrets_in = there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):
             raise self._invalid("GITQUORUM_UID", "a user id")
-        if secrets_in is not None and (self._env.parent / os.path.expanduser(secrets_in)).resolve() != folder.resolve():
+        if (
+            secrets_in is not None
+            and (self._env.parent / os.path.expanduser(secrets_in)).resolve() != folder.resolve()
+        ):
             raise self._invalid("GITQUORUM_SECRETS", str(folder))
 
     def _invalid(self, name: str, expected: str) -> CommandError:
         fix = f"unset {name}" if name in os.environ else "remove the line"
         setting = f"{self._source(name)} sets {name}={self._settings()[name]}"
-        return CommandError(f"{setting}, which is not {expected}; {fix}, then run the command again")
+        return CommandError(
+            f"{setting}, which is not {expected}; {fix}, then run the command again"
+        )
 
     def _check_sources(self) -> None:
-        """Refuses to continue if a key or password is missing: a new one would not match the existing configurations."""
-        derived = [*(place.config for place in self._cluster.nodes), self._broker / "definitions.json"]
+        """Refuses to continue if a key or password is missing: a new one would not match the
+        existing configurations."""
+        derived = [
+            *(place.config for place in self._cluster.nodes),
+            self._broker / "definitions.json",
+        ]
         made_from = [path.name for path in derived if path.exists()]
         if not made_from:
             return
         for source in (self._home.passwords, *(place.key for place in self._cluster.nodes)):
             if not source.exists():
-                raise CommandError(f"{source} is missing, but {made_from[0]} depends on it: restore the missing file")
+                raise CommandError(
+                    f"{source} is missing, but {made_from[0]} depends on it: "
+                    "restore the missing file"
+                )
 
     def _kind(self) -> Kind:
-        """Returns the queue type that the nodes are configured with. For a new setup, returns the requested type."""
+        """Returns the queue type that the nodes are configured with.
+        For a new setup, returns the requested type."""
         wanted: Kind = "quorum" if self._options.broker_cluster else "classic"
         for place in self._cluster.nodes:
             if place.config.exists():
                 there = read_toml(place.config).get("queue_type", "classic")
                 if there != wanted and self._options.broker_cluster:
                     raise CommandError(
-                        f"{self._home.folder} was made for a single broker; to change that, see docs/run/deploy.md"
+                        f"{self._home.folder} was made for a single broker; to change that, "
+                        "see docs/run/deploy.md"
                     )
                 return "quorum" if there == "quorum" else "classic"
         return wanted
@@ -234,7 +307,10 @@ class _Project:
         for profile in self._profiles(kind):
             if there is not None and {profile, "*"}.isdisjoint(map(str.strip, there.split(","))):
                 source = self._source("COMPOSE_PROFILES")
-                raise CommandError(f"{source} sets COMPOSE_PROFILES; add {profile} to it, then run this command again")
+                raise CommandError(
+                    f"{source} sets COMPOSE_PROFILES; add {profile} to it, "
+                    "then run this command again"
+                )
 
     def _profiles(self, kind: Kind) -> list[str]:
         wanted = {PROFILE: kind == "quorum", watchers.PROFILE: self._options.observability}
@@ -261,17 +337,27 @@ class _Project:
         self._made += shared_keys.complete(place.folder for place in self._cluster.nodes)
 
     def _node_toml(self, node: str, keys: dict[str, str], kind: Kind) -> str:
-        """Returns a node's configuration. Its address and port come from the image's environment."""
-        urls = [f"amqp://{node}:{self._passwords[node]}@{host}:5672/{quote(VHOST, safe='')}" for host in _brokers(kind)]
+        """Returns a node's configuration.
+        Its address and port come from the image's environment."""
+        urls = [
+            f"amqp://{node}:{self._passwords[node]}@{host}:5672/{quote(VHOST, safe='')}"
+            for host in _brokers(kind)
+        ]
         lines = [
-            "# Made by gitquorum init --compose, which makes it again if it is removed, and otherwise leaves it alone.",
+            (
+                "# Made by gitquorum init --compose, which makes it again if it is removed, "
+                "and otherwise leaves it alone."
+            ),
             "# Every setting is described in docs/reference/settings.md.",
             f"node_id = {toml_string(node)}",
             f"cluster = {toml_string(self._options.name)}",
             'data_dir = "/data"',
             'private_key = "key.pem"',
             f"access = {toml_string(self._options.access)}",
-            "plaintext = true  # between the containers; their ports are published on 127.0.0.1 only",
+            (
+                "plaintext = true  # between the containers; "
+                "their ports are published on 127.0.0.1 only"
+            ),
             'transport = "amqp"',
             f"amqp_url = {toml_string(','.join(urls))}",
             f"queue_type = {toml_string(kind)}",
@@ -279,16 +365,28 @@ class _Project:
         ]
         for peer, public in keys.items():
             url = toml_string(f"http://{peer}:{NODE_PORT}")
-            lines += ["", "[[members]]", f"id = {toml_string(peer)}", f"url = {url}", f"public_keys = [{toml_string(public)}]"]
+            lines += [
+                "",
+                "[[members]]",
+                f"id = {toml_string(peer)}",
+                f"url = {url}",
+                f"public_keys = [{toml_string(public)}]",
+            ]
         return "\n".join(lines) + "\n"
 
     def _make_broker(self, kind: Kind) -> None:
         self._broker.mkdir(mode=0o700, exist_ok=True)
         members = [NodeId(place.id) for place in self._cluster.nodes]
         inspect_length: int = Config.model_fields["inspect_length"].default
-        described: dict[str, Any] = definitions(members, self._passwords, inspect_length, queue_type=kind)
-        self._write(self._broker / "definitions.json", json.dumps(described, indent=1) + "\n", mode=0o644)
-        self._write(self._broker / "rabbitmq.conf", "\n".join(rabbitmq_conf(kind)) + "\n", mode=0o644)
+        described: dict[str, Any] = definitions(
+            members, self._passwords, inspect_length, queue_type=kind
+        )
+        self._write(
+            self._broker / "definitions.json", json.dumps(described, indent=1) + "\n", mode=0o644
+        )
+        self._write(
+            self._broker / "rabbitmq.conf", "\n".join(rabbitmq_conf(kind)) + "\n", mode=0o644
+        )
         self._write(self._broker / "erlang.cookie", secrets.token_hex(24))
 
     def _make_observability(self, kind: Kind) -> None:
@@ -296,17 +394,25 @@ class _Project:
             return
         name = read_toml(self._cluster.nodes[0].config).get("cluster", self._options.name)
         nodes = [place.id for place in self._cluster.nodes]
-        folder = watchers.complete(self._home.folder, name, nodes, _brokers(kind), self._options.receiver)
+        folder = watchers.complete(
+            self._home.folder, name, nodes, _brokers(kind), self._options.receiver
+        )
         self._made += folder.made
         self.notes += folder.notes
 
     def _give_to_nodes(self) -> None:
-        """Makes the container user the owner of the nodes' files. This is only needed, and only possible, as root."""
+        """Makes the container user the owner of the nodes' files.
+        This is only needed, and only possible, as root."""
         if os.geteuid() != 0:
             return
         uid = self._uid()
         for place in self._cluster.nodes:
-            for path in (place.key, place.config, *(place.folder / file for file in shared_keys.FILES), place.folder):
+            for path in (
+                place.key,
+                place.config,
+                *(place.folder / file for file in shared_keys.FILES),
+                place.folder,
+            ):
                 os.chown(path, uid, 0, follow_symlinks=False)
 
     def _uid(self) -> int:
@@ -328,19 +434,28 @@ class _Project:
             "GITQUORUM_MANAGEMENT_PORT": str(self._options.management_port),
             **self._options.images,
             **(watchers.PORTS if self._options.observability else {}),
-            **({"COMPOSE_PROFILES": ",".join(profiles)} if (profiles := self._profiles(kind)) else {}),
+            **(
+                {"COMPOSE_PROFILES": ",".join(profiles)}
+                if (profiles := self._profiles(kind))
+                else {}
+            ),
         }
 
     def _complete_env(self, kind: Kind) -> None:
-        """Adds what the file lacks even if the environment has it, because the next shell may not."""
+        """Adds what the file lacks even if the environment has it, because the next shell may
+        not."""
         there = read_env(self._env, os.environ)
         missing = {name: value for name, value in self._wanted(kind).items() if name not in there}
         if not missing:
             return
         if not self._env.exists():
-            head = "# Made by gitquorum init --compose, which only adds what is missing; see docs/run/deploy.md."
+            head = (
+                "# Made by gitquorum init --compose, which only adds what is missing; "
+                "see docs/run/deploy.md."
+            )
             lines = [head, *(assignment(name, value) for name, value in missing.items())]
-            write_private_text(self._env, "\n".join(lines) + "\n", 0o644)  # it holds no secret, and every Docker user reads it
+            # It holds no secret, and every Docker user reads it.
+            write_private_text(self._env, "\n".join(lines) + "\n", 0o644)
         else:
             append_env(self._env, missing)
         self._made.append(self._env)
@@ -358,24 +473,31 @@ def _brokers(kind: Kind) -> tuple[str, ...]:
 
 
 def rabbitmq_conf(kind: Kind) -> Iterator[str]:
-    """Yields the lines of ``rabbitmq.conf``, which supplements the image's own configuration on RabbitMQ 3.10 and 4.x."""
-    yield "# Made by gitquorum init --compose. Definitions are loaded at every start; with them there is no user guest."
+    """Yields the lines of ``rabbitmq.conf``, which supplements the image's own configuration on
+    RabbitMQ 3.10 and 4.x."""
+    yield (
+        "# Made by gitquorum init --compose. Definitions are loaded at every start; "
+        "with them there is no user guest."
+    )
     yield "load_definitions = /etc/rabbitmq/gitquorum.json"
     yield "log.console = true"
     if kind == "quorum":
         yield "cluster_formation.peer_discovery_backend = classic_config"
         for number, host in enumerate(BROKERS, start=1):
             yield f"cluster_formation.classic_config.nodes.{number} = rabbit@{host}"
-        # A broker without a majority must stop serving: its quorum queues do not work, so the nodes should try another broker.
+        # A broker without a majority must stop serving: its quorum queues do not work, so the nodes
+        # should try another broker.
         yield "cluster_partition_handling = pause_minority"
 
 
 def _not_permitted(path: Path) -> str:
-    """Returns a permission error message. It names the folder's owner, because the folder was often created by root."""
+    """Returns a permission error message.
+    It names the folder's owner, because the folder was often created by root."""
     existing = next((each for each in (path, *path.parents) if _owner(each) is not None), path)
     owner = "root" if _owner(existing) == 0 else f"user {_owner(existing)}"
     return (
-        f"not permitted: {path}; {existing} belongs to {owner}: run it as {owner} (sudo), or give it to yourself with chown -R"
+        f"not permitted: {path}; {existing} belongs to {owner}: run it as {owner} (sudo), "
+        "or give it to yourself with chown -R"
     )
 
 

@@ -1,11 +1,13 @@
 """Reads and extends ``.env`` by the rules of Docker Compose 2 and later.
 
-Those rules differ from a shell's and from python-dotenv's. ``NAME: value`` is an assignment. In an unquoted value, only a space
-followed by ``#`` begins a comment. ``$NAME`` and ``${NAME:-default}`` are replaced, except in single quotes. The last
-assignment wins, and the environment wins over the file. A file that Compose refuses is refused here too.
+Those rules differ from a shell's and from python-dotenv's. ``NAME: value`` is an assignment. In an
+unquoted value, only a space followed by ``#`` begins a comment. ``$NAME`` and ``${NAME:-default}``
+are replaced, except in single quotes. The last assignment wins, and the environment wins over the
+file. A file that Compose refuses is refused here too.
 
-A CR alone does not end a line for Compose, which silently takes what follows for part of a comment or a value. Such a file is
-refused as well: reading it as it was meant would report settings that the containers do not get.
+A CR alone does not end a line for Compose, which silently takes what follows for part of a comment
+or a value. Such a file is refused as well: reading it as it was meant would report settings that
+the containers do not get.
 """
 
 import codecs
@@ -20,17 +22,33 @@ from node.common.text.files import read_limited
 _BLANK = r"[\t\v\f\r \x85\xa0]"
 _SPACE = re.compile(r"\s*")
 _TEXT_AFTER_CR = re.compile(r"\r[^\S\r\n]*\S")
-_NAME = re.compile(rf"(?:export\s+)?(?P<name>[\w.\[\]\t-]*){_BLANK}*(?:(?P<assigns>[=:]){_BLANK}*|\n|\Z)")
+_NAME = re.compile(
+    rf"(?:export\s+)?(?P<name>[\w.\[\]\t-]*){_BLANK}*(?:(?P<assigns>[=:]){_BLANK}*|\n|\Z)"
+)
 _QUOTED = re.compile(r"""(["'])((?:\\.|(?!\1)[^\\])*)\1""", re.DOTALL)
 _UNQUOTED = re.compile(r".*")
 _ESCAPE = re.compile(r"\\(0[0-3][0-7]{2}|.)")
-_ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", '"': '"', "\\": "\\", "$": "$$"}
+_ESCAPED = {
+    "a": "\a",
+    "b": "\b",
+    "f": "\f",
+    "n": "\n",
+    "r": "\r",
+    "t": "\t",
+    "v": "\v",
+    '"': '"',
+    "\\": "\\",
+    "$": "$$",
+}
 _DOLLAR = re.compile(r"\$(?:\$|(?P<name>[A-Za-z_]\w*)|\{)", re.ASCII)
-_BRACED = re.compile(r"(?P<name>[A-Za-z_]\w*)(?:(?P<colon>:?)(?P<operator>[-+?])(?P<word>.*))?", re.ASCII)
+_BRACED = re.compile(
+    r"(?P<name>[A-Za-z_]\w*)(?:(?P<colon>:?)(?P<operator>[-+?])(?P<word>.*))?", re.ASCII
+)
 
 
 def read_env(path: Path, environ: Mapping[str, str]) -> dict[str, str]:
-    """Returns what the file assigns; ``environ`` is only used inside values. Raises ``CommandError`` and ``OSError``."""
+    """Returns what the file assigns; ``environ`` is only used inside values.
+    Raises ``CommandError`` and ``OSError``."""
     content = _content(path)
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"\0" in content[:2]:
         raise CommandError(f"Docker Compose cannot read {path}: save the file as UTF-8")
@@ -151,4 +169,8 @@ def _expression(text: str, known: Mapping[str, str]) -> str:
     is_set = bool(value) if found["colon"] else found["name"] in known
     if found["operator"] == "?" and not is_set:
         raise ValueError(f"the required variable {found['name']} has no value")
-    return _interpolated(found["word"], known) if found["operator"] == ("+" if is_set else "-") else value
+    return (
+        _interpolated(found["word"], known)
+        if found["operator"] == ("+" if is_set else "-")
+        else value
+    )

@@ -1,4 +1,5 @@
-"""``gitquorum init``: checks the options, and writes the files for a local cluster, Compose, Helm or several machines."""
+"""``gitquorum init``: checks the options, and writes the files for a local cluster, Compose, Helm
+or several machines."""
 
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -24,56 +25,96 @@ from node.command.output import Output
 @dataclass(frozen=True, slots=True)
 class InitOptions:
     nodes: Annotated[int, typer.Option(help="Number of nodes.")] = 3
-    base_port: Annotated[int, typer.Option(help="Port of node-1. The other nodes use the next ports.")] = 3001
-    cluster: Annotated[str, typer.Option(help="Name of the cluster. It is part of every signature.")] = "gitquorum"
+    base_port: Annotated[
+        int, typer.Option(help="Port of node-1. The other nodes use the next ports.")
+    ] = 3001
+    cluster: Annotated[
+        str, typer.Option(help="Name of the cluster. It is part of every signature.")
+    ] = "gitquorum"
     force: Annotated[
-        bool, typer.Option("--force", help="Replace an existing cluster and [bold]delete its repositories[/].")
+        bool,
+        typer.Option(
+            "--force", help="Replace an existing cluster and [bold]delete its repositories[/]."
+        ),
     ] = False
     compose: Annotated[
-        bool, typer.Option("--compose", help="Write .env, keys and passwords for compose.yaml instead. Overwrites nothing.")
+        bool,
+        typer.Option(
+            "--compose",
+            help="Write .env, keys and passwords for compose.yaml instead. Overwrites nothing.",
+        ),
     ] = False
     broker_cluster: Annotated[
-        bool, typer.Option("--broker-cluster", help="With --compose: use three RabbitMQ brokers with quorum queues.")
+        bool,
+        typer.Option(
+            "--broker-cluster",
+            help="With --compose: use three RabbitMQ brokers with quorum queues.",
+        ),
     ] = False
-    management_port: Annotated[int, typer.Option(help="With --compose: port of RabbitMQ's management UI.")] = 15672
+    management_port: Annotated[
+        int, typer.Option(help="With --compose: port of RabbitMQ's management UI.")
+    ] = 15672
     url: Annotated[
         list[str] | None,
         typer.Option(
-            help="For a cluster on several machines: the https:// URL of one. Repeat it for each. Makes a folder for each."
+            help=(
+                "For a cluster on several machines: the https:// URL of one. Repeat it for each. "
+                "Makes a folder for each."
+            )
         ),
     ] = None
     helm: Annotated[
         str | None,
-        typer.Option(metavar="NAMESPACE/RELEASE", help="Write keys and values for the Helm chart. --url is then for clients."),
+        typer.Option(
+            metavar="NAMESPACE/RELEASE",
+            help="Write keys and values for the Helm chart. --url is then for clients.",
+        ),
     ] = None
     removed: Annotated[
         list[str] | None,
-        typer.Option(metavar="NODE", help="With --helm: a node that you have removed. Its pod gets a new node name and key."),
+        typer.Option(
+            metavar="NODE",
+            help="With --helm: a node that you have removed. Its pod gets a new node name and key.",
+        ),
     ] = None
     observability: Annotated[
         bool,
         typer.Option(
             "--observability",
-            help="Configure Prometheus, Alertmanager and Grafana: with --compose, or for an existing cluster.",
+            help=(
+                "Configure Prometheus, Alertmanager and Grafana: with --compose, "
+                "or for an existing cluster."
+            ),
         ),
     ] = False
     alert_to: Annotated[
-        str | None, typer.Option(metavar="URL|ADDRESS", help="With --observability: the webhook or e-mail address for alerts.")
+        str | None,
+        typer.Option(
+            metavar="URL|ADDRESS",
+            help="With --observability: the webhook or e-mail address for alerts.",
+        ),
     ] = None
     smtp: Annotated[
         str | None,
         typer.Option(
-            metavar="[USER@]HOST:PORT", help="The mail server for --alert-to. A password is read from GITQUORUM_SMTP_PASSWORD."
+            metavar="[USER@]HOST:PORT",
+            help="The mail server for --alert-to. A password is read from GITQUORUM_SMTP_PASSWORD.",
         ),
     ] = None
-    smtp_password: Annotated[str | None, typer.Option(envvar="GITQUORUM_SMTP_PASSWORD", hidden=True)] = None
+    smtp_password: Annotated[
+        str | None, typer.Option(envvar="GITQUORUM_SMTP_PASSWORD", hidden=True)
+    ] = None
     base_image: Annotated[str | None, typer.Option(envvar="BASE_IMAGE", hidden=True)] = None
     rabbitmq_image: Annotated[str | None, typer.Option(envvar="RABBITMQ_IMAGE", hidden=True)] = None
     access: Access = "tokens"
 
 
 def init(
-    context: typer.Context, home: Home, output: Output, confirm: Confirm, given: Annotated[InitOptions, From(InitOptions)]
+    context: typer.Context,
+    home: Home,
+    output: Output,
+    confirm: Confirm,
+    given: Annotated[InitOptions, From(InitOptions)],
 ) -> None:
     """Create keys, configurations and data directories for a local cluster. Starts nothing."""
     made: object
@@ -84,15 +125,31 @@ def init(
         raise CommandError("--removed needs --helm", Exit.USAGE)
     if given.helm is not None:
         if given.compose or given.force or given.observability or given.broker_cluster:
-            raise CommandError("--helm takes only --nodes, --url, --cluster and --removed", Exit.USAGE)
-        made = init_helm(Path.cwd(), given.helm, given.nodes, given.url or [], given.cluster, output, given.removed or [])
+            raise CommandError(
+                "--helm takes only --nodes, --url, --cluster and --removed", Exit.USAGE
+            )
+        made = init_helm(
+            Path.cwd(),
+            given.helm,
+            given.nodes,
+            given.url or [],
+            given.cluster,
+            output,
+            given.removed or [],
+        )
     elif given.compose:
         made = init_compose(Path.cwd(), _compose_options(context, given, receiver), output)
     elif given.broker_cluster:
         raise CommandError("--broker-cluster needs --compose", Exit.USAGE)
     elif given.observability:
-        if given.url or given.force or (given.nodes, given.base_port, given.cluster) != (3, 3001, "gitquorum"):
-            raise CommandError("make the cluster first, then run: gitquorum init --observability", Exit.USAGE)
+        if (
+            given.url
+            or given.force
+            or (given.nodes, given.base_port, given.cluster) != (3, 3001, "gitquorum")
+        ):
+            raise CommandError(
+                "make the cluster first, then run: gitquorum init --observability", Exit.USAGE
+            )
         if isinstance(home, BesideService) and not home.exists:
             home = MachineNode()
         with as_owner_of(home.folder) if isinstance(home, MachineNode) else nullcontext():
@@ -106,23 +163,44 @@ def init(
     output.result(made)
 
 
-def _compose_options(context: typer.Context, given: InitOptions, receiver: Receiver | None) -> ComposeOptions:
+def _compose_options(
+    context: typer.Context, given: InitOptions, receiver: Receiver | None
+) -> ComposeOptions:
     if given.force:
-        raise CommandError("--force cannot be used with --compose, which never overwrites files", Exit.USAGE)
-    # Ignore GITQUORUM_HOME: that variable points to a local cluster, not to the folder of compose.yaml.
+        raise CommandError(
+            "--force cannot be used with --compose, which never overwrites files", Exit.USAGE
+        )
+    # Ignore GITQUORUM_HOME: that variable points to a local cluster, not to the folder of
+    # compose.yaml.
     source = context.parent and context.parent.get_parameter_source("directory")
     if source and source.name == "COMMANDLINE":
         raise CommandError("--compose writes to the current folder: omit --directory", Exit.USAGE)
     named = {"BASE_IMAGE": given.base_image, "RABBITMQ_IMAGE": given.rabbitmq_image}
     images = {name: image for name, image in named.items() if image}
     numbers = given.nodes, given.base_port, given.management_port
-    return ComposeOptions(*numbers, given.cluster, given.broker_cluster, images, given.access, given.observability, receiver)
+    return ComposeOptions(
+        *numbers,
+        given.cluster,
+        given.broker_cluster,
+        images,
+        given.access,
+        given.observability,
+        receiver,
+    )
 
 
 def _init_local(home: Home, given: InitOptions, output: Output) -> dict[str, Any]:
     with home.locked(make=True):
         made = init_local(
-            home, nodes=given.nodes, base_port=given.base_port, name=given.cluster, force=given.force, access=given.access
+            home,
+            nodes=given.nodes,
+            base_port=given.base_port,
+            name=given.cluster,
+            force=given.force,
+            access=given.access,
         )
     output.progress(f"made {home.folder}: {given.nodes} nodes; start them with: gitquorum up")
-    return {"directory": str(home.folder), "nodes": [{"id": n.id, "url": n.url, "config": str(n.config)} for n in made.nodes]}
+    return {
+        "directory": str(home.folder),
+        "nodes": [{"id": n.id, "url": n.url, "config": str(n.config)} for n in made.nodes],
+    }

@@ -1,7 +1,9 @@
-"""``gitquorum node join``: redeems an invitation, and creates the node's folder, as ``init --url`` does for the founders.
+"""``gitquorum node join``: redeems an invitation, and creates the node's folder, as ``init --url``
+does for the founders.
 
-The private key is written first and ``node.toml`` last, so an interrupted run can be repeated with the same invitation.
-A complete folder is left unchanged, and the command reports success, as long as the node has never been started.
+The private key is written first and ``node.toml`` last, so an interrupted run can be repeated with
+the same invitation. A complete folder is left unchanged, and the command reports success, as long
+as the node has never been started.
 """
 
 import getpass
@@ -22,7 +24,14 @@ from broker.topology import definitions_of_new
 from node.answers.members import NodeWelcome
 from node.client import rest
 from node.client.errors import CommandError, Exit
-from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
+from node.command.deploy.machines import (
+    PROGRAM,
+    UNIT,
+    UNIT_FILE,
+    listen_host,
+    make_node_folder,
+    start_commands,
+)
 from node.command.local import authority, processes
 from node.command.local.home import ClusterNode
 from node.command.local.init import settings_toml
@@ -39,22 +48,32 @@ TIMEOUT_S = 30.0
 
 
 def join(
-    invitation: Annotated[str, typer.Argument(help="What node add printed, or - to read it from stdin.")],
+    invitation: Annotated[
+        str, typer.Argument(help="What node add printed, or - to read it from stdin.")
+    ],
     output: Output,
-    folder: Annotated[Path, typer.Option(help="Where to keep the node's key, settings and data.")] = Path(NODE_FOLDER),
-    serve: Annotated[bool, typer.Option("--serve", help="Then run the node in the foreground.")] = False,
+    folder: Annotated[
+        Path, typer.Option(help="Where to keep the node's key, settings and data.")
+    ] = Path(NODE_FOLDER),
+    serve: Annotated[
+        bool, typer.Option("--serve", help="Then run the node in the foreground.")
+    ] = False,
 ) -> None:
-    """On a new machine: make a private key, and fetch the cluster's settings. gitquorum setup --join also starts the node."""
+    """On a new machine: make a private key, and fetch the cluster's settings. gitquorum setup
+    --join also starts the node."""
     parsed = read_invitation(invitation)
     folder = folder.absolute()
     make_node_folder(folder, output)
     place = ClusterNode(parsed.node_id, 0, folder)
-    if (place.data / ".journal").exists() or (place.config.exists() and not is_invited(place, parsed)):
+    if (place.data / ".journal").exists() or (
+        place.config.exists() and not is_invited(place, parsed)
+    ):
         raise CommandError(f"{folder} already contains a node; choose another folder with --folder")
     url = redeem(place, parsed, output, "gitquorum node join")
     start = "\n  ".join(["start it as root with:", *start_commands(folder)])
     output.result(
-        {"node_id": place.id, "url": url, "config": str(place.config)}, None if serve else f"{place.id} is set up; {start}"
+        {"node_id": place.id, "url": url, "config": str(place.config)},
+        None if serve else f"{place.id} is set up; {start}",
     )
     if serve:
         command = processes.node_command(place)
@@ -62,10 +81,15 @@ def join(
 
 
 def read_invitation(text: str) -> InvitationText:
-    """Parses an invitation, or with ``-`` a line from stdin. That may be the whole command that ``node add`` has printed."""
+    """Parses an invitation, or with ``-`` a line from stdin.
+    That may be the whole command that ``node add`` has printed."""
     if text == "-":
         asks = sys.stdin.isatty()
-        line = getpass.getpass("Invitation: ") if asks else read_first_line(sys.stdin.buffer, "standard input", 4096)
+        line = (
+            getpass.getpass("Invitation: ")
+            if asks
+            else read_first_line(sys.stdin.buffer, "standard input", 4096)
+        )
         text = line.strip().rpartition(" ")[2]
     try:
         return InvitationText.parse(text)
@@ -74,7 +98,8 @@ def read_invitation(text: str) -> InvitationText:
 
 
 def redeem(place: ClusterNode, invitation: InvitationText, output: Output, made_by: str) -> str:
-    """Presents the node's key to the inviter, and writes the files that are missing. Returns the node's URL."""
+    """Presents the node's key to the inviter, and writes the files that are missing.
+    Returns the node's URL."""
     if not place.key.exists():
         write_private(place.key)
     fsync(place.folder)  # the cluster will accept only this key
@@ -97,7 +122,8 @@ def write_keys(folder: Path, shared: Welcome, output: Output) -> None:
         write_private_text(folder / Path(name).name, content)
     if shared.other_ca:
         output.warning(
-            "the cluster's clients expect a certificate from another CA; afterwards, run: gitquorum install-certificate"
+            "the cluster's clients expect a certificate from another CA; afterwards, run: "
+            "gitquorum install-certificate"
         )
 
 
@@ -106,16 +132,27 @@ def is_invited(place: ClusterNode, invitation: InvitationText) -> bool:
     try:
         settings = read_toml(place.config)
         keys = {key for member in settings["members"] for key in member["public_keys"]}
-        return place.key.exists() and settings["node_id"] == place.id and not keys.isdisjoint(invitation.inviter_keys)
+        return (
+            place.key.exists()
+            and settings["node_id"] == place.id
+            and not keys.isdisjoint(invitation.inviter_keys)
+        )
     except (OSError, ValueError, KeyError, TypeError):
         return False
 
 
-def configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Output, made_by: str) -> None:
-    """Completes a folder that has its keys, from the settings that all nodes share. ``node.toml`` is written last."""
+def configure(
+    place: ClusterNode, url: str, shared: dict[str, Any], output: Output, made_by: str
+) -> None:
+    """Completes a folder that has its keys, from the settings that all nodes share.
+    ``node.toml`` is written last."""
     folder = place.folder
     parts = urlsplit(url)
-    own = {"node_id": place.id, "host": listen_host(url), "port": parts.port or (443 if parts.scheme == "https" else 80)}
+    own = {
+        "node_id": place.id,
+        "host": listen_host(url),
+        "port": parts.port or (443 if parts.scheme == "https" else 80),
+    }
     settings = own | {"data_dir": place.data.name, "private_key": place.key.name} | shared
     if shares_host(url, (each["url"] for each in shared["members"] if each["id"] != place.id)):
         for name in settings.keys() & {"ssh_port", "metrics_port"}:
@@ -125,27 +162,44 @@ def configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Outp
         if (folder / authority.CA_KEY).exists():
             authority.issue(folder, [parts.hostname or "", *shared.get("host_names", ())])
         else:
-            output.warning(f"before you start the node, add its TLS certificate and key to {folder}, as cert.pem and tls.pem")
+            output.warning(
+                f"before you start the node, add its TLS certificate and key to {folder}, "
+                "as cert.pem and tls.pem"
+            )
     if "pre_receive" in shared and not Path(shared["pre_receive"]).exists():
         output.warning(f"before you start the node, copy {shared['pre_receive']} from another one")
     if OWN_USER in shared.get("amqp_url", ""):
         password = secrets.token_urlsafe(24)
         members = [each["id"] for each in shared["members"]]
         settings["amqp_url"] = shared["amqp_url"].replace(OWN_USER, f"{place.id}:{password}")
-        write_private_text(folder / "broker-user.json", json.dumps(definitions_of_new(place.id, password, members), indent=2))
+        write_private_text(
+            folder / "broker-user.json",
+            json.dumps(definitions_of_new(place.id, password, members), indent=2),
+        )
         output.warning(
-            f"messages go over HTTP until you run, on the broker: rabbitmqctl import_definitions {folder}/broker-user.json"
+            "messages go over HTTP until you run, on the broker: "
+            f"rabbitmqctl import_definitions {folder}/broker-user.json"
         )
     write_private_text(folder / UNIT_FILE, UNIT.format(url=url, place=folder, program=PROGRAM))
     write_private_text(place.config, settings_toml(settings, made_by))
 
 
 def _post(url: str, request: JoinRequest) -> bytes:
-    """Sends the request without verifying the certificate. The request has no secret, and the answer is signed and sealed."""
+    """Sends the request without verifying the certificate.
+    The request has no secret, and the answer is signed and sealed."""
     try:
-        answer = rest.request(url, "POST", "/-/join", body=msgspec.to_builtins(request), timeout_s=TIMEOUT_S, verify=False)
+        answer = rest.request(
+            url,
+            "POST",
+            "/-/join",
+            body=msgspec.to_builtins(request),
+            timeout_s=TIMEOUT_S,
+            verify=False,
+        )
         return b64decode(answer.require("cannot join", NodeWelcome)["sealed"])
     except rest.NodeSilent as error:
-        raise CommandError(f"{error}; it is safe to run this command again", Exit.UNAVAILABLE) from error
+        raise CommandError(
+            f"{error}; it is safe to run this command again", Exit.UNAVAILABLE
+        ) from error
     except (KeyError, TypeError, ValueError) as error:
         raise CommandError(f"no gitquorum node answers at {url}", Exit.UNAVAILABLE) from error

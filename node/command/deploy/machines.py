@@ -1,4 +1,5 @@
-"""``gitquorum init --url``: makes a folder for each machine of a cluster, with its node's key, configuration and systemd unit.
+"""``gitquorum init --url``: makes a folder for each machine of a cluster, with its node's key,
+configuration and systemd unit.
 
     git1.example.org/        mode 0700
       node.toml              its configuration, which names all nodes
@@ -8,7 +9,8 @@
       cert.pem  tls.pem      its TLS certificate and key, which the user may replace
       ca.pem  ca.key         the authority that issued them, the same in all folders
 
-It writes to the current folder and overwrites nothing, except the folders of a run that was interrupted.
+It writes to the current folder and overwrites nothing, except the folders of a run that was
+interrupted.
 """
 
 import os
@@ -37,12 +39,16 @@ UNIT_FILE = "gitquorum.service"
 UNITS = "/etc/systemd/system"
 NEEDRESTART = "/etc/needrestart/conf.d/gitquorum.conf"
 NO_RESTART = "$nrconf{override_rc}{qr(^gitquorum)} = 0;"
-"""Unattended upgrades run at about the same time on all machines, and needrestart would restart every node."""
+"""Unattended upgrades run at about the same time on all machines, and needrestart would restart
+every node."""
 UNFINISHED = ".gitquorum-init-unfinished"
-"""The name of a marker file. The file exists while the node folders are being written, and lists those folders."""
+"""The name of a marker file.
+The file exists while the node folders are being written, and lists those folders."""
 
 
-def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) -> dict[str, list[str]]:
+def init_machines(
+    parent: Path, urls: Sequence[str], name: str, output: Output
+) -> dict[str, list[str]]:
     """Makes the folders in ``parent``, and prints what to do next.
 
     Raises:
@@ -56,7 +62,10 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     existing = [folder for folder in folders if folder.exists()]
     for folder in existing:
         if folder.name not in unfinished or (folder / "data").exists():
-            raise CommandError(f"{folder} exists and may hold a node's key and data; run this command in another folder")
+            raise CommandError(
+                f"{folder} exists and may hold a node's key and data; "
+                "run this command in another folder"
+            )
     write_private_text(marker, "\n".join(names))
     for folder in existing:
         shutil.rmtree(folder)
@@ -67,7 +76,10 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
         keys.append(write_private(folder / "key.pem"))
     shared_keys.complete(folders)
     authority.create(*folders)
-    members = [Member(id=node, url=url, public_keys=(key,)) for node, url, key in zip(nodes, urls, keys, strict=True)]
+    members = [
+        Member(id=node, url=url, public_keys=(key,))
+        for node, url, key in zip(nodes, urls, keys, strict=True)
+    ]
     for folder, member in zip(folders, members, strict=True):
         write_node(folder, member, members, name, {}, "gitquorum init --url")
     marker.unlink()
@@ -77,37 +89,59 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
 
 
 def write_node(
-    folder: Path, me: Member, members: Sequence[Member], cluster: str, settings: Mapping[str, Any], made_by: str
+    folder: Path,
+    me: Member,
+    members: Sequence[Member],
+    cluster: str,
+    settings: Mapping[str, Any],
+    made_by: str,
 ) -> None:
-    """Completes a founder's folder, which already has its keys and the CA. ``node.toml`` is written last."""
+    """Completes a founder's folder, which already has its keys and the CA. ``node.toml`` is written
+    last."""
     authority.issue(folder, [urlsplit(me.url).hostname or ""])
-    write_private_text(folder / UNIT_FILE, UNIT.format(url=me.url, place=NODE_FOLDER, program=PROGRAM))
+    write_private_text(
+        folder / UNIT_FILE, UNIT.format(url=me.url, place=NODE_FOLDER, program=PROGRAM)
+    )
     write_private_text(folder / "node.toml", _node_toml(me, members, cluster, settings, made_by))
 
 
 def _folders(urls: Sequence[str]) -> list[str]:
-    """Returns the folder names: each is a host name, with the port added if that host has several nodes."""
+    """Returns the folder names: each is a host name, with the port added if that host has several
+    nodes."""
     parts = [urlsplit(Member(id="node-1", url=url, public_keys=("",)).url) for url in urls]
     for url, part in zip(urls, parts, strict=True):
         if part.scheme != "https" or part.path:
             raise CommandError(
-                f"invalid --url {url}: must be an https URL without a path, such as https://git1.example.org", Exit.USAGE
+                f"invalid --url {url}: must be an https URL without a path, "
+                "such as https://git1.example.org",
+                Exit.USAGE,
             )
     if len(urls) > NODES_MAX or len({part.netloc for part in parts}) < len(urls):
-        raise CommandError(f"give one --url for each machine, for at most {NODES_MAX} machines", Exit.USAGE)
+        raise CommandError(
+            f"give one --url for each machine, for at most {NODES_MAX} machines", Exit.USAGE
+        )
     hosts = [part.hostname or "" for part in parts]
-    return [host if hosts.count(host) == 1 else f"{host}-{part.port or 443}" for host, part in zip(hosts, parts, strict=True)]
+    return [
+        host if hosts.count(host) == 1 else f"{host}-{part.port or 443}"
+        for host, part in zip(hosts, parts, strict=True)
+    ]
 
 
-def _node_toml(me: Member, members: Sequence[Member], cluster: str, settings: Mapping[str, Any], made_by: str) -> str:
+def _node_toml(
+    me: Member, members: Sequence[Member], cluster: str, settings: Mapping[str, Any], made_by: str
+) -> str:
     lines = [
         f"# Made by {made_by}. Every setting is described in docs/reference/settings.md.",
         f"node_id = {toml_string(me.id)}",
         f"cluster = {toml_string(cluster)}",
         f"host = {toml_string(listen_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
-        *["# ssh_port = 3021  # turns on git over SSH: docs/use/git.md"] * ("ssh_port" not in settings),
-        *(f"{name} = {toml_string(value) if isinstance(value, str) else value}" for name, value in settings.items()),
+        *["# ssh_port = 3021  # turns on git over SSH: docs/use/git.md"]
+        * ("ssh_port" not in settings),
+        *(
+            f"{name} = {toml_string(value) if isinstance(value, str) else value}"
+            for name, value in settings.items()
+        ),
         'data_dir = "data"',
         'private_key = "key.pem"',
         'tls_certificate = "cert.pem"',
@@ -117,14 +151,20 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str, settings: Ma
         *NEW_CLUSTER,
     ]
     for member in members:
-        lines += ["", "[[members]]", f"id = {toml_string(member.id)}", f"url = {toml_string(member.url)}"]
+        lines += [
+            "",
+            "[[members]]",
+            f"id = {toml_string(member.id)}",
+            f"url = {toml_string(member.url)}",
+        ]
         lines.append(f"public_keys = [{toml_string(member.public_keys[0])}]")
     return "\n".join(lines) + "\n"
 
 
 def listen_host(url: str) -> str:
-    """Returns the address that a node listens on: all interfaces, unless its URL has a loopback address. IPv6 is served only
-    if the URL's host has such an address, because a firewall may cover only IPv4 elsewhere."""
+    """Returns the address that a node listens on: all interfaces, unless its URL has a loopback
+    address. IPv6 is served only if the URL's host has such an address, because a firewall may cover
+    only IPv4 elsewhere."""
     host = urlsplit(url).hostname or ""
     with suppress(ValueError):  # raised if the host is not an IP address
         if ip_address(host).is_loopback:
@@ -136,21 +176,31 @@ def listen_host(url: str) -> str:
 
 
 def make_node_folder(folder: Path, output: Output) -> None:
-    """Ensures that the current user can write to a joining node's folder. Raises ``CommandError``."""
+    """Ensures that the current user can write to a joining node's folder.
+    Raises ``CommandError``."""
     quoted = shlex.quote(str(folder))
     with suppress(PermissionError):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not os.access(folder, os.W_OK | os.X_OK):
         create = f"install -d -o {os.geteuid()} -g {os.getegid()} -m 700 {quoted}"
-        raise CommandError(f"this user cannot write {folder}; run the following as root, then try again: {create}")
+        raise CommandError(
+            f"this user cannot write {folder}; run the following as root, then try again: {create}"
+        )
     owner = folder.stat().st_uid
     if owner != os.geteuid():
-        output.warning(f"{folder} belongs to another user. If the node runs as that user, first run: chown -R {owner} {quoted}")
+        output.warning(
+            f"{folder} belongs to another user. If the node runs as that user, first run: "
+            f"chown -R {owner} {quoted}"
+        )
 
 
 def start_commands(folder: Path) -> list[str]:
-    """Returns the root commands to start the node. They copy the unit file; ``systemctl enable PATH`` would only link it."""
-    return [f"install -m 644 {shlex.quote(str(folder / UNIT_FILE))} {UNITS}/", "systemctl enable --now gitquorum"]
+    """Returns the root commands to start the node.
+    They copy the unit file; ``systemctl enable PATH`` would only link it."""
+    return [
+        f"install -m 644 {shlex.quote(str(folder / UNIT_FILE))} {UNITS}/",
+        "systemctl enable --now gitquorum",
+    ]
 
 
 UNIT = """\
@@ -184,4 +234,5 @@ ReadWritePaths={place}
 [Install]
 WantedBy=multi-user.target
 """
-"""``TimeoutStopSec`` is longer than a node needs to finish running requests (10 s) and close its journal."""
+"""``TimeoutStopSec`` is longer than a node needs to finish running requests (10 s) and close its
+journal."""

@@ -9,7 +9,10 @@ from node.command.output import Output
 from node.crypto.keys import write_private
 
 
-def node_key(file: Annotated[Path, typer.Argument(help="Where to write it. It must not exist yet.")], output: Output) -> None:
+def node_key(
+    file: Annotated[Path, typer.Argument(help="Where to write it. It must not exist yet.")],
+    output: Output,
+) -> None:
     """Generate a private key for a node, and print its public key."""
     public = write_private(file)
     output.result({"file": str(file), "public_key": public}, public)

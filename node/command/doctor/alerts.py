@@ -13,13 +13,21 @@ from node.config import Config
 
 
 def alerts_delivered(home: Home) -> list[Check]:
-    """Checks alert delivery. A single node's folder usually has no ``alertmanager.yml``, so only its metrics are checked."""
+    """Checks alert delivery.
+    A single node's folder usually has no ``alertmanager.yml``, so only its metrics are checked."""
     path = home.folder / programs.ALERTMANAGER
     if home.exists or path.exists():
         return [alert_receiver(path, "--observability")]
     with suppress(ValueError, OSError):  # another check reports this
         if not Config.from_file(home.config).metrics_port:
-            return [Check("alerts", "note", f"{NOBODY}: this node has no metrics_port", "docs/run/monitoring.md")]
+            return [
+                Check(
+                    "alerts",
+                    "note",
+                    f"{NOBODY}: this node has no metrics_port",
+                    "docs/run/monitoring.md",
+                )
+            ]
     return []
 
 

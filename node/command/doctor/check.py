@@ -34,20 +34,28 @@ class Loss:
     name: str
     """The repository's current name, or ``OWNER/NAME@REGION`` for an outpost."""
     kept_version: int | None = None
-    """The last version that survives, or 0 if everything is lost. It is ``None`` if an outpost loses its unsent pushes."""
+    """The last version that survives, or 0 if everything is lost.
+    It is ``None`` if an outpost loses its unsent pushes."""
 
     def __str__(self) -> str:
         if self.kept_version is None:
             return f"{self.name}: the pushes that are not home"
         if self.id == ACCESS_REPOSITORY.key:
-            return f"{self.name}: any change after version {self.kept_version}, with the repositories created since then"
-        return f"{self.name}: " + (f"any push after version {self.kept_version}" if self.kept_version else "everything")
+            return (
+                f"{self.name}: any change after version {self.kept_version}, "
+                "with the repositories created since then"
+            )
+        return f"{self.name}: " + (
+            f"any push after version {self.kept_version}" if self.kept_version else "everything"
+        )
 
 
 def shown_losses(losses: Sequence[Loss]) -> list[str]:
     lines = [f"MAY BE LOST: {loss}" for loss in losses[:LOSSES_SHOWN]]
     more = len(losses) - LOSSES_SHOWN
-    return lines + [f"MAY BE LOST: pushes to {more:,} more repositories, which --json lists"] * (more > 0)
+    return lines + [f"MAY BE LOST: pushes to {more:,} more repositories, which --json lists"] * (
+        more > 0
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +78,8 @@ class Check:
     commands: tuple[str, ...] = ()
     """The commands that apply the fix, in order. Each can be pasted into a shell as it is."""
     may_lose: tuple[Loss, ...] = ()
-    """The data that may be lost by running the commands. Required if the commands include ``--accept-loss``."""
+    """The data that may be lost by running the commands.
+    Required if the commands include ``--accept-loss``."""
     elsewhere: tuple[NodeCommand, ...] = ()
     """Further commands of the fix, which must be run on other machines, or outside a container."""
 
@@ -79,7 +88,11 @@ class Check:
         if is_here(node):
             return replace(self, commands=(*self.commands, *commands))
         return replace(
-            self, elsewhere=(*self.elsewhere, *(NodeCommand(node.id, node.installation.place, each) for each in commands))
+            self,
+            elsewhere=(
+                *self.elsewhere,
+                *(NodeCommand(node.id, node.installation.place, each) for each in commands),
+            ),
         )
 
 
@@ -89,8 +102,15 @@ def is_here(node: ClusterNode) -> bool:
 
 
 def by_answer(statuses: Statuses, field: Compared) -> dict[Any, str]:
-    """Groups the nodes by the value of one field in their health reports. Only cluster admins can see these fields."""
-    return grouped({node: health[field] for node, state in statuses.items() if field in (health := state["health"] or {})})
+    """Groups the nodes by the value of one field in their health reports.
+    Only cluster admins can see these fields."""
+    return grouped(
+        {
+            node: health[field]
+            for node, state in statuses.items()
+            if field in (health := state["health"] or {})
+        }
+    )
 
 
 def grouped(answers: Mapping[ClusterNode, object]) -> dict[Any, str]:

@@ -21,14 +21,22 @@ def clocks_agree(statuses: Statuses) -> list[Check]:
         health = state["health"] or {}
         skew_s = health.get("clock_skew_s", 0)
         if abs(skew_s) > SKEW_S_MAX:
-            found.append(Check("clock", "problem", f"the clock of {node.id} is {_offset(skew_s)} its peers", _SYNCHRONIZE))
+            found.append(
+                Check(
+                    "clock",
+                    "problem",
+                    f"the clock of {node.id} is {_offset(skew_s)} its peers",
+                    _SYNCHRONIZE,
+                )
+            )
         if "clock_offsets_s" in health and _is_undecided(health):
             undecided[node.id] = health
     return [*found, _why_undecided(undecided)] if undecided else found
 
 
 def details_withheld(node: str, health: Health) -> Check | None:
-    """Explains a reduced health report if the clocks can have caused it, by making the node refuse a valid credential."""
+    """Explains a reduced health report if the clocks can have caused it, by making the node refuse
+    a valid credential."""
     if "time" not in health:  # nodes before 0.5.0
         return None
     skipped = "it showed no details, so most checks were skipped"
@@ -42,7 +50,10 @@ def details_withheld(node: str, health: Health) -> Check | None:
             detail = f"this machine's clock is {_offset(offset_s)} the time of {node}; {skipped}"
             return Check("clock", "problem", detail, "on this machine: timedatectl set-ntp true")
     detail = f"{node} cannot tell the time, and may refuse valid credentials; {skipped}"
-    fix = f"start the nodes that are down; {_SYNCHRONIZE}; for details, run doctor in the folder of {node}"
+    fix = (
+        f"start the nodes that are down; {_SYNCHRONIZE}; for details, "
+        f"run doctor in the folder of {node}"
+    )
     return Check("clock", "problem", detail, fix)
 
 
@@ -60,11 +71,16 @@ def _why_undecided(undecided: Mapping[str, Health]) -> Check:
     node, health = next(iter(undecided.items()))
     offsets_s = health["clock_offsets_s"]
     unknown = ", ".join(peer for peer, offset_s in offsets_s.items() if offset_s is None)
-    off = [f"{peer} is {_offset(each)} {node}" for peer, each in offsets_s.items() if each and abs(each) > SKEW_S_MAX]
+    off = [
+        f"{peer} is {_offset(each)} {node}"
+        for peer, each in offsets_s.items()
+        if each and abs(each) > SKEW_S_MAX
+    ]
     causes = [*off, f"{node} does not hear {unknown}"] if unknown else off
     detail = (
-        f"{', '.join(undecided)} cannot tell the time, because no majority of the clocks agrees: {'; '.join(causes)}. "
-        "The trash and garbage collection wait, and credentials that may have expired are refused with 503"
+        f"{', '.join(undecided)} cannot tell the time, because no majority of the clocks agrees: "
+        f"{'; '.join(causes)}. The trash and garbage collection wait, "
+        "and credentials that may have expired are refused with 503"
     )
     fixes = [f"start {unknown}, or restore the connection"] if unknown else []
     if off:

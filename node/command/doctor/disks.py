@@ -20,7 +20,9 @@ def writable(folder: Path) -> Check:
         return Check("disk", "problem", f"{name} cannot be written", f"sudo chown -R $USER {there}")
     free = shutil.disk_usage(there).free
     if free < FREE_BYTES_MIN:
-        return Check("disk", "problem", f"{name}: only {free // 1024**2} MiB free", f"df -h {there}")
+        return Check(
+            "disk", "problem", f"{name}: only {free // 1024**2} MiB free", f"df -h {there}"
+        )
     return Check("disk", "ok", f"{name}: {free // 1024**3} GiB free")
 
 
@@ -29,7 +31,10 @@ def data_dirs(home: Home, cluster: Cluster) -> list[Check]:
 
 
 def _gone(node: ClusterNode) -> Check:
-    fix = "mount its volume, or put it back; if it is lost, start the node, which then rejoins (docs/run/recovery.md)"
+    fix = (
+        "mount its volume, or put it back; if it is lost, start the node, "
+        "which then rejoins (docs/run/recovery.md)"
+    )
     return Check("disk", "problem", f"{node.data} is missing", fix)
 
 
@@ -39,7 +44,16 @@ def disks_encrypted(statuses: Statuses) -> list[Check]:
     if nodes := found.get(True):
         checks.append(Check("encryption", "ok", f"encrypted disk: {nodes}"))
     if nodes := found.get(False):
-        checks.append(Check("encryption", "note", f"no encrypted disk: {nodes}", "docs/run/deploy.md, Encrypted disks"))
+        checks.append(
+            Check(
+                "encryption",
+                "note",
+                f"no encrypted disk: {nodes}",
+                "docs/run/deploy.md, Encrypted disks",
+            )
+        )
     if nodes := found.get(None):
-        checks.append(Check("encryption", "note", f"cannot tell whether the disk is encrypted: {nodes}"))
+        checks.append(
+            Check("encryption", "note", f"cannot tell whether the disk is encrypted: {nodes}")
+        )
     return checks

@@ -1,4 +1,5 @@
-"""Checks that all nodes belong to the same cluster, and that their data directories are in place."""
+"""Checks that all nodes belong to the same cluster, and that their data directories are in
+place."""
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
@@ -21,41 +22,82 @@ _Reports = dict[str, Health]
 
 
 def one_cluster(statuses: Statuses) -> list[Check]:
-    """Compares cluster IDs. A mismatch explains why nodes cannot connect or rejoin, so it is reported before other advice."""
-    reports = {node.id: health for node, state in statuses.items() if "cluster_id" in (health := state["health"] or {})}
-    ids = {peer: other for report in reports.values() for peer, other in report["other_clusters"].items()}
+    """Compares cluster IDs. A mismatch explains why nodes cannot connect or rejoin, so it is
+    reported before other advice."""
+    reports = {
+        node.id: health
+        for node, state in statuses.items()
+        if "cluster_id" in (health := state["health"] or {})
+    }
+    ids = {
+        peer: other
+        for report in reports.values()
+        for peer, other in report["other_clusters"].items()
+    }
     ids |= {node: report["cluster_id"] for node, report in reports.items() if report["cluster_id"]}
-    clusters = {each: sorted(node for node in ids if ids[node] == each) for each in sorted(set(ids.values()))}
+    clusters = {
+        each: sorted(node for node in ids if ids[node] == each)
+        for each in sorted(set(ids.values()))
+    }
     if len(clusters) > 1:
         return [_conflict(clusters, reports, {node.id: node for node in statuses})]
     if len(reports) == len(statuses) and all(map(_is_empty, reports.values())):
         return [_all_empty(list(statuses))]
-    if len(reports) == len(statuses) > 1 and all(report["standing"] == "rejoining" for report in reports.values()):
-        fix = f"put back the newest data of any node; if that is gone, restore a backup ({MANUAL}, All data is lost)"
-        return [Check("cluster", "problem", "all nodes have lost data or were rolled back, so none of them can rejoin", fix)]
+    if len(reports) == len(statuses) > 1 and all(
+        report["standing"] == "rejoining" for report in reports.values()
+    ):
+        fix = (
+            f"put back the newest data of any node; if that is gone, restore a backup ({MANUAL}, "
+            "All data is lost)"
+        )
+        return [
+            Check(
+                "cluster",
+                "problem",
+                "all nodes have lost data or were rolled back, so none of them can rejoin",
+                fix,
+            )
+        ]
     return [Check("cluster", "ok", f"its ID is {each}") for each in clusters]
 
 
 def data_kept_aside(cluster: Cluster) -> list[Check]:
-    """Reports data that a node set aside because it belongs to the wrong cluster or history. Only an operator deletes it."""
+    """Reports data that a node set aside because it belongs to the wrong cluster or history.
+    Only an operator deletes it."""
     fix = f"fetch what you need, and then delete it ({MANUAL}, Data that was kept aside)"
     return [
-        Check("kept aside", "note", f"{folder} holds repositories that {node.id} no longer serves", fix)
+        Check(
+            "kept aside",
+            "note",
+            f"{folder} holds repositories that {node.id} no longer serves",
+            fix,
+        )
         for node in cluster.nodes
-        for folder in (*former_data(node.data), *{each.parent for each in node.data.glob(".rescued/*.git-*")})
+        for folder in (
+            *former_data(node.data),
+            *{each.parent for each in node.data.glob(".rescued/*.git-*")},
+        )
     ]
 
 
 def rescued(statuses: Statuses) -> list[Check]:
-    """Reports rescued repositories until they are saved or deleted, because they may have acknowledged pushes."""
+    """Reports rescued repositories until they are saved or deleted, because they may have
+    acknowledged pushes."""
     found = []
     command = "gitquorum repo rescue --yes"
     for node, state in statuses.items():
-        count = len(unsaved(data_dir_of(node))) if node.config.is_file() else (state["health"] or {}).get("rescued")
+        count = (
+            len(unsaved(data_dir_of(node)))
+            if node.config.is_file()
+            else (state["health"] or {}).get("rescued")
+        )
         if count:
             kept = counted(count, "repository", "repositories")
             detail = f"{node.id} has {kept} in {RESCUED}, with pushes that may exist only there"
-            fix = f"copy the pushes into new repositories, or delete the folders ({MANUAL}, Data that was kept aside)"
+            fix = (
+                f"copy the pushes into new repositories, or delete the folders ({MANUAL}, "
+                "Data that was kept aside)"
+            )
             found.append(_with_files(Check("kept aside", "problem", detail, fix), node, command))
     return found
 
@@ -67,13 +109,22 @@ def _with_files(check: Check, node: ClusterNode, command: str) -> Check:
     return check.at(node, node.installation.run(command))
 
 
-def _conflict(clusters: Mapping[str, list[str]], reports: _Reports, places: Mapping[str, ClusterNode]) -> Check:
+def _conflict(
+    clusters: Mapping[str, list[str]], reports: _Reports, places: Mapping[str, ClusterNode]
+) -> Check:
     def rank(cluster: str) -> tuple[int, float]:
-        """Ranks clusters by size, then by age. An accidentally created cluster is small and recent, so it ranks low."""
+        """Ranks clusters by size, then by age.
+        An accidentally created cluster is small and recent, so it ranks low."""
         known = [reports[node] for node in clusters[cluster] if node in reports]
         size = max((1 + report["peer_count"] for report in known), default=len(clusters[cluster]))
-        since = [report["standing_since"] for report in known if report["standing"] == "member" and report["standing_since"]]
-        return size, -min((datetime.fromisoformat(each).timestamp() for each in since), default=math.inf)
+        since = [
+            report["standing_since"]
+            for report in known
+            if report["standing"] == "member" and report["standing_since"]
+        ]
+        return size, -min(
+            (datetime.fromisoformat(each).timestamp() for each in since), default=math.inf
+        )
 
     def described(node: str) -> str:
         count = reports.get(node, {}).get("repositories")
@@ -81,15 +132,35 @@ def _conflict(clusters: Mapping[str, list[str]], reports: _Reports, places: Mapp
 
     ids = {node: each for each, nodes in clusters.items() for node in nodes}
     kept = max(clusters, key=rank)
-    found = "; ".join(f"{each} on {', '.join(map(described, nodes))}" for each, nodes in clusters.items())
+    found = "; ".join(
+        f"{each} on {', '.join(map(described, nodes))}" for each, nodes in clusters.items()
+    )
     others = [node for node in ids if ids[node] != kept]
     detail = f"the nodes belong to different clusters: {found}"
-    fix = f"if a node runs on the wrong volume, mount the right one and restart it ({MANUAL}, Two clusters were founded)."
-    if any(rank(ids[node])[0] == rank(kept)[0] and _is_in_use(reports.get(node, {})) for node in others):
-        resets = {each: _resets((node for node in ids if ids[node] != each), f"--join {each}") for each in clusters}
-        choices = "; ".join(f"to keep {each}: {' && '.join(commands)}" for each, commands in resets.items())
-        return Check("cluster", "problem", detail, f"{fix} Otherwise choose, because the newer cluster is in use: {choices}")
-    fix += f" Otherwise keep cluster {kept}, and reset {', '.join(others)}, which keeps the other data aside"
+    fix = (
+        f"if a node runs on the wrong volume, mount the right one and restart it ({MANUAL}, "
+        "Two clusters were founded)."
+    )
+    if any(
+        rank(ids[node])[0] == rank(kept)[0] and _is_in_use(reports.get(node, {})) for node in others
+    ):
+        resets = {
+            each: _resets((node for node in ids if ids[node] != each), f"--join {each}")
+            for each in clusters
+        }
+        choices = "; ".join(
+            f"to keep {each}: {' && '.join(commands)}" for each, commands in resets.items()
+        )
+        return Check(
+            "cluster",
+            "problem",
+            detail,
+            f"{fix} Otherwise choose, because the newer cluster is in use: {choices}",
+        )
+    fix += (
+        f" Otherwise keep cluster {kept}, and reset {', '.join(others)}, "
+        "which keeps the other data aside"
+    )
     check = Check("cluster", "problem", detail, fix)
     for node in (places[name] for name in others if name in places):
         check = _with_files(check, node, *_resets([node.id], f"--join {kept}"))
@@ -105,22 +176,33 @@ def _is_in_use(report: Health) -> bool:
 
 def _all_empty(nodes: Sequence[ClusterNode]) -> Check:
     fix = (
-        "mount or put back their data, and restart them. If all of it is lost, found a new cluster and restore a backup "
-        f"({MANUAL}, All data is lost)"
+        "mount or put back their data, and restart them. If all of it is lost, "
+        f"found a new cluster and restore a backup ({MANUAL}, All data is lost)"
     )
-    check = Check("cluster", "problem", "the data directories of all nodes are empty, but they had a cluster", fix)
+    check = Check(
+        "cluster",
+        "problem",
+        "the data directories of all nodes are empty, but they had a cluster",
+        fix,
+    )
     if (kind := nodes[0].installation.kind) == "local":
         names = " ".join(node.id for node in nodes)
-        return replace(check, commands=(f"gitquorum node reset {names} --found --yes", "gitquorum up"))
+        return replace(
+            check, commands=(f"gitquorum node reset {names} --found --yes", "gitquorum up")
+        )
     if kind == "systemd":
-        return replace(check, fix=f"{fix}; on one machine: gitquorum setup --restore BACKUP --force")
+        return replace(
+            check, fix=f"{fix}; on one machine: gitquorum setup --restore BACKUP --force"
+        )
     for node in nodes:
         check = _with_files(check, node, *_resets([node.id], "--found"))
     return check
 
 
 def _is_empty(report: Health) -> bool:
-    return report["standing"] in ("new", "rejoining") and received(report.get("standing_code"), report["standing_reason"]) in (
+    return report["standing"] in ("new", "rejoining") and received(
+        report.get("standing_code"), report["standing_reason"]
+    ) in (
         Reason.EMPTIED,
         Reason.RESET,
     )

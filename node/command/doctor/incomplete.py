@@ -1,4 +1,5 @@
-"""Finds repositories left incomplete by a restore or an import. Clients cannot fetch such repositories."""
+"""Finds repositories left incomplete by a restore or an import.
+Clients cannot fetch such repositories."""
 
 import time
 from contextlib import suppress
@@ -19,8 +20,9 @@ REPOSITORIES_SHOWN = 50
 
 
 def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Check]:
-    """Reports incomplete repositories as notes, since the restore or import may still be running. Runs only if all nodes are
-    ready. Unless ``every`` is set, the search stops after ``LIST_MAX`` repositories or ``SEARCH_S`` seconds."""
+    """Reports incomplete repositories as notes, since the restore or import may still be running.
+    Runs only if all nodes are ready. Unless ``every`` is set, the search stops after ``LIST_MAX``
+    repositories or ``SEARCH_S`` seconds."""
     if not statuses or not all(state["ready"] for state in statuses.values()):
         return []
     url = next(iter(statuses)).url
@@ -29,8 +31,15 @@ def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Ch
     missed = False
     try:
         while page := list(islice(names, LIST_MAX)):
-            commands = at_once(partial(_unfinished_command, url, inf if every else time.monotonic() + SEARCH_S), page)
-            found += (_incomplete(name, command) for name, command in zip(page, commands, strict=True) if command)
+            commands = at_once(
+                partial(_unfinished_command, url, inf if every else time.monotonic() + SEARCH_S),
+                page,
+            )
+            found += (
+                _incomplete(name, command)
+                for name, command in zip(page, commands, strict=True)
+                if command
+            )
             missed = missed or None in commands
             if not every:
                 missed = missed or next(names, None) is not None
@@ -38,22 +47,36 @@ def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Ch
     except (NodeSilent, CommandError):
         missed = missed or every
     if missed or (len(found) > REPOSITORIES_SHOWN and not every):
-        detail = "other repositories may be half restored or half imported: not all were checked or shown"
-        return [*found[: None if every else REPOSITORIES_SHOWN], Check("incomplete", "note", detail, "gitquorum doctor --all")]
+        detail = (
+            "other repositories may be half restored or half imported: "
+            "not all were checked or shown"
+        )
+        return [
+            *found[: None if every else REPOSITORIES_SHOWN],
+            Check("incomplete", "note", detail, "gitquorum doctor --all"),
+        ]
     return found
 
 
 def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
-    """Returns the command that left the repository incomplete, if any. Returns ``None`` on a timeout."""
+    """Returns the command that left the repository incomplete, if any.
+    Returns ``None`` on a timeout."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
-            return get(url, path_of(repository_name(name)), REQUEST_S, local=True).body_as(Repository).get("unfinished", "")
+            return (
+                get(url, path_of(repository_name(name)), REQUEST_S, local=True)
+                .body_as(Repository)
+                .get("unfinished", "")
+            )
     return None
 
 
 def _incomplete(name: str, command: str) -> Check:
     fix = (
-        f"unless it is still running, run it again with the same arguments; or give up with: gitquorum repo delete {name}; "
-        "to keep what has arrived, see docs/run/backup.md, Large repositories"
+        "unless it is still running, run it again with the same arguments; or give up with: "
+        f"gitquorum repo delete {name}; to keep what has arrived, see docs/run/backup.md, "
+        "Large repositories"
     )
-    return Check("incomplete", "note", f"{name} cannot be cloned until '{command}' has finished", fix)
+    return Check(
+        "incomplete", "note", f"{name} cannot be cloned until '{command}' has finished", fix
+    )

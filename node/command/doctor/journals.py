@@ -1,4 +1,5 @@
-"""Finds intact journals that were moved aside by release bc91165 on machines with SQLite older than 3.37."""
+"""Finds intact journals that were moved aside by release bc91165 on machines with SQLite older than
+3.37."""
 
 import sqlite3
 from pathlib import Path
@@ -27,14 +28,20 @@ def sound_journals(data: Path) -> list[Check]:
     if not folders or _has_rejoined(data):
         return []
     return [
-        Check("journal", "problem", f"{folder} has a sound journal (repositories: {count}) that can be put back", WAY_BACK)
+        Check(
+            "journal",
+            "problem",
+            f"{folder} has a sound journal (repositories: {count}) that can be put back",
+            WAY_BACK,
+        )
         for folder in folders
         if (count := _repositories(data, folder))
     ]
 
 
 def _has_rejoined(data: Path) -> bool:
-    """Whether the node has rejoined. If so, it has recovered its data from its peers and no longer needs the old journal."""
+    """Whether the node has rejoined.
+    If so, it has recovered its data from its peers and no longer needs the old journal."""
     try:
         with copied(data) as db:
             return inspection.has_rejoined(db)
@@ -46,7 +53,10 @@ def _repositories(data: Path, folder: Path) -> int:
     """Returns the number of repositories in a member's journal, or 0 if the journal is damaged."""
     try:
         with copied(data, folder) as db:
-            if check_pages(db, "quick_check") or read_member_record(db).state is not MemberState.MEMBER:
+            if (
+                check_pages(db, "quick_check")
+                or read_member_record(db).state is not MemberState.MEMBER
+            ):
                 return 0
             return inspection.count_repositories(db)
     except _UNREADABLE:

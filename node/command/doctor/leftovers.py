@@ -1,5 +1,5 @@
-"""Reports unfinished renames of accounts and groups, and what removed ones have left behind: credentials, webhooks, locks, and
-whatever has no admin."""
+"""Reports unfinished renames of accounts and groups, and what removed ones have left behind:
+credentials, webhooks, locks, and whatever has no admin."""
 
 from contextlib import suppress
 from itertools import islice
@@ -17,16 +17,29 @@ EFFECTS_SHOWN = 3
 
 def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
     url = next((node.url for node, state in statuses.items() if state["ready"]), "")
-    with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer, and older nodes lack the route
+    # Other checks report a node that does not answer, and older nodes lack the route.
+    with suppress(NodeSilent, CommandError):
         pages = (
-            list(islice(get_pages(url, "/-/departures", "", LeftoverPage, "?cursor="), None if every else PAGES_MAX))
+            list(
+                islice(
+                    get_pages(url, "/-/departures", "", LeftoverPage, "?cursor="),
+                    None if every else PAGES_MAX,
+                )
+            )
             if url
             else []
         )
         removed = [each for page in pages for each in page["removed"]]
         found = [_check(each) for each in removed[: None if every else NAMES_SHOWN]]
         if len(found) < len(removed) or (pages and pages[-1]["next"]):
-            found.append(Check("removed names", "note", "only the first ones were checked", "gitquorum doctor --all"))
+            found.append(
+                Check(
+                    "removed names",
+                    "note",
+                    "only the first ones were checked",
+                    "gitquorum doctor --all",
+                )
+            )
         return found
     return []
 
@@ -35,25 +48,40 @@ def _check(left: Leftover) -> Check:
     name = left["name"]
     count = left["count"]
     successor = left["cluster_admin"]
-    detail = f"{name} was removed, and has left: " + "; ".join(each["text"] for each in left["effects"][:EFFECTS_SHOWN])
+    detail = f"{name} was removed, and has left: " + "; ".join(
+        each["text"] for each in left["effects"][:EFFECTS_SHOWN]
+    )
     detail += f"; and at least {count - EFFECTS_SHOWN:,} more" * (count > EFFECTS_SHOWN)
     command = f"gitquorum user remove {name}"
     review = f"review it with {command} --dry-run"
     if not successor:
-        fix = f"{review}; no cluster admin is left, so choose who takes over with --hand-over ACCOUNT, and add --revoke"
+        fix = (
+            f"{review}; no cluster admin is left, "
+            "so choose who takes over with --hand-over ACCOUNT, and add --revoke"
+        )
         return Check("removed names", "note", detail, fix)
     revoked = "credentials, locks and the webhooks that cannot be handed over"
     fix = f"{review}; the next command revokes {revoked}, and hands the rest to {successor}"
-    return Check("removed names", "note", detail, fix, (f"{command} --yes --revoke --hand-over {successor}",))
+    return Check(
+        "removed names", "note", detail, fix, (f"{command} --yes --revoke --hand-over {successor}",)
+    )
 
 
 def unfinished_renames(statuses: Statuses) -> list[Check]:
     url = next((node.url for node, state in statuses.items() if state["ready"]), "")
     found = list[Check]()
-    with suppress(NodeSilent, CommandError):  # other checks report a silent node, and older releases lack this route
-        for page in get_pages(url, "/-/renames?limit=1000", "renames cannot be listed", RenamePage) if url else ():
+    # Other checks report a silent node, and older releases lack this route.
+    with suppress(NodeSilent, CommandError):
+        for page in (
+            get_pages(url, "/-/renames?limit=1000", "renames cannot be listed", RenamePage)
+            if url
+            else ()
+        ):
             for each in page["renames"]:
-                detail = f"{each['former']} is now {each['name']}, but repositories or records still use the former name"
+                detail = (
+                    f"{each['former']} is now {each['name']}, "
+                    "but repositories or records still use the former name"
+                )
                 command = f"gitquorum {each['kind']} rename {each['former']} {each['name']}"
                 found.append(Check("rename", "problem", detail, command, (command,)))
     return found

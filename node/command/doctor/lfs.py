@@ -16,7 +16,8 @@ from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos
 from node.config import Config
 
 SEARCH_S, REQUEST_S = 3.0, 3.0
-"""The time limits for the whole search for missing files, and for one request. Nodes cache the results for the next run."""
+"""The time limits for the whole search for missing files, and for one request.
+Nodes cache the results for the next run."""
 REPOSITORIES_SHOWN = 50
 
 
@@ -32,17 +33,33 @@ def large_files(statuses: Statuses) -> list[Check]:
     stores = by_answer(statuses, "lfs_store")
     if len(stores) > 1:
         differing = "; ".join(f"{nodes}: {store or 'none'}" for store, nodes in stores.items())
-        checks.append(Check("lfs_store", "problem", differing, "set the same value in each node.toml, and restart the nodes"))
+        checks.append(
+            Check(
+                "lfs_store",
+                "problem",
+                differing,
+                "set the same value in each node.toml, and restart the nodes",
+            )
+        )
     elif store := next(iter(stores), ""):
-        checks.append(Check("lfs_store", "note", f"new large files are as durable as {store}; no node has a copy"))
+        checks.append(
+            Check(
+                "lfs_store",
+                "note",
+                f"new large files are as durable as {store}; no node has a copy",
+            )
+        )
     return checks
 
 
 def never_uploaded(statuses: Statuses) -> list[Check]:
-    """Reports repositories whose commits point to large files that were never uploaded (L4). If any node is not ready, the
-    search is skipped, because it would delay the recovery advice and add load to the other nodes."""
+    """Reports repositories whose commits point to large files that were never uploaded (L4). If any
+    node is not ready, the search is skipped, because it would delay the recovery advice and add
+    load to the other nodes."""
     url = next((node.url for node, state in statuses.items() if state["ready"]), None)
-    if url is None or not all(state["ready"] or state.get("seen_by") for state in statuses.values()):
+    if url is None or not all(
+        state["ready"] or state.get("seen_by") for state in statuses.values()
+    ):
         return []
     try:
         listed, more = list_repos(url, LIST_MAX)
@@ -56,12 +73,20 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
         detail = f"{counted(hidden, 'more repository lacks', 'more repositories lack')} large files"
         checks.append(Check("large files", "note", detail, "gitquorum lfs missing"))
     if more or not all(each if isinstance(each, bool) else each["complete"] for each in answers):
-        checks.append(Check("large files", "note", "not every repository was searched for pointers", "gitquorum lfs missing"))
+        checks.append(
+            Check(
+                "large files",
+                "note",
+                "not every repository was searched for pointers",
+                "gitquorum lfs missing",
+            )
+        )
     return checks
 
 
 def _missing_in(url: str, deadline_at: float, name: str) -> MissingFilePage | bool:
-    """Without a page, returns whether there is nothing to search: the repository was deleted, or the node runs 0.3.0."""
+    """Without a page, returns whether there is nothing to search: the repository was deleted, or
+    the node runs 0.3.0."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
             answer = get(url, f"{path_of(repository_name(name))}/missing-files?limit=1", REQUEST_S)
@@ -70,8 +95,9 @@ def _missing_in(url: str, deadline_at: float, name: str) -> MissingFilePage | bo
 
 
 def _never_uploaded(found: MissingFilePage) -> Check:
-    """Reports missing uploads as a mere note, because any client with push access can cause them. They also keep appearing if
-    a repository stores its large files on another server, even after an operator has accepted the loss."""
+    """Reports missing uploads as a mere note, because any client with push access can cause them.
+    They also keep appearing if a repository stores its large files on another server, even after an
+    operator has accepted the loss."""
     name = repository_name(found["repo_id"])
     detail = f"{name} lacks {counted(found['count'], 'large file')} that its commits point to"
     if found["obstacle"]:
@@ -81,20 +107,30 @@ def _never_uploaded(found: MissingFilePage) -> Check:
 
 
 def bucket_works(statuses: Statuses) -> list[Check]:
-    fix = "check lfs_endpoint, the node's credentials for the bucket, and the bucket's policy: docs/use/large-files.md"
+    fix = (
+        "check lfs_endpoint, the node's credentials for the bucket, and the bucket's policy: "
+        "docs/use/large-files.md"
+    )
     problems = by_answer(statuses, "lfs_store_problem")
-    return [Check("bucket", "problem", f"{nodes}: {problem}", fix) for problem, nodes in problems.items() if problem]
+    return [
+        Check("bucket", "problem", f"{nodes}: {problem}", fix)
+        for problem, nodes in problems.items()
+        if problem
+    ]
 
 
 def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
-    """Detects a proxy that refuses large requests, as nginx does above 1 MB. The probe looks for status 413."""
+    """Detects a proxy that refuses large requests, as nginx does above 1 MB. The probe looks for
+    status 413."""
     urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # the configuration check reports these errors
             urls.add(Config.from_file(node.config).public_url)
     fix = "raise the proxy's limit: docs/run/deploy.md, Behind a proxy"
     return [
-        Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix) for url in sorted(filter(None, urls)) if _cuts(url)
+        Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix)
+        for url in sorted(filter(None, urls))
+        if _cuts(url)
     ]
 
 
@@ -102,7 +138,9 @@ def _cuts(url: str) -> bool:
     with (
         closing(Connection(url, 3.0)) as connection,
         suppress(NodeSilent),
-        connection.request("PUT", "/doctor/doctor.git/info/lfs/probe", {}, bytes(2 * 1024**2)) as response,
+        connection.request(
+            "PUT", "/doctor/doctor.git/info/lfs/probe", {}, bytes(2 * 1024**2)
+        ) as response,
     ):
         return response.status == 413
     return False

@@ -1,4 +1,5 @@
-"""Checks of this machine: what a node requires, the broker program, the clock, the node's systemd unit and nightly backups."""
+"""Checks of this machine: what a node requires, the broker program, the clock, the node's systemd
+unit and nightly backups."""
 
 import os
 import re
@@ -39,7 +40,12 @@ def _check_of(requirement: Requirement) -> Check:
     git = version_of(found)
     if git and git < GIT_VERSION_MIN:
         wanted = ".".join(map(str, GIT_VERSION_MIN))
-        return Check(name, "note", f"{found} is older than {wanted}: repositories are not repacked", "apt-get install git")
+        return Check(
+            name,
+            "note",
+            f"{found} is older than {wanted}: repositories are not repacked",
+            "apt-get install git",
+        )
     return Check(name, "problem" if fix else "ok", found, fix)
 
 
@@ -60,33 +66,64 @@ def broker_available() -> list[Check]:
 
 
 def clock_set() -> list[Check]:
-    """Checks the date. The protocol does not need clocks, but a wrong date makes history confusing to read."""
+    """Checks the date.
+    The protocol does not need clocks, but a wrong date makes history confusing to read."""
     if time.time() < 1_700_000_000:
-        return [Check("clock", "problem", time.strftime("it is set to %Y-%m-%d"), "timedatectl set-ntp true")]
+        return [
+            Check(
+                "clock",
+                "problem",
+                time.strftime("it is set to %Y-%m-%d"),
+                "timedatectl set-ntp true",
+            )
+        ]
     return [Check("clock", "ok", time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime()))]
 
 
 def installed_unit(folder: Path) -> list[Check]:
-    """Checks the installed systemd unit. Reports nothing if the unit is absent, unreadable, or for a different node folder.
+    """Checks the installed systemd unit. Reports nothing if the unit is absent, unreadable, or for
+    a different node folder.
 
     The 0.3.0 manual advised linking to a unit file in the service's folder, which is unsafe."""
     unit = Path(machines.UNITS, machines.UNIT_FILE)
     try:
         parts = [unit, *sorted(unit.with_name(f"{unit.name}.d").glob("*.conf"))]
-        settings = [setting for part in parts for setting in _service_settings(part.read_text("utf-8-sig", "replace"))]
+        settings = [
+            setting
+            for part in parts
+            for setting in _service_settings(part.read_text("utf-8-sig", "replace"))
+        ]
         files = [part.resolve() for part in parts]
-        exposed = next((path for file in files for path in (file, *file.parents) if _others_can_change(path)), None)
+        exposed = next(
+            (path for file in files for path in (file, *file.parents) if _others_can_change(path)),
+            None,
+        )
     except OSError:
         return []
     command = [value for name, value in settings if name == "ExecStart"][-1:]
-    if not any(re.search(rf"""[ ="']{re.escape(str(folder.absolute()))}/node\.toml""", each) for each in command):
+    if not any(
+        re.search(rf"""[ ="']{re.escape(str(folder.absolute()))}/node\.toml""", each)
+        for each in command
+    ):
         return []
     checks = []
     if exposed:
-        detail = f"a user other than root can change {shlex.quote(str(exposed))}, and become root through {unit}"
+        detail = (
+            f"a user other than root can change {shlex.quote(str(exposed))}, "
+            f"and become root through {unit}"
+        )
         checks.append(Check("systemd", "problem", detail, MANUAL))
-    if [value for name, value in settings if name == "KillMode" and value in _KILL_MODES][-1:] != ["mixed"]:
-        checks.append(Check("systemd", "note", f"{unit} lacks KillMode=mixed, so a restart fails running requests", MANUAL))
+    if [value for name, value in settings if name == "KillMode" and value in _KILL_MODES][-1:] != [
+        "mixed"
+    ]:
+        checks.append(
+            Check(
+                "systemd",
+                "note",
+                f"{unit} lacks KillMode=mixed, so a restart fails running requests",
+                MANUAL,
+            )
+        )
     checks += _stays_up(unit, dict(settings))
     return checks or [Check("systemd", "ok", f"only root can change {unit}")]
 
@@ -95,9 +132,14 @@ def _stays_up(unit: Path, settings: Mapping[str, str]) -> list[Check]:
     """Checks for the two protections that the units of 0.5.0 and earlier lack."""
     checks = []
     if settings.get("OOMPolicy") != "continue":
-        detail = f"{unit} lacks OOMPolicy=continue, so the node restarts if the kernel kills a git process"
+        detail = (
+            f"{unit} lacks OOMPolicy=continue, "
+            "so the node restarts if the kernel kills a git process"
+        )
         add = f"mkdir -p {unit}.d && printf '[Service]\\nOOMPolicy=continue\\n' > {unit}.d/oom.conf"
-        checks.append(Check("systemd", "note", detail, "add that setting", (add, "systemctl daemon-reload")))
+        checks.append(
+            Check("systemd", "note", detail, "add that setting", (add, "systemctl daemon-reload"))
+        )
     rule = system_path(machines.NEEDRESTART)
     if rule.parent.is_dir() and not rule.exists():
         detail = "needrestart may restart all nodes at once"
@@ -107,36 +149,60 @@ def _stays_up(unit: Path, settings: Mapping[str, str]) -> list[Check]:
 
 
 def files_readable(folder: Path) -> list[Check]:
-    """Finds the files that root can read, but the node cannot. A running node needs some of them only at its next start."""
+    """Finds the files that root can read, but the node cannot.
+    A running node needs some of them only at its next start."""
     try:
         config = Config.from_file(folder / "node.toml")
         owner = folder.stat()
     except (ValueError, OSError):
         return []  # another check reports this
     named = (path for name in PATHS if (path := getattr(config, name)) and os.path.exists(path))
-    files = [folder / "node.toml", *named, *(each for each in (folder / "ca.pem", folder / "ca.key") if each.exists())]
+    files = [
+        folder / "node.toml",
+        *named,
+        *(each for each in (folder / "ca.pem", folder / "ca.key") if each.exists()),
+    ]
     with as_owner_of(folder):
         unreadable = [path for path in files if not os.access(path, os.R_OK)]
     if folder == system_path(NODE_FOLDER):
         outside = (path for path in files if not path.resolve().is_relative_to(folder.resolve()))
-        unreadable += [path for path in outside if path.resolve().parts[1:2] in _HIDDEN and path not in unreadable]
+        unreadable += [
+            path
+            for path in outside
+            if path.resolve().parts[1:2] in _HIDDEN and path not in unreadable
+        ]
     checks = []
     for path in unreadable:
-        problem = partial(Check, "configuration", "problem", f"the node cannot read {path}, so its next start may fail")
+        problem = partial(
+            Check,
+            "configuration",
+            "problem",
+            f"the node cannot read {path}, so its next start may fail",
+        )
         if path.resolve().is_relative_to(folder.resolve()):
             quoted = shlex.quote(str(path))
-            checks.append(problem("give it to the node's user", (f"chown -h {owner.st_uid}:{owner.st_gid} {quoted}",)))
+            checks.append(
+                problem(
+                    "give it to the node's user",
+                    (f"chown -h {owner.st_uid}:{owner.st_gid} {quoted}",),
+                )
+            )
         elif path in (config.tls_certificate, config.tls_key):
             checks.append(problem("let the node have a copy: gitquorum install-certificate FOLDER"))
         else:
-            checks.append(problem(f"move it into {folder}, give it to the node's user, and correct node.toml"))
+            checks.append(
+                problem(f"move it into {folder}, give it to the node's user, and correct node.toml")
+            )
     return checks
 
 
 def _service_settings(unit: str) -> Iterator[tuple[str, str]]:
-    """Yields the assignments in ``[Service]``. In systemd's syntax a comment is a whole line, and a backslash joins lines."""
+    """Yields the assignments in ``[Service]``.
+    In systemd's syntax a comment is a whole line, and a backslash joins lines."""
     section = ""
-    for line in map(str.strip, re.sub(r"(?m)^[ \t]*[#;].*\n?", "", unit).replace("\\\n", " ").split("\n")):
+    for line in map(
+        str.strip, re.sub(r"(?m)^[ \t]*[#;].*\n?", "", unit).replace("\\\n", " ").split("\n")
+    ):
         if line.startswith("["):
             section = line
         elif section == "[Service]":
@@ -145,10 +211,13 @@ def _service_settings(unit: str) -> Iterator[tuple[str, str]]:
 
 
 def _others_can_change(path: Path) -> bool:
-    """Whether a user other than root can change the path. In a sticky directory, others cannot replace root's files."""
+    """Whether a user other than root can change the path.
+    In a sticky directory, others cannot replace root's files."""
     status = path.stat()
     writers = stat.S_IWOTH | (stat.S_IWGRP if status.st_gid else 0)
-    return status.st_uid != 0 or bool(status.st_mode & writers and not status.st_mode & stat.S_ISVTX)
+    return status.st_uid != 0 or bool(
+        status.st_mode & writers and not status.st_mode & stat.S_ISVTX
+    )
 
 
 def nightly_backups(statuses: Statuses) -> list[Check]:
@@ -159,11 +228,28 @@ def nightly_backups(statuses: Statuses) -> list[Check]:
         if (age_s := report.get("backup_age_s")) is None:
             continue
         if age_s <= BACKUP_AGE_S_MAX:
-            found.append(Check("backup", "ok", f"{node.id} has a nightly backup, and it is not overdue"))
+            found.append(
+                Check("backup", "ok", f"{node.id} has a nightly backup, and it is not overdue")
+            )
         else:
             detail = f"{node.id} has made no good backup for {age_s // 3600:,} hours"
-            fix = f"remove the cause that this shows, and run the backup: {node.installation.advice(f'journalctl -u {BACKUP}')}"
-            found.append(Check("backup", "problem", detail, fix).at(node, f"systemctl start {BACKUP}"))
-    if found or not all(node.installation.kind == "systemd" and "backup_age_s" in each for node, each in reports.items()):
+            fix = (
+                "remove the cause that this shows, and run the backup: "
+                f"{node.installation.advice(f'journalctl -u {BACKUP}')}"
+            )
+            found.append(
+                Check("backup", "problem", detail, fix).at(node, f"systemctl start {BACKUP}")
+            )
+    if found or not all(
+        node.installation.kind == "systemd" and "backup_age_s" in each
+        for node, each in reports.items()
+    ):
         return found
-    return [Check("backup", "note", "no machine has a nightly backup", "on one of them: gitquorum schedule-backup FOLDER")]
+    return [
+        Check(
+            "backup",
+            "note",
+            "no machine has a nightly backup",
+            "on one of them: gitquorum schedule-backup FOLDER",
+        )
+    ]

@@ -16,57 +16,88 @@ from node.protocol.model.released_text import Symptom
 _DEGRADED = {
     "disk_slow": (
         "problem",
-        "run iostat -x 1 on its machine; stop what else uses the disk, or raise the volume's limits; "
-        "the node resumes by itself",
+        (
+            "run iostat -x 1 on its machine; stop what else uses the disk, "
+            "or raise the volume's limits; the node resumes by itself"
+        ),
     ),
-    "behind": ("note", "wait; if its versions in gitquorum status do not rise, check its network and log"),
+    "behind": (
+        "note",
+        "wait; if its versions in gitquorum status do not rise, check its network and log",
+    ),
     "building_index": ("note", "wait; a restart begins the build again"),
 }
-"""The finding and the advice for each cause in /health. Full and failed disks have their own checks."""
+"""The finding and the advice for each cause in /health.
+Full and failed disks have their own checks."""
 
 
 def nodes_reachable(statuses: Statuses) -> list[Check]:
-    """Checks that each node is ready. Full disks and stopped local nodes are reported by other checks."""
+    """Checks that each node is ready.
+    Full disks and stopped local nodes are reported by other checks."""
     found = []
     for node, state in statuses.items():
         if (not state["running"] and not node.address) or is_full(state):
             continue
         if state.get("seen_by"):
-            found.append(Check("nodes", "note", f"{node.id} was not checked: {state['reason']}", "run doctor on its machine"))
+            found.append(
+                Check(
+                    "nodes",
+                    "note",
+                    f"{node.id} was not checked: {state['reason']}",
+                    "run doctor on its machine",
+                )
+            )
         elif not state["serving"]:
             found.append(_not_serving(node, state))
         elif not state["ready"]:
             found.append(_not_ready(node, state))
         elif _has(state, Symptom.PERMISSION_DENIED):
-            fix = "give the file back to the node's user; under systemd: chown -R gitquorum: /srv/gitquorum"
+            fix = (
+                "give the file back to the node's user; under systemd: chown -R gitquorum: "
+                "/srv/gitquorum"
+            )
             found.append(Check("nodes", "problem", f"{node.id}: {state['reason']}", fix))
         elif degraded := _degraded(node, state):
             found.append(degraded)
         elif state["reason"]:
-            found.append(Check("nodes", "note", f"{node.id} is ready to write, but: {state['reason']}"))
+            found.append(
+                Check("nodes", "note", f"{node.id} is ready to write, but: {state['reason']}")
+            )
         else:
             found.append(Check("nodes", "ok", f"{node.id} is ready to write"))
     return found
 
 
 def history(statuses: Statuses) -> list[Check]:
-    """Reports incomplete history. A node can become ready while it is still downloading older history (K10)."""
-    members = {node: state for node, state in statuses.items() if (state["health"] or {}).get("standing") == "member"}
+    """Reports incomplete history.
+    A node can become ready while it is still downloading older history (K10)."""
+    members = {
+        node: state
+        for node, state in statuses.items()
+        if (state["health"] or {}).get("standing") == "member"
+    }
     nodes = by_answer(members, "history_whole").get(False)
     if not nodes:
         return []
-    wait = "do not remove another disk meanwhile; if this persists, see docs/run/troubleshooting.md, History is missing"
-    return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
+    wait = (
+        "do not remove another disk meanwhile; if this persists, see docs/run/troubleshooting.md, "
+        "History is missing"
+    )
+    return [
+        Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)
+    ]
 
 
 def enough_copies(listed: ListedNodes | None, *, local: bool) -> list[Check]:
-    """Too few copies are only a note, because a cluster of one or two nodes may be what the operator wants."""
+    """Too few copies are only a note, because a cluster of one or two nodes may be what the
+    operator wants."""
     copies = copies_of(listed, local=local) if listed else None
     return [Check("replicas", "note", copies.detail, copies.fix)] if copies else []
 
 
 def zones_known(listed: ListedNodes | None) -> list[Check]:
-    """Kubernetes spreads the pods over zones, but placement cannot see them. That matters once it has a choice of nodes."""
+    """Kubernetes spreads the pods over zones, but placement cannot see them.
+    That matters once it has a choice of nodes."""
     if not listed:
         return []
     active = [each for each in listed.get("nodes", ()) if each["state"] == "active"]
@@ -78,10 +109,27 @@ def zones_known(listed: ListedNodes | None) -> list[Check]:
         name = each["node_id"]
         installation = installation_of(name, each["url"])
         if installation.zone:
-            command = installation.run(f'gitquorum node update {name} --zone "$({installation.zone})"')
+            command = installation.run(
+                f'gitquorum node update {name} --zone "$({installation.zone})"'
+            )
             steps.append(NodeCommand(name, installation.place, command))
-    detail = f"no zone is set for {', '.join(each.node for each in steps)}, so a repository's copies may share a zone"
-    return [Check("zones", "note", detail, "take each node's zone from Kubernetes", elsewhere=tuple(steps))] if steps else []
+    detail = (
+        f"no zone is set for {', '.join(each.node for each in steps)}, "
+        "so a repository's copies may share a zone"
+    )
+    return (
+        [
+            Check(
+                "zones",
+                "note",
+                detail,
+                "take each node's zone from Kubernetes",
+                elsewhere=tuple(steps),
+            )
+        ]
+        if steps
+        else []
+    )
 
 
 def _has(state: NodeStatus, symptom: Symptom) -> bool:
@@ -90,15 +138,22 @@ def _has(state: NodeStatus, symptom: Symptom) -> bool:
 
 
 def is_full(state: NodeStatus) -> bool:
-    is_degraded = (state.get("health") or {}).get("degraded") == "disk_full"  # releases before 0.6.0 have only the sentence
+    # Releases before 0.6.0 have only the sentence.
+    is_degraded = (state.get("health") or {}).get("degraded") == "disk_full"
     return bool(state["serving"]) and (is_degraded or _has(state, Symptom.DISK_FULL))
 
 
 def removed(node: ClusterNode, *, healthy: bool) -> Check:
-    """Reports a removed node that is still in a local cluster's folder. The suggested fix stops it and needs a majority."""
+    """Reports a removed node that is still in a local cluster's folder.
+    The suggested fix stops it and needs a majority."""
     detail = f"{node.id} was removed from the cluster, but is still set up here"
     command = f"gitquorum node remove {node.id} --yes"
-    return Check("removed", "problem", detail, *((command, (command,)) if healthy else ("solve the other problems first", ())))
+    return Check(
+        "removed",
+        "problem",
+        detail,
+        *((command, (command,)) if healthy else ("solve the other problems first", ())),
+    )
 
 
 def _not_serving(node: ClusterNode, state: NodeStatus) -> Check:
@@ -109,10 +164,15 @@ def _not_serving(node: ClusterNode, state: NodeStatus) -> Check:
     if _has(state, Symptom.CERTIFICATE_OUT_OF_DATE):
         release = helm_release(urlsplit(node.url).hostname or "")
         remedy = helm_remedy(release) if release else f"on its machine: {RENEW}"
-        return problem(f"{remedy}; if that does not help, or another CA issued it, run gitquorum doctor there")
+        return problem(
+            f"{remedy}; if that does not help, or another CA issued it, run gitquorum doctor there"
+        )
     if state["running"]:
         return problem("check its certificate: run gitquorum doctor on its machine")
-    fix = f"start it; if it exits, see why with: {installation.advice(installation.logs)}; {if_moved(node.id)}"
+    fix = (
+        f"start it; if it exits, see why with: {installation.advice(installation.logs)}; "
+        f"{if_moved(node.id)}"
+    )
     return problem(fix).at(node, *installation.start)
 
 
@@ -127,10 +187,15 @@ def _not_ready(node: ClusterNode, state: NodeStatus) -> Check:
     if standing == "stopped":
         return problem(f"stop any other process of {node.id}, then: {restart}").at(node, *commands)
     if standing in ("new", "rejoining") or _has(state, Symptom.RESTORING):
-        return problem("wait for it (gitquorum status), unless another finding says that it needs help")
+        return problem(
+            "wait for it (gitquorum status), unless another finding says that it needs help"
+        )
     if (state["health"] or {}).get("write_ready") and (degraded := _degraded(node, state)):
         return degraded
-    return problem("bring back the other nodes, or the network between them; gitquorum status shows which are missing")
+    return problem(
+        "bring back the other nodes, or the network between them; "
+        "gitquorum status shows which are missing"
+    )
 
 
 def _degraded(node: ClusterNode, state: NodeStatus) -> Check | None:

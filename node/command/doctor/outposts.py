@@ -1,6 +1,8 @@
-"""Checks for outposts that fail to send their pushes home, or are stuck while starting or being removed.
+"""Checks for outposts that fail to send their pushes home, or are stuck while starting or being
+removed.
 
-An outpost that has lost its majority is reported by the recovery check, along with the commands that accept the loss.
+An outpost that has lost its majority is reported by the recovery check, along with the commands
+that accept the loss.
 """
 
 from collections.abc import Sequence
@@ -18,7 +20,8 @@ from node.command.repo.outposts import listed
 from node.protocol.model.reasons import Reason, received
 
 FAILING_S = 60.0
-"""A reconciler retries at least every eight seconds. If it keeps failing for this long, it is not expected to recover."""
+"""A reconciler retries at least every eight seconds.
+If it keeps failing for this long, it is not expected to recover."""
 
 _STATES = ("starting", "active", "removing")
 
@@ -26,7 +29,8 @@ _check = partial(Check, "outposts")
 
 
 def outposts_reconciled(statuses: Statuses) -> list[Check]:
-    """Queries every node for its outposts. Heartbeats report only some outposts, and a cut-off region has an outdated list."""
+    """Queries every node for its outposts.
+    Heartbeats report only some outposts, and a cut-off region has an outdated list."""
     serving = [node for node, state in statuses.items() if state["serving"]]
     regions = {node: (statuses[node]["health"] or {}).get("region") for node in serving}
     views: dict[str, dict[ClusterNode, OutpostInfo]] = {}
@@ -35,30 +39,42 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
             views.setdefault(outpost["id"], {})[node] = outpost
     found = []
     for _, seen in sorted(views.items()):
-        # Prefer reports from the outpost's own region, because they are the newest. If there are none, use the other reports.
-        nodes = [node for node, view in seen.items() if regions[node] == view["region"]] or list(seen)
+        # Prefer reports from the outpost's own region, because they are the newest. If there are
+        # none, use the other reports.
+        nodes = [node for node, view in seen.items() if regions[node] == view["region"]] or list(
+            seen
+        )
         outpost = max((seen[node] for node in nodes), key=_weight)
-        found += _findings(outpost, max((view["state"] for view in seen.values()), key=_STATES.index), nodes)
-    return found or ([_check("ok", f"{counted(len(views), 'outpost')}, with nothing to report")] if views else [])
+        found += _findings(
+            outpost, max((view["state"] for view in seen.values()), key=_STATES.index), nodes
+        )
+    return found or (
+        [_check("ok", f"{counted(len(views), 'outpost')}, with nothing to report")] if views else []
+    )
 
 
 def _listed(node: ClusterNode) -> list[OutpostInfo]:
-    """Fetches the node's outposts, which only cluster admins may list. Other checks report a node that does not answer."""
+    """Fetches the node's outposts, which only cluster admins may list.
+    Other checks report a node that does not answer."""
     with suppress(NodeSilent, CommandError):
         return listed(node.url, "/-/outposts", "the outposts cannot be listed")
     return []
 
 
 def _weight(view: OutpostInfo) -> tuple[int, ...]:
-    """Ranks the nodes' reports about an outpost. Reports with problems rank higher, so an outdated report cannot hide them."""
+    """Ranks the nodes' reports about an outpost.
+    Reports with problems rank higher, so an outdated report cannot hide them."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 
 def _findings(outpost: OutpostInfo, state: str, nodes: Sequence[ClusterNode]) -> list[Check]:
-    """Returns the findings for one outpost. Any of the ``nodes`` may be the outpost's reconciler."""
+    """Returns the findings for one outpost.
+    Any of the ``nodes`` may be the outpost's reconciler."""
     name = f"{outpost['repo_id']}@{outpost['region']}"
     problem = outpost["problem"]
-    unsent = f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
+    unsent = (
+        f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
+    )
     found = _conflicts(outpost, name)
     if needed := outpost.get("pack_bytes_needed"):
         found.append(_too_large(f"{name}: {problem}{unsent}", outpost["region"], needed, nodes))
@@ -67,24 +83,42 @@ def _findings(outpost: OutpostInfo, state: str, nodes: Sequence[ClusterNode]) ->
     elif received(outpost.get("code"), problem) is Reason.HOME_UNREACHABLE:
         waits = "" if state == "active" else f", so it stays in the state {state}"
         fix = "restore the link between the regions, or start the nodes of the home region"
-        found.append(_check("problem" if waits else "note", f"{name} cannot reach home{waits}{unsent}", fix))
+        found.append(
+            _check("problem" if waits else "note", f"{name} cannot reach home{waits}{unsent}", fix)
+        )
     elif problem:
         failing_s = outpost.get("problem_seconds", 0)
         detail = f"{name} has not been reconciled for {failing_s:.0f} s: {problem}{unsent}"
-        fix = f"remove that cause on the nodes of {outpost['region']}; they log it as 'outpost not reconciled', and try again"
-        found.append(_check("problem", detail, fix) if failing_s >= FAILING_S else _check("note", detail))
+        fix = (
+            f"remove that cause on the nodes of {outpost['region']}; "
+            "they log it as 'outpost not reconciled', and try again"
+        )
+        found.append(
+            _check("problem", detail, fix) if failing_s >= FAILING_S else _check("note", detail)
+        )
     elif outpost["unsent_seconds"] >= FAILING_S:
-        found.append(_check("note", f"{name} is catching up{unsent}, the oldest for {outpost['unsent_seconds']:.0f} s"))
+        found.append(
+            _check(
+                "note",
+                f"{name} is catching up{unsent}, the oldest for {outpost['unsent_seconds']:.0f} s",
+            )
+        )
     return found
 
 
 def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[ClusterNode]) -> Check:
-    """Advises raising ``pack_bytes_max`` on all the region's nodes, as any may be the reconciler. Only 0.3.0 needs this."""
-    fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
+    """Advises raising ``pack_bytes_max`` on all the region's nodes, as any may be the reconciler.
+    Only 0.3.0 needs this."""
+    fix = (
+        f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; "
+        "it can be lowered again afterwards"
+    )
     if any(node.address for node in nodes):
         return _check("problem", detail, fix)
     start = f"GITQUORUM_PACK_BYTES_MAX={needed_bytes} gitquorum start"
-    commands = (command for node in nodes for command in (f"gitquorum kill {node.id}", f"{start} {node.id}"))
+    commands = (
+        command for node in nodes for command in (f"gitquorum kill {node.id}", f"{start} {node.id}")
+    )
     return _check("problem", detail, fix, tuple(commands))
 
 
@@ -92,17 +126,30 @@ def _unreachable(outpost: OutpostInfo, name: str, state: str) -> Check:
     if state == "active":
         return _check("note", f"no voter of {name} answers; it may have pushes that are not home")
     region = outpost["region"]
-    detail = f"the {'start' if state == 'starting' else 'removal'} of {name} waits for its voters, and none of them answers"
+    detail = (
+        f"the {'start' if state == 'starting' else 'removal'} of {name} waits for its voters, "
+        "and none of them answers"
+    )
     abandon = f"gitquorum repo edit {quote(outpost['id'])} --no-outpost {region} --accept-loss"
-    fix = f"bring back the nodes of {region}; if they are lost for good, give up the pushes that are not home: {abandon}"
+    fix = (
+        f"bring back the nodes of {region}; if they are lost for good, "
+        f"give up the pushes that are not home: {abandon}"
+    )
     return _check("problem", detail, fix)
 
 
 def _conflicts(outpost: OutpostInfo, name: str) -> list[Check]:
-    """Reports conflicts. Under the ``manual`` policy, a conflict blocks pushes to its branch on the outpost until a merge."""
+    """Reports conflicts. Under the ``manual`` policy, a conflict blocks pushes to its branch on the
+    outpost until a merge."""
     if not outpost["conflicts"]:
         return []
     held = outpost["policy"] == "manual"
-    detail = f"{name} has {counted(outpost['conflicts'], 'conflict')}" + ", which the policy manual leaves to a person" * held
-    fix = f"merge in a clone, with the commands from: gitquorum repo conflicts {quote(outpost['repo_id'])}"
+    detail = (
+        f"{name} has {counted(outpost['conflicts'], 'conflict')}"
+        + ", which the policy manual leaves to a person" * held
+    )
+    fix = (
+        "merge in a clone, with the commands from: "
+        f"gitquorum repo conflicts {quote(outpost['repo_id'])}"
+    )
     return [_check("problem" if held else "note", detail, fix)]

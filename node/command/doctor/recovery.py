@@ -4,7 +4,8 @@ Recovery has several steps, and each run of ``doctor`` gives the commands for th
 
 1. Fixes that bring a node back come first, because they lose nothing. Other checks propose those.
 2. A node that cannot rejoin by itself is told to copy the data of the working nodes.
-3. Lost nodes are drained. If the cluster cannot spare a lost node, that node is set up again and rejoins.
+3. Lost nodes are drained. If the cluster cannot spare a lost node, that node is set up again and
+   rejoins.
 4. Repositories that have lost their majority continue from their newest copy.
 5. The lost nodes are removed.
 """
@@ -35,20 +36,42 @@ AGAIN = "then run doctor again"
 
 
 def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
-    """Suggests the next recovery step. ``blocked`` suppresses steps that lose data, because another fix may revive a node."""
+    """Suggests the next recovery step.
+    ``blocked`` suppresses steps that lose data, because another fix may revive a node."""
     if not cluster.members:
         return []
     lost = [name for name in cluster.silent if not _can_start(cluster, name)]
-    stuck = {name: why for name in (*cluster.rejoining, *cluster.restoring) if (why := cluster.cannot_rejoin(name))}
+    stuck = {
+        name: why
+        for name in (*cluster.rejoining, *cluster.restoring)
+        if (why := cluster.cannot_rejoin(name))
+    }
     stranded = _stranded(cluster)
     if blocked or lost != cluster.silent or any(name not in stuck for name in cluster.rejoining):
-        later = [*(f"{name} cannot rejoin: {why}" for name, why in stuck.items()), _lost(cluster, lost) if lost else ""]
+        later = [
+            *(f"{name} cannot rejoin: {why}" for name, why in stuck.items()),
+            _lost(cluster, lost) if lost else "",
+        ]
         fix = f"solve the other problems first, or wait for the nodes that are rejoining; {AGAIN}"
-        return [Check("recovery", "problem", detail, fix) for detail in (*later, stranded) if detail]
-    # A rejoin cannot restore a repository if all its copies are lost. Recovery step 4 abandons such a repository.
-    voters = {name for each in cluster.stranded if each.source and cluster.has_majority for name in each.unrestored}
-    newest = [each.rolled_back for each in cluster.stranded if each.rolled_back in stuck and cluster.has_majority]
-    first = next((name for name in (*newest, *stuck) if name in (*newest, *cluster.rejoining, *voters)), None)
+        return [
+            Check("recovery", "problem", detail, fix) for detail in (*later, stranded) if detail
+        ]
+    # A rejoin cannot restore a repository if all its copies are lost. Recovery step 4 abandons such
+    # a repository.
+    voters = {
+        name
+        for each in cluster.stranded
+        if each.source and cluster.has_majority
+        for name in each.unrestored
+    }
+    newest = [
+        each.rolled_back
+        for each in cluster.stranded
+        if each.rolled_back in stuck and cluster.has_majority
+    ]
+    first = next(
+        (name for name in (*newest, *stuck) if name in (*newest, *cluster.rejoining, *voters)), None
+    )
     if first:
         return [_rejoin(cluster, first, stuck[first])]
     needed = _indispensable(cluster, lost)
@@ -56,28 +79,60 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
         return [_replace(cluster, needed)]
     active = [name for name in lost if name in cluster.having("active")]
     if active:
-        fix = f"{_bring_back(cluster, active)}; if lost for good, copy the repositories to other nodes, and {AGAIN}"
+        fix = (
+            f"{_bring_back(cluster, active)}; if lost for good, "
+            f"copy the repositories to other nodes, and {AGAIN}"
+        )
         return [
-            Check("lost nodes", "problem", _lost(cluster, lost), fix, _node(cluster, *(f"drain {each}" for each in active)))
+            Check(
+                "lost nodes",
+                "problem",
+                _lost(cluster, lost),
+                fix,
+                _node(cluster, *(f"drain {each}" for each in active)),
+            )
         ]
     if stranded:
         return [_recover(cluster, stranded)]
     if lost:
         detail = f"{_silent(lost)}, and will count towards the cluster's majority until removed"
         commands = _node(cluster, "list --watch", *(f"remove {name} --yes" for name in lost))
-        return [Check("lost nodes", "problem", detail, f"{_bring_back(cluster, lost)}; if lost for good, remove", commands)]
+        return [
+            Check(
+                "lost nodes",
+                "problem",
+                detail,
+                f"{_bring_back(cluster, lost)}; if lost for good, remove",
+                commands,
+            )
+        ]
     return _moves(cluster) + _lost_history(cluster)
 
 
 def full_disk(cluster: Availability, name: str, reason: str, *, may_drain: bool) -> Check:
-    """Suggests a fix for a full disk. ``may_drain`` is true if nothing else is wrong, so the repositories can be moved."""
+    """Suggests a fix for a full disk.
+    ``may_drain`` is true if nothing else is wrong, so the repositories can be moved."""
     place = cluster.by_id[name]
     detail = f"{name} cannot write: {reason}"
-    fix = f"free space in {'its data directory' if place.address else place.data}, and the node resumes by itself"
-    if not may_drain or not cluster.has_majority or name not in cluster.members or _too_few(cluster, [name]):
+    fix = (
+        f"free space in {'its data directory' if place.address else place.data}, "
+        "and the node resumes by itself"
+    )
+    if (
+        not may_drain
+        or not cluster.has_majority
+        or name not in cluster.members
+        or _too_few(cluster, [name])
+    ):
         return Check("nodes", "problem", detail, fix)
     commands = _node(cluster, f"drain {name} --watch", f"remove {name} --yes")
-    return Check("nodes", "problem", detail, f"{fix}; or move its repositories to other nodes, and remove it", commands)
+    return Check(
+        "nodes",
+        "problem",
+        detail,
+        f"{fix}; or move its repositories to other nodes, and remove it",
+        commands,
+    )
 
 
 # ---------------------------------------------------------------- the steps
@@ -86,29 +141,46 @@ def full_disk(cluster: Availability, name: str, reason: str, *, may_drain: bool)
 def _rejoin(cluster: Availability, name: str, why: str) -> Check:
     sources = ",".join(sorted(set(cluster.working) - {name})) or "none"
     absent = sorted({*cluster.silent, *cluster.rejoining, *cluster.restoring})
-    fix = f"bring back the data of {', '.join(absent)}; if lost for good, continue with what is left, and {AGAIN}"
+    fix = (
+        f"bring back the data of {', '.join(absent)}; if lost for good, "
+        f"continue with what is left, and {AGAIN}"
+    )
     command = f"gitquorum rejoin --node {name} --from {sources} --accept-loss --yes"
-    return Check("rejoin", "problem", f"{name} cannot rejoin: {why}", fix, (command,), rejoin_losses(cluster))
+    return Check(
+        "rejoin", "problem", f"{name} cannot rejoin: {why}", fix, (command,), rejoin_losses(cluster)
+    )
 
 
 def rejoin_losses(cluster: Availability) -> tuple[Loss, ...]:
     """Returns what may be lost if the cluster continues with the data of its working nodes."""
-    return _losses(cluster, cluster.stranded) if cluster.survey and cluster.survey["version"] else _unlisted_losses(cluster)
+    return (
+        _losses(cluster, cluster.stranded)
+        if cluster.survey and cluster.survey["version"]
+        else _unlisted_losses(cluster)
+    )
 
 
 def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
     detail = f"{_silent(needed)}, and " + (
-        "no other node can take the copies" if cluster.has_majority else "the other nodes are too few to change the cluster"
+        "no other node can take the copies"
+        if cluster.has_majority
+        else "the other nodes are too few to change the cluster"
     )
     fix = f"{_bring_back(cluster, needed)}; if lost for good, "
     places = [cluster.by_id[name] for name in needed if name in cluster.by_id]
     command = f"gitquorum node replace {' '.join(needed)}"
     problem = partial(Check, "lost nodes", "problem", detail)
     if len(places) == len(needed) and all(map(is_lost, places)):
-        return problem(f"{fix}start again with a new key and no data, and {AGAIN}", (f"{command} --yes",))
+        return problem(
+            f"{fix}start again with a new key and no data, and {AGAIN}", (f"{command} --yes",)
+        )
     if len(places) < len(needed) or any(place.installation.kind != "systemd" for place in places):
-        return problem(f"{fix}start again with the saved keys and no data (docs/run/recovery.md), and {AGAIN}")
-    fix += f"set up new machines under the same names with the commands that this prints, and {AGAIN}"
+        return problem(
+            f"{fix}start again with the saved keys and no data (docs/run/recovery.md), and {AGAIN}"
+        )
+    fix += (
+        f"set up new machines under the same names with the commands that this prints, and {AGAIN}"
+    )
     if cluster.has_majority:
         return problem(fix, (f"{command} --yes",))
     return problem(fix, (f"{command} --accept-loss --yes",), rejoin_losses(cluster))
@@ -117,9 +189,16 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
 def _recover(cluster: Availability, detail: str) -> Check:
     lines = dict.fromkeys(line for each in cluster.stranded for line in each.commands)
     # A rejoin command already has --node. Adding a second --node would make the wrong node rejoin.
-    commands = (line if " --node " in line else f"{line} --node {cluster.working[0]}" for line in lines)
-    fix = f"bring back the missing voters; if they are switched off for good, continue from the newest copies, and {AGAIN}"
-    return Check("repositories", "problem", detail, fix, tuple(commands), _losses(cluster, cluster.stranded))
+    commands = (
+        line if " --node " in line else f"{line} --node {cluster.working[0]}" for line in lines
+    )
+    fix = (
+        "bring back the missing voters; if they are switched off for good, "
+        f"continue from the newest copies, and {AGAIN}"
+    )
+    return Check(
+        "repositories", "problem", detail, fix, tuple(commands), _losses(cluster, cluster.stranded)
+    )
 
 
 def _moves(cluster: Availability) -> list[Check]:
@@ -129,12 +208,19 @@ def _moves(cluster: Availability) -> list[Check]:
         if each["state"] == "joining" and Symptom.UNREACHABLE.shown_by(each["problem"]):
             fix = "check the network between the nodes, or cancel the join"
             commands = _node(cluster, f"remove {name} --yes")
-            found.append(Check("nodes", "problem", f"{name} cannot join: {each['problem']}", fix, commands))
-        elif each["problem"] and name in cluster.working and each["state"] in ("active", "draining"):
+            found.append(
+                Check("nodes", "problem", f"{name} cannot join: {each['problem']}", fix, commands)
+            )
+        elif (
+            each["problem"] and name in cluster.working and each["state"] in ("active", "draining")
+        ):
             fix = "remove that cause; the node tries again within a minute"
             found.append(Check("moves", "problem", f"{name} cannot move {each['problem']}", fix))
         elif each["state"] == "draining" and cluster.survey and cluster.survey["settled"]:
-            fix = f"gitquorum node remove {name}, or to use it again: gitquorum node drain {name} --stop"
+            fix = (
+                f"gitquorum node remove {name}, or to use it again: "
+                f"gitquorum node drain {name} --stop"
+            )
             found.append(Check("moves", "note", f"{name} is drained", fix))
     return found
 
@@ -142,7 +228,12 @@ def _moves(cluster: Availability) -> list[Check]:
 def _not_added(node: ClusterNode) -> Check:
     detail = f"{node.id} runs, but has not been added to the cluster"
     if node.address:
-        return Check("nodes", "problem", detail, "add it with gitquorum node add --key (docs/run/scaling.md, Add a node)")
+        return Check(
+            "nodes",
+            "problem",
+            detail,
+            "add it with gitquorum node add --key (docs/run/scaling.md, Add a node)",
+        )
     return Check("nodes", "problem", detail, "gitquorum up", ("gitquorum up",))
 
 
@@ -159,28 +250,44 @@ def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
     """The lost nodes that cannot be drained."""
     members = [name for name in lost if name not in cluster.having("joining")]
     if not cluster.has_majority:
-        voters = next((each.voters for each in cluster.stranded if each.id == ACCESS_REPOSITORY.key), members)
+        voters = next(
+            (each.voters for each in cluster.stranded if each.id == ACCESS_REPOSITORY.key), members
+        )
         return [name for name in members if name in voters]
     return _too_few(cluster, members)
 
 
 def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
-    """Returns the nodes in ``leaving`` whose removal would leave the home region with fewer nodes than replicas."""
+    """Returns the nodes in ``leaving`` whose removal would leave the home region with fewer nodes
+    than replicas."""
     assert cluster.survey is not None, "it has members"
-    home = [name for name in cluster.having("active") if cluster.members[name]["region"] == cluster.survey["home"]]
+    home = [
+        name
+        for name in cluster.having("active")
+        if cluster.members[name]["region"] == cluster.survey["home"]
+    ]
     needed = ACTIVE_MIN if cluster.survey["replicas"] == "all" else cluster.survey["replicas"]
     return [name for name in leaving if name in home][max(0, len(home) - needed) :]
 
 
 def _lost(cluster: Availability, lost: Sequence[str]) -> str:
-    """Explains why the cluster does not automatically replace the copies that were on the lost nodes."""
+    """Explains why the cluster does not automatically replace the copies that were on the lost
+    nodes."""
     active = [name for name in lost if name in cluster.having("active")]
-    regions = [cluster.members[name]["region"] for name in lost if name in cluster.having("active", "gone")]
+    regions = [
+        cluster.members[name]["region"] for name in lost if name in cluster.having("active", "gone")
+    ]
     if not active:
         return _silent(lost)
     if len(regions) > len(set(regions)):
-        return f"{_silent(lost)}; the cluster replaces the copies of only one silent node of a region by itself"
-    return f"{_silent(lost)}; the copies are not replaced before replace_after_s has passed, and only if a node is spare"
+        return (
+            f"{_silent(lost)}; the cluster replaces the copies of only one silent node of a "
+            "region by itself"
+        )
+    return (
+        f"{_silent(lost)}; the copies are not replaced before replace_after_s has passed, "
+        "and only if a node is spare"
+    )
 
 
 def _silent(names: Sequence[str]) -> str:
@@ -188,14 +295,27 @@ def _silent(names: Sequence[str]) -> str:
 
 
 def _bring_back(cluster: Availability, names: Sequence[str]) -> str:
-    folders = [str(place.folder) for name in names if (place := cluster.by_id.get(name)) and not place.address]
-    return f"put back {', '.join(folders)}" if folders else f"start {', '.join(names)}, or restore the network"
+    folders = [
+        str(place.folder)
+        for name in names
+        if (place := cluster.by_id.get(name)) and not place.address
+    ]
+    return (
+        f"put back {', '.join(folders)}"
+        if folders
+        else f"start {', '.join(names)}, or restore the network"
+    )
 
 
 def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:
-    """Builds ``gitquorum node`` commands that contact a working node, preferably a node that is not being removed."""
-    staying = [name for name in cluster.working if not any(name in each.split() for each in arguments)]
-    return tuple(f"gitquorum node {each} --node {(staying or cluster.working)[0]}" for each in arguments)
+    """Builds ``gitquorum node`` commands that contact a working node, preferably a node that is not
+    being removed."""
+    staying = [
+        name for name in cluster.working if not any(name in each.split() for each in arguments)
+    ]
+    return tuple(
+        f"gitquorum node {each} --node {(staying or cluster.working)[0]}" for each in arguments
+    )
 
 
 # ---------------------------------------------------------------- repositories
@@ -206,12 +326,18 @@ def _stranded(cluster: Availability) -> str:
     if not found:
         return ""
     names = some([each.reference for each in found])
-    missing = sorted({node for each in found for node in each.voters if node not in cluster.intact(each)})
-    return f"{counted(len(found), 'repository has', 'repositories have')} no majority without {', '.join(missing)}: {names}"
+    missing = sorted(
+        {node for each in found for node in each.voters if node not in cluster.intact(each)}
+    )
+    return (
+        f"{counted(len(found), 'repository has', 'repositories have')} no majority without "
+        f"{', '.join(missing)}: {names}"
+    )
 
 
 def _lost_history(cluster: Availability) -> list[Check]:
-    """Reports lost history. All members are up at this point, so any history that cannot be downloaded is permanently lost."""
+    """Reports lost history. All members are up at this point, so any history that cannot be
+    downloaded is permanently lost."""
     lacking: dict[str, dict[str, Copy]] = {}
     for name in cluster.lacking_history:
         with suppress(CommandError, NodeSilent):
@@ -220,7 +346,8 @@ def _lost_history(cluster: Availability) -> list[Check]:
     found = []
     for holders in lacking.values():
         source, copy = max(
-            holders.items(), key=lambda holder: (holder[1].position.version, holder[0] in holder[1].voters.nodes)
+            holders.items(),
+            key=lambda holder: (holder[1].position.version, holder[0] in holder[1].voters.nodes),
         )
         if holders.keys() >= set(copy.voters.nodes):
             found.append(_new_history(copy, source, cluster.by_id[source].url))
@@ -229,14 +356,27 @@ def _lost_history(cluster: Availability) -> list[Check]:
 
 def _new_history(copy: Copy, source: str, url: str) -> Check:
     detail = (
-        f"no node has the complete record of past pushes to {reference(copy.id, copy.name, copy.state)}; its refs are intact"
+        "no node has the complete record of past pushes to "
+        f"{reference(copy.id, copy.name, copy.state)}; its refs are intact"
     )
     if copy.id == ACCESS_REPOSITORY.key or copy.state not in ("live", "trash"):
-        return Check("history", "problem", detail, "bring back a disk that has it, or restore a backup into a new cluster")
+        return Check(
+            "history",
+            "problem",
+            detail,
+            "bring back a disk that has it, or restore a backup into a new cluster",
+        )
     commands = [f"gitquorum repo recover --id {copy.id} --from {source} --accept-loss"]
     if copy.state == "live" and not _is_archived(url, copy.name):
-        commands = [f"gitquorum repo edit {copy.name} --archived", *commands, f"gitquorum repo edit {copy.name} --no-archived"]
-    fix = "bring back a disk that has it, or give up the rest of that record and the LFS locks, and begin a new one"
+        commands = [
+            f"gitquorum repo edit {copy.name} --archived",
+            *commands,
+            f"gitquorum repo edit {copy.name} --no-archived",
+        ]
+    fix = (
+        "bring back a disk that has it, or give up the rest of that record and the LFS locks, "
+        "and begin a new one"
+    )
     return Check("history", "problem", detail, fix, tuple(commands))
 
 
@@ -247,16 +387,19 @@ def _is_archived(url: str, name: str) -> bool:
 
 
 def _losses(cluster: Availability, repositories: Sequence[Stored]) -> tuple[Loss, ...]:
-    """Returns the possible losses. A repository loses nothing if every majority of its voters includes an intact voter."""
+    """Returns the possible losses.
+    A repository loses nothing if every majority of its voters includes an intact voter."""
     return tuple(
         Loss(each.id, f"{each.name}@{each.region}" if each.region else each.reference, each.version)
         for each in repositories
-        if each.state in ("live", "trash", "outpost") and len(cluster.intact(each)) < blocking(len(each.voters))
+        if each.state in ("live", "trash", "outpost")
+        and len(cluster.intact(each)) < blocking(len(each.voters))
     )
 
 
 def _unlisted_losses(cluster: Availability) -> tuple[Loss, ...]:
-    """Returns the possible losses in a cluster that has no list of nodes, where every member votes on every repository."""
+    """Returns the possible losses in a cluster that has no list of nodes, where every member votes
+    on every repository."""
     if len(cluster.working) >= blocking(len(cluster.members)):
         return ()
     versions: dict[str, int] = {}

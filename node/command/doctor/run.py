@@ -93,13 +93,16 @@ def doctor(
     home: Annotated[Home, From(_cluster_or_folder)],
     output: Output,
     *,
-    every: Annotated[bool, typer.Option("--all", help="Check every repository, however long that takes.")] = False,
+    every: Annotated[
+        bool, typer.Option("--all", help="Check every repository, however long that takes.")
+    ] = False,
 ) -> None:
     """Check the cluster for problems, and show how to fix them."""
     remote = isinstance(home, RemoteHome)
     removed = list[ClusterNode]()
     findings = [] if remote else [finding for check in _MACHINE for finding in check()]
-    if not remote and not home.config.is_file():  # only gitquorum up starts a broker on this machine
+    # Only gitquorum up starts a broker on this machine.
+    if not remote and not home.config.is_file():
         findings += machine.broker_available()
     if remote:
         try:
@@ -113,26 +116,57 @@ def doctor(
         findings += [finding for check in _CLUSTER for finding in check(home, present)]
     elif home.config.is_file():
         cluster = home.load()
-        findings += [settings.node_configuration(node) for node in cluster.nodes if node.folder == home.folder]
+        findings += [
+            settings.node_configuration(node)
+            for node in cluster.nodes
+            if node.folder == home.folder
+        ]
         findings += machine.installed_unit(home.folder) + machine.files_readable(home.folder)
     elif (project := home.folder.with_name(compose.FOLDER)).is_dir():
-        findings += [Check("nodes", "note", "they run in containers", "docker compose exec node-1 gitquorum doctor")]
-        findings += [alerts.alert_receiver(project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability")]
+        findings += [
+            Check(
+                "nodes",
+                "note",
+                "they run in containers",
+                "docker compose exec node-1 gitquorum doctor",
+            )
+        ]
+        findings += [
+            alerts.alert_receiver(
+                project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability"
+            )
+        ]
         cluster = None
     else:
-        findings += running.ports_free([home.local_node(f"node-{number + 1}", PORT + number) for number in range(3)])
+        findings += running.ports_free(
+            [home.local_node(f"node-{number + 1}", PORT + number) for number in range(3)]
+        )
         findings += [disks.writable(home.folder)]
-        findings += [Check("nodes", "note", "no cluster was checked", "gitquorum login URL, or for a local one: gitquorum up")]
+        findings += [
+            Check(
+                "nodes",
+                "note",
+                "no cluster was checked",
+                "gitquorum login URL, or for a local one: gitquorum up",
+            )
+        ]
         cluster = None
     if cluster is not None:
         findings += settings.cached_rights(cluster)
-        findings += settings.copies_of_messages(cluster) + alerts.alerts_delivered(home) + lfs.large_bodies(home, cluster)
+        findings += (
+            settings.copies_of_messages(cluster)
+            + alerts.alerts_delivered(home)
+            + lfs.large_bodies(home, cluster)
+        )
         findings += journals.journals_moved_aside(cluster) + founding.data_kept_aside(cluster)
         findings += [] if remote else rotation.shared_keys(home)
         findings += _of_nodes(home, cluster, findings, every=every)
     healthy = all(each.state != "problem" for each in findings)
     findings += [nodes.removed(node, healthy=healthy) for node in removed]
-    findings = [replace(each, commands=tuple(_for_folder(home, line) for line in each.commands)) for each in findings]
+    findings = [
+        replace(each, commands=tuple(_for_folder(home, line) for line in each.commands))
+        for each in findings
+    ]
     output.result([asdict(finding) for finding in findings], _text(findings, remote=remote))
     problems = sum(finding.state == "problem" for finding in findings)
     if problems:
@@ -140,14 +174,17 @@ def doctor(
 
 
 def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
-    """Separates the removed nodes from the others. A removed node cannot reach its peers, which looks like a network fault."""
+    """Separates the removed nodes from the others.
+    A removed node cannot reach its peers, which looks like a network fault."""
     listed = newest_list(cluster.nodes)
     removed = [node for node in cluster.nodes if listed and node.id in listed.having("removed")]
     members = tuple(node for node in cluster.nodes if node not in removed)
     return replace(cluster, nodes=members), removed
 
 
-def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: bool = False) -> list[Check]:
+def _of_nodes(
+    home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: bool = False
+) -> list[Check]:
     """Runs the checks that query the nodes. The recovery advice depends on the earlier findings."""
     link_down = any(each.check == "link" for each in earlier)
     statuses = _statuses(home, cluster, link_down=link_down)
@@ -157,35 +194,59 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
     found = founding.one_cluster(statuses)
     if any(each.state == "problem" for each in found):
         return found
-    found += [each for check in _NODES for each in check(statuses) if not (link_down and each.check == "peers")]
+    found += [
+        each
+        for check in _NODES
+        for each in check(statuses)
+        if not (link_down and each.check == "peers")
+    ]
     found += network.moved_back(home, statuses)
     found += incomplete.repositories_complete(statuses, every=every)
     problems = [each for each in (*earlier, *found) if each.state == "problem"]
-    full = {node.id: state["reason"] or "" for node, state in statuses.items() if nodes.is_full(state)}
+    full = {
+        node.id: state["reason"] or "" for node, state in statuses.items() if nodes.is_full(state)
+    }
     available = Availability(statuses, every=every)
-    blocked = any(each.commands or each.check == "peers" for each in problems if each.check not in ("outposts", "rotation"))
+    blocked = any(
+        each.commands or each.check == "peers"
+        for each in problems
+        if each.check not in ("outposts", "rotation")
+    )
     found += (way_out := recovery.way_out(available, blocked=blocked or bool(full)))
     may_drain = len(full) == 1 and not (problems or way_out)
-    found += [recovery.full_disk(available, name, reason, may_drain=may_drain) for name, reason in full.items()]
-    found += nodes.enough_copies(available.survey, local=not isinstance(home, RemoteHome) and home.exists)
+    found += [
+        recovery.full_disk(available, name, reason, may_drain=may_drain)
+        for name, reason in full.items()
+    ]
+    found += nodes.enough_copies(
+        available.survey, local=not isinstance(home, RemoteHome) and home.exists
+    )
     found += nodes.zones_known(available.survey)
     if available.is_sampled:
         detail = "all nodes work, so only the first repositories were checked for a majority"
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
-    found += lfs.never_uploaded(statuses) + webhooks.hooks_run(statuses)  # these must not block recovery advice
+    # These must not block recovery advice.
+    found += lfs.never_uploaded(statuses) + webhooks.hooks_run(statuses)
     found += machine.nightly_backups(statuses) + founding.rescued(statuses)
-    return found + leftovers.unfinished_renames(statuses) + leftovers.left_behind(statuses, every=every)
+    return (
+        found
+        + leftovers.unfinished_renames(statuses)
+        + leftovers.left_behind(statuses, every=every)
+    )
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
-    """Queries the nodes. Retries once if a peer or port is unreachable, as a newly started node needs a heartbeat or two."""
+    """Queries the nodes. Retries once if a peer or port is unreachable, as a newly started node
+    needs a heartbeat or two."""
 
     def query() -> Statuses:
         found = {state["id"]: state for state in node_statuses(home)}
         return {node: found[node.id] for node in cluster.nodes}
 
     statuses = query()
-    unreached = not link_down and any(each.state == "problem" for each in network.peers_connected(statuses))
+    unreached = not link_down and any(
+        each.state == "problem" for each in network.peers_connected(statuses)
+    )
     if unreached or "closed" in by_answer(statuses, "ssh"):
         time.sleep(RECHECK_S)
         return query()
@@ -196,20 +257,37 @@ def _for_folder(home: Home, command: str) -> str:
     """Adds ``-C FOLDER`` to a command, unless the command would find that folder by itself."""
     if not command.startswith("gitquorum ") or command.startswith("gitquorum -C "):
         return command
-    if isinstance(home, RemoteHome) or home.folder == Path(os.environ.get("GITQUORUM_HOME") or FOLDER).absolute():
+    if (
+        isinstance(home, RemoteHome)
+        or home.folder == Path(os.environ.get("GITQUORUM_HOME") or FOLDER).absolute()
+    ):
         return command
     return command.replace("gitquorum ", f"gitquorum -C {shlex.quote(str(home.folder))} ", 1)
 
 
 def _text(findings: Sequence[Check], *, remote: bool) -> Group:
-    """Formats the findings. Commands are printed below the table, so that their lines are not wrapped."""
-    rows = [(f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix) for f in findings]
+    """Formats the findings.
+    Commands are printed below the table, so that their lines are not wrapped."""
+    rows = [
+        (f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix)
+        for f in findings
+    ]
     lines = []
     for each in (each for each in findings if each.commands or each.elsewhere):
-        lines += ["", f"# {each.detail}", *([f"# {each.fix}"] if not each.fix.startswith("gitquorum ") else [])]
+        lines += [
+            "",
+            f"# {each.detail}",
+            *([f"# {each.fix}"] if not each.fix.startswith("gitquorum ") else []),
+        ]
         lines += (f"# {line}" for line in shown_losses(each.may_lose))
         lines += each.commands
         lines += (f"# {step.place}: {step.command}" for step in each.elsewhere)
     if remote and any(each.commands for each in findings):
-        lines += ["", "# Changes to nodes need a node's key: run these commands on a node's machine, with -C and its folder."]
+        lines += [
+            "",
+            (
+                "# Changes to nodes need a node's key: run these commands on a node's machine, "
+                "with -C and its folder."
+            ),
+        ]
     return Group(table(("", "check", "found", "fix with"), rows), *map(printable, lines))

@@ -6,26 +6,49 @@ from node.command.local.home import Cluster, ClusterNode, Home
 
 
 def stale_pids(home: Home, cluster: Cluster) -> list[Check]:
-    """Reports nodes whose recorded process is gone after a crash or a reboot. Nodes with data are listed first."""
+    """Reports nodes whose recorded process is gone after a crash or a reboot.
+    Nodes with data are listed first."""
     down = [node for node in cluster.nodes if processes.running(node) is None]
     if not down:
-        return [Check("processes", "ok", f"{len(cluster.nodes)} of {len(cluster.nodes)} nodes running")]
+        return [
+            Check("processes", "ok", f"{len(cluster.nodes)} of {len(cluster.nodes)} nodes running")
+        ]
     if len(down) == len(home.load().nodes) and not any(node.process.exists() for node in down):
         return [Check("processes", "note", f"0 of {len(down)} nodes running", "gitquorum up")]
-    return [_down(node) for node in sorted(down, key=lambda node: not (node.data / ".journal").exists())]
+    return [
+        _down(node) for node in sorted(down, key=lambda node: not (node.data / ".journal").exists())
+    ]
 
 
 def _down(node: ClusterNode) -> Check:
-    detail = f"{node.id} {'is gone' if node.process.exists() else 'is not running'} (log: {node.log})"
-    return Check("processes", "problem", detail, f"gitquorum start {node.id}", (f"gitquorum start {node.id}",))
+    detail = (
+        f"{node.id} {'is gone' if node.process.exists() else 'is not running'} (log: {node.log})"
+    )
+    return Check(
+        "processes",
+        "problem",
+        detail,
+        f"gitquorum start {node.id}",
+        (f"gitquorum start {node.id}",),
+    )
 
 
 def region_link(home: Home, cluster: Cluster) -> list[Check]:
     if not any(map(processes.running, cluster.nodes)) or link.is_up(home, cluster):
         return []
-    state, command = ("is cut", "link restore") if processes.running(link.files_of(home)) else ("is not running", "up")
+    state, command = (
+        ("is cut", "link restore")
+        if processes.running(link.files_of(home))
+        else ("is not running", "up")
+    )
     return [
-        Check("link", "problem", f"the link between the regions {state}", f"gitquorum {command}", (f"gitquorum {command}",))
+        Check(
+            "link",
+            "problem",
+            f"the link between the regions {state}",
+            f"gitquorum {command}",
+            (f"gitquorum {command}",),
+        )
     ]
 
 
@@ -40,7 +63,9 @@ def ports_free(nodes: list[ClusterNode]) -> list[Check]:
         if not sockets.is_free(node.port):
             holder = sockets.holder(node.port)
             fix = f"kill {holder.pid}" if holder else f"sudo ss -ltnp 'sport = :{node.port}'"
-            taken.append(Check("ports", "problem", sockets.who_holds(node.port).split("; ")[0], fix))
+            taken.append(
+                Check("ports", "problem", sockets.who_holds(node.port).split("; ")[0], fix)
+            )
     if taken or not nodes:
         return taken
     return [Check("ports", "ok", f"free: {', '.join(str(node.port) for node in nodes)}")]
@@ -51,5 +76,16 @@ def cluster_broker(home: Home, cluster: Cluster) -> list[Check]:
     if choice.kind == "direct" or brokers.broker_of(home, cluster).running():
         return [Check("broker in use", "ok", choice.title)]
     up = any(processes.running(node) for node in cluster.nodes)
-    fix = "gitquorum broker start" if choice.kind != "url" else "gitquorum down && gitquorum up --broker auto"
-    return [Check("broker in use", "problem" if up else "note", f"{choice.title} does not run", fix if up else "gitquorum up")]
+    fix = (
+        "gitquorum broker start"
+        if choice.kind != "url"
+        else "gitquorum down && gitquorum up --broker auto"
+    )
+    return [
+        Check(
+            "broker in use",
+            "problem" if up else "note",
+            f"{choice.title} does not run",
+            fix if up else "gitquorum up",
+        )
+    ]

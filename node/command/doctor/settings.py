@@ -1,4 +1,5 @@
-"""Checks of configuration and key files, and of the settings and versions that must match on all nodes."""
+"""Checks of configuration and key files, and of the settings and versions that must match on all
+nodes."""
 
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -30,7 +31,10 @@ def node_configuration(node: ClusterNode) -> Check:
             error.fix or "restore the key file, or replace the node (docs/run/recovery.md)",
         )
     except CertificateRefused as error:
-        fix = f"restore both files; for new ones from the cluster's CA, move them aside and run: {_renew(node)}"
+        fix = (
+            "restore both files; for new ones from the cluster's CA, move them aside and run: "
+            f"{_renew(node)}"
+        )
         return Check("configuration", "problem", str(error), fix)
     except (ValueError, OSError) as error:
         return Check("configuration", "problem", f"{node.config}: {plain(error)}", _edit(node))
@@ -46,14 +50,24 @@ def node_configuration(node: ClusterNode) -> Check:
         return Check("configuration", "problem", str(error), "docs/use/git.md, Host keys")
     if certificate is not None and (found := certificate.validity.finding(datetime.now(UTC))):
         commands = (_renew(node),) if found.renewable else ()
-        return Check("configuration", "problem" if found.refused else "note", found.detail, found.fix, commands)
+        return Check(
+            "configuration",
+            "problem" if found.refused else "note",
+            found.detail,
+            found.fix,
+            commands,
+        )
     return Check("configuration", "ok", str(node.config))
 
 
 def _edit(node: ClusterNode) -> str:
     """A container's settings are read-only, and are changed outside it."""
     installation = node.installation
-    return installation.advice(installation.edit) if installation.prefix else f"${{EDITOR:-vi}} {node.config}"
+    return (
+        installation.advice(installation.edit)
+        if installation.prefix
+        else f"${{EDITOR:-vi}} {node.config}"
+    )
 
 
 def _renew(node: ClusterNode) -> str:
@@ -61,43 +75,82 @@ def _renew(node: ClusterNode) -> str:
 
 
 def copies_of_messages(cluster: Cluster) -> list[Check]:
-    """Adds a note if the broker keeps recent messages for its management UI, because those messages contain small pushes."""
+    """Adds a note if the broker keeps recent messages for its management UI, because those messages
+    contain small pushes."""
     for node in cluster.nodes:
-        with suppress(ValueError, OSError):  # another check reports this, or the file is on another machine
+        # Another check reports this, or the file is on another machine.
+        with suppress(ValueError, OSError):
             config = Config.from_file(node.config)
             if not config.amqp_url or not config.inspect_length:
                 return []
-            kept = f"the broker keeps copies of the last {config.inspect_length} messages, with code in them"
-            return [Check("copies", "note", kept, "for private code: inspect_length = 0 in each node.toml")]
+            kept = (
+                f"the broker keeps copies of the last {config.inspect_length} messages, "
+                "with code in them"
+            )
+            return [
+                Check(
+                    "copies", "note", kept, "for private code: inspect_length = 0 in each node.toml"
+                )
+            ]
     return []
 
 
 def cached_rights(cluster: Cluster) -> list[Check]:
-    """Adds a note if ``access_max_age_s`` is long, because a disconnected region honors revoked rights for that long."""
+    """Adds a note if ``access_max_age_s`` is long, because a disconnected region honors revoked
+    rights for that long."""
     checks = []
     for node in cluster.nodes:
         with suppress(ValueError, OSError):
             age_s = Config.from_file(node.config).access_max_age_s
             if age_s > LONG_ACCESS_AGE_S:
-                detail = f"while {node.id} is cut off, it honors revoked rights for up to {age_s:,.0f} s"
-                checks.append(Check("access", "note", detail, "unless its region needs that, lower access_max_age_s"))
+                detail = (
+                    f"while {node.id} is cut off, it honors revoked rights for up to {age_s:,.0f} s"
+                )
+                checks.append(
+                    Check(
+                        "access",
+                        "note",
+                        detail,
+                        "unless its region needs that, lower access_max_age_s",
+                    )
+                )
     return checks
 
 
 def same_program(statuses: Statuses) -> list[Check]:
-    """Checks that all nodes have the same ``pre_receive`` setting, because a push may arrive at any node."""
+    """Checks that all nodes have the same ``pre_receive`` setting, because a push may arrive at any
+    node."""
     found = by_answer(statuses, "pre_receive")
     if len(found) < 2:
-        return [Check("pre_receive", "ok", f"the same on {nodes}") for program, nodes in found.items() if program]
+        return [
+            Check("pre_receive", "ok", f"the same on {nodes}")
+            for program, nodes in found.items()
+            if program
+        ]
     differing = "; ".join(f"{nodes}: {program or 'none'}" for program, nodes in found.items())
-    return [Check("pre_receive", "problem", differing, "install the same program on each node, and name it in node.toml")]
+    return [
+        Check(
+            "pre_receive",
+            "problem",
+            differing,
+            "install the same program on each node, and name it in node.toml",
+        )
+    ]
 
 
 def open_to_network(statuses: Statuses) -> list[Check]:
     """Finds nodes that were upgraded from a release without accounts, and still have none."""
-    fix = 'set access = "tokens" in each node.toml, restart the nodes, and run: gitquorum user add NAME --admin'
+    fix = (
+        'set access = "tokens" in each node.toml, restart the nodes, and run: '
+        "gitquorum user add NAME --admin"
+    )
     return [
-        Check("access", "note", f"anyone who can reach {nodes} can read, change and delete every repository", fix)
+        Check(
+            "access",
+            "note",
+            f"anyone who can reach {nodes} can read, change and delete every repository",
+            fix,
+        )
         for is_open, nodes in by_answer(statuses, "open_to_network").items()
         if is_open
     ]

@@ -17,8 +17,19 @@ def ssh_works(statuses: Statuses) -> list[Check]:
     checks = []
     closed = by_answer(statuses, "ssh").get("closed")
     if closed:
-        checks.append(Check("ssh", "problem", f"the SSH port is closed on {closed}", "gitquorum status shows the reason"))
-    nodes = [node for node, state in statuses.items() if state["health"] and state["health"].get("ssh", "open") == "open"]
+        checks.append(
+            Check(
+                "ssh",
+                "problem",
+                f"the SSH port is closed on {closed}",
+                "gitquorum status shows the reason",
+            )
+        )
+    nodes = [
+        node
+        for node, state in statuses.items()
+        if state["health"] and state["health"].get("ssh", "open") == "open"
+    ]
     return checks + [check for check in at_once(_probe, nodes) if check]
 
 
@@ -30,26 +41,40 @@ def _probe(node: ClusterNode) -> Check | None:
     url = announced.get("url")
     if not url:
         return None
-    if is_loopback(url) and not is_loopback(node.url):  # e.g. a container port that is published only on loopback
+    # e.g. a container port that is published only on loopback.
+    if is_loopback(url) and not is_loopback(node.url):
         return Check("ssh", "note", f"{node.id}: {url} cannot be tested from here")
     problem = asyncio.run(_handshake(url, announced["known_hosts"]))
     if problem:
-        return Check("ssh", "problem", f"{node.id}: {url}: {problem}", "check its log, public_ssh, ssh_host and the firewall")
+        return Check(
+            "ssh",
+            "problem",
+            f"{node.id}: {url}: {problem}",
+            "check its log, public_ssh, ssh_host and the firewall",
+        )
     return Check("ssh", "ok", f"{node.id} accepts connections at {url}")
 
 
 async def _handshake(url: str, known_hosts: list[str]) -> str:
-    """Returns the problem, or an empty string if there is none. The user's SSH configuration and keys are not used."""
+    """Returns the problem, or an empty string if there is none.
+    The user's SSH configuration and keys are not used."""
     import asyncssh
 
-    os.environ.setdefault("LOGNAME", "git")  # asyncssh insists on a local user name, which a container's user may lack
+    # asyncssh insists on a local user name, which a container's user may lack.
+    os.environ.setdefault("LOGNAME", "git")
     parts = urlsplit(url)
-    options = asyncssh.SSHClientConnectionOptions(config=None, client_keys=None, known_hosts=None, username="git")
+    options = asyncssh.SSHClientConnectionOptions(
+        config=None, client_keys=None, known_hosts=None, username="git"
+    )
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            key = await asyncssh.get_server_host_key(parts.hostname or "", parts.port or 22, config=None, options=options)
+            key = await asyncssh.get_server_host_key(
+                parts.hostname or "", parts.port or 22, config=None, options=options
+            )
     except (OSError, asyncssh.Error) as error:
         return f"the handshake failed: {str(error) or 'timed out'}"
-    if key is None or not any(key.export_public_key().decode().split()[1] in line for line in known_hosts):
+    if key is None or not any(
+        key.export_public_key().decode().split()[1] in line for line in known_hosts
+    ):
         return "the server there does not have this cluster's host key"
     return ""

@@ -1,4 +1,5 @@
-"""Checks that all nodes have the same webhook targets and key, because any node may deliver an event."""
+"""Checks that all nodes have the same webhook targets and key, because any node may deliver an
+event."""
 
 from contextlib import suppress
 
@@ -14,18 +15,31 @@ from node.crypto.hook_keys import fingerprint
 from node.crypto.keys import read_hook_key
 from node.protocol.model.reasons import Reason, received
 
-_COPY = "find a node that receivers accept (gitquorum hook test NAME --node N), and run: gitquorum hook rotate --copy-from N"
+_COPY = (
+    "find a node that receivers accept (gitquorum hook test NAME --node N), and run: "
+    "gitquorum hook rotate --copy-from N"
+)
 
 
 def same_hooks(statuses: Statuses) -> list[Check]:
     targets = by_answer(statuses, "hook_targets")
     running = by_answer(statuses, "hook_key")
     if len(targets) > 1:
-        differing = "; ".join(f"{nodes}: {' '.join(listed) or 'none'}" for listed, nodes in targets.items())
-        return [Check("hook_targets", "problem", differing, "set the same targets in each node.toml, and restart the nodes")]
+        differing = "; ".join(
+            f"{nodes}: {' '.join(listed) or 'none'}" for listed, nodes in targets.items()
+        )
+        return [
+            Check(
+                "hook_targets",
+                "problem",
+                differing,
+                "set the same targets in each node.toml, and restart the nodes",
+            )
+        ]
     files = {}
     for node in statuses:
-        with suppress(ValueError, OSError):  # the file is on another machine, or the configuration check reports it
+        # The file is on another machine, or the configuration check reports it.
+        with suppress(ValueError, OSError):
             config = Config.from_file(node.config)
             if config.hook_targets:
                 files[node] = read_hook_key(config.hook_key)
@@ -33,22 +47,52 @@ def same_hooks(statuses: Statuses) -> list[Check]:
     saved = grouped({node: fingerprint(key) for node, key in files.items()})
     for keys in (running, saved):
         if len(keys) > 1:
-            differing = "; ".join(f"{nodes}: fingerprint {key}{causes.get(key, '')}" for key, nodes in keys.items())
+            differing = "; ".join(
+                f"{nodes}: fingerprint {key}{causes.get(key, '')}" for key, nodes in keys.items()
+            )
             hint = "" if files else "; a byte order mark is enough to change a key"
             return [Check("hook_key", "problem", differing + hint, _COPY)]
     for key, nodes in saved.items():
         if any(running) and key not in running:
-            detail = f"hook.key has changed on {nodes}{causes.get(key, '')}: a restart would change all signatures"
-            return [Check("hook_key", "problem", detail, "restore the file, unless you are replacing the key")]
+            detail = (
+                f"hook.key has changed on {nodes}{causes.get(key, '')}: "
+                "a restart would change all signatures"
+            )
+            return [
+                Check(
+                    "hook_key",
+                    "problem",
+                    detail,
+                    "restore the file, unless you are replacing the key",
+                )
+            ]
         if key in causes:
             detail = f"the encoding of hook.key is part of the key on {nodes}{causes[key]}"
-            return [Check("hook_key", "note", detail, "keep the file as it is: converting it would change all signatures")]
-    return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in running.items() if key]
+            return [
+                Check(
+                    "hook_key",
+                    "note",
+                    detail,
+                    "keep the file as it is: converting it would change all signatures",
+                )
+            ]
+    return [
+        Check("webhooks", "ok", f"the same targets and key on {nodes}")
+        for key, nodes in running.items()
+        if key
+    ]
 
 
 def hooks_run(statuses: Statuses) -> list[Check]:
     """Reports the hooks that send nothing until a person acts."""
-    url = next((node.url for node, state in statuses.items() if state["ready"] and (state["health"] or {}).get("hook_key")), "")
+    url = next(
+        (
+            node.url
+            for node, state in statuses.items()
+            if state["ready"] and (state["health"] or {}).get("hook_key")
+        ),
+        "",
+    )
     failing = []
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
         failing = [each for each in listed(url) if each["problem"]] if url else []
@@ -56,12 +100,24 @@ def hooks_run(statuses: Statuses) -> list[Check]:
 
 
 def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
-    """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore without the old ``hook.key``."""
-    unreadable = [each for each in hooks if received(each.get("code"), each["problem"]) is Reason.SECRET_UNREADABLE]
+    """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore
+    without the old ``hook.key``."""
+    unreadable = [
+        each
+        for each in hooks
+        if received(each.get("code"), each["problem"]) is Reason.SECRET_UNREADABLE
+    ]
     names = [f"{each['name']} ({covered(each)})" for each in unreadable]
     if names:
-        fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/use/webhooks.md)"
-        return [Check("webhooks", "problem", f"hook.key cannot decrypt the secrets of {some(names)}", fix)]
+        fix = (
+            "put the old hook.key on every node, "
+            "or set each secret again through GitHub's API (docs/use/webhooks.md)"
+        )
+        return [
+            Check(
+                "webhooks", "problem", f"hook.key cannot decrypt the secrets of {some(names)}", fix
+            )
+        ]
     return []
 
 
@@ -70,11 +126,19 @@ def _creators_present(hooks: list[HookShown]) -> list[Check]:
     if not names:
         return []
     fix = f"for each, run one of: gitquorum hook adopt {names[0]}; gitquorum hook remove {names[0]}"
-    return [Check("webhooks", "note", f"these hooks have stopped, because their creators lost access: {some(names)}", fix)]
+    return [
+        Check(
+            "webhooks",
+            "note",
+            f"these hooks have stopped, because their creators lost access: {some(names)}",
+            fix,
+        )
+    ]
 
 
 def _resaved(key: bytes) -> dict[str, str]:
-    """Returns the key's fingerprints in other text encodings. They reveal whether an editor has re-encoded the key file."""
+    """Returns the key's fingerprints in other text encodings.
+    They reveal whether an editor has re-encoded the key file."""
     text = decode(key, "hook.key", errors="ignore").strip()
     forms = {"utf-8": "with a byte order mark", "utf-16-le": "as UTF-16", "utf-16-be": "as UTF-16"}
     return {

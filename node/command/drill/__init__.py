@@ -1,1 +1,2 @@
-"""``gitquorum drill``: breaks a running cluster under load, and checks that no acknowledged push is lost."""
+"""``gitquorum drill``: breaks a running cluster under load, and checks that no acknowledged push is
+lost."""

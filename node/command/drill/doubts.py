@@ -1,11 +1,14 @@
-"""Measures how long pushes stay in doubt. If a client gets ``unknown`` or no answer, its push is watched until it is settled.
+"""Measures how long pushes stay in doubt. If a client gets ``unknown`` or no answer, its push is
+watched until it is settled.
 
-A push is settled when a node without a fault confirms it: the change is in that node's history, or ``GET /transactions/{id}``
-on that node returns an outcome. A client that was cut off has no id. Its push counts as "never committed" once history has
-advanced too far to include it: the killed coordinator has forgotten the push, and its changes in flight were at most two
-versions ahead of the other nodes. A coordinator that is only paused or cut off may still continue the push. That case
-is decided at the end of the round, when all replicas are equal and none is in doubt. History is then searched once more for
-every "never committed" push, because the killed node may have delegated the push to another node (C9).
+A push is settled when a node without a fault confirms it: the change is in that node's history, or
+``GET /transactions/{id}`` on that node returns an outcome. A client that was cut off has no id. Its
+push counts as "never committed" once history has advanced too far to include it: the killed
+coordinator has forgotten the push, and its changes in flight were at most two versions ahead of the
+other nodes. A coordinator that is only paused or cut off may still continue the push. That case is
+decided at the end of the round, when all replicas are equal and none is in doubt. History is then
+searched once more for every "never committed" push, because the killed node may have delegated the
+push to another node (C9).
 """
 
 import threading
@@ -27,11 +30,13 @@ BEYOND = 2
 
 @dataclass(slots=True)
 class PushInDoubt:
-    """One push in doubt. ``seconds`` counts from the moment when the push ended without a known outcome."""
+    """One push in doubt.
+    ``seconds`` counts from the moment when the push ended without a known outcome."""
 
     pushed: Pushed
     first_version: int = 0
-    """The highest version reported by any watcher at the time when the push's outcome became unknown."""
+    """The highest version reported by any watcher at the time when the push's outcome became
+    unknown."""
     outcome: str = ""
     settled_at: float | None = None
 
@@ -54,12 +59,19 @@ class NodeHistory:
         """Reads all new entries. Returns False if the node did not answer."""
         with suppress(NodeSilent):
             while True:
-                answer = get(self._target.url, f"{self._path}?since={self.version}&limit=200", REQUEST_TIMEOUT_S, local=True)
+                answer = get(
+                    self._target.url,
+                    f"{self._path}?since={self.version}&limit=200",
+                    REQUEST_TIMEOUT_S,
+                    local=True,
+                )
                 if not answer.ok:
                     return False
                 page = answer.body_as(HistoryAnswer)
                 for change in page["changes"]:
-                    self.oids |= {update["new"] for each in change["requests"] for update in each["updates"]}
+                    self.oids |= {
+                        update["new"] for each in change["requests"] for update in each["updates"]
+                    }
                     self.version, self.digest = change["version"], change["digest"]
                 if page["next"] is None or not page["changes"]:
                     return True
@@ -67,7 +79,8 @@ class NodeHistory:
 
 
 class Doubts(threading.Thread):
-    """Polls the healthy ``watchers`` about pushes in doubt. ``forgotten`` names a killed node, which lost its open pushes."""
+    """Polls the healthy ``watchers`` about pushes in doubt.
+    ``forgotten`` names a killed node, which lost its open pushes."""
 
     def __init__(self, watchers: Iterable[Target], repository: str, forgotten: str = "") -> None:
         super().__init__(name="doubts", daemon=True)
@@ -107,7 +120,11 @@ class Doubts(threading.Thread):
                 doubt.settled_at = now
             elif doubt.pushed.txn and (said := self._reported_outcome(doubt.pushed.txn)):
                 doubt.outcome, doubt.settled_at = said, time.monotonic()
-            elif doubt.pushed.node == self._forgotten and not doubt.pushed.txn and version >= doubt.first_version + BEYOND:
+            elif (
+                doubt.pushed.node == self._forgotten
+                and not doubt.pushed.txn
+                and version >= doubt.first_version + BEYOND
+            ):
                 doubt.outcome = "never committed"
                 doubt.settled_at = now
 
@@ -116,8 +133,8 @@ class Doubts(threading.Thread):
         self._ended.set()
 
     def close(self, equal: bool) -> list[PushInDoubt]:
-        """Stops watching. Set ``equal`` if all replicas agree and have no change in doubt. In that case, a push that appears
-        in no history counts as never committed."""
+        """Stops watching. Set ``equal`` if all replicas agree and have no change in doubt. In that
+        case, a push that appears in no history counts as never committed."""
         self._ended.set()
         self.join(timeout=30)
         self.poll()
@@ -136,6 +153,9 @@ class Doubts(threading.Thread):
         for watcher in self._watchers:
             with suppress(NodeSilent):
                 answer = get(watcher.url, f"/transactions/{txn}", REQUEST_TIMEOUT_S)
-                if answer.ok and (outcome := answer.body_as(TransactionState).get("outcome")) in CERTAIN:
+                if (
+                    answer.ok
+                    and (outcome := answer.body_as(TransactionState).get("outcome")) in CERTAIN
+                ):
                     return outcome
         return ""

@@ -1,9 +1,11 @@
-"""``gitquorum drill``: breaks one node of a running cluster at a time while pushes continue, and reports the effects.
+"""``gitquorum drill``: breaks one node of a running cluster at a time while pushes continue, and
+reports the effects.
 
-It is meant for staging. It starts only if the cluster is healthy, and asks for confirmation. It touches only its own
-repository, which it removes at the end. Each fault affects one node for a bounded time, and is undone whatever happens,
-including Ctrl-C and SIGTERM. Only if this command itself is killed (SIGKILL) may a node stay paused or dead. ``gitquorum
-start`` and ``kill -CONT`` repair that; a partition ends by itself.
+It is meant for staging. It starts only if the cluster is healthy, and asks for confirmation. It
+touches only its own repository, which it removes at the end. Each fault affects one node for a
+bounded time, and is undone whatever happens, including Ctrl-C and SIGTERM. Only if this command
+itself is killed (SIGKILL) may a node stay paused or dead. ``gitquorum start`` and ``kill -CONT``
+repair that; a partition ends by itself.
 
     targets  the nodes, and the faults      push        one push, without git
     round    one fault, and its figures     load        one push after another
@@ -31,7 +33,16 @@ from node.command.drill.interrupts import Interrupts
 from node.command.drill.proof import prove
 from node.command.drill.push import Pushed
 from node.command.drill.round import DrillLimits, Round, all_equal, run_round
-from node.command.drill.targets import KINDS, Fault, Kill, Partition, Pause, Target, token_of, why_not
+from node.command.drill.targets import (
+    KINDS,
+    Fault,
+    Kill,
+    Partition,
+    Pause,
+    Target,
+    token_of,
+    why_not,
+)
 from node.command.local.home import Home
 from node.command.options import Question, always_ask
 from node.command.output import Output, table
@@ -42,12 +53,23 @@ ROUNDS_MAX = 100
 HOLD_S_MAX = 50.0
 """The maximum duration of a fault. It must be below the nodes' own limit for a partition."""
 
-COLUMNS = ("fault", "node", "result", "pushes", "availability", "first push", "serves", "current", "in doubt")
+COLUMNS = (
+    "fault",
+    "node",
+    "result",
+    "pushes",
+    "availability",
+    "first push",
+    "serves",
+    "current",
+    "in doubt",
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The options of a drill. Each fault is injected ``rounds`` times, on successive nodes. The default is once per node."""
+    """The options of a drill. Each fault is injected ``rounds`` times, on successive nodes.
+    The default is once per node."""
 
     rounds: int | None = None
     kinds: tuple[str, ...] = ()
@@ -58,14 +80,20 @@ class Plan:
     @classmethod
     def of(cls, rounds: int | None, only: str | None, hold_s: float, limits: DrillLimits) -> "Plan":
         """Raises ``CommandError`` (USAGE)."""
-        kinds = tuple(dict.fromkeys(word.strip() for word in only.split(",") if word.strip())) if only is not None else ()
+        kinds = (
+            tuple(dict.fromkeys(word.strip() for word in only.split(",") if word.strip()))
+            if only is not None
+            else ()
+        )
         unknown = [kind for kind in kinds if kind not in KINDS]
         if unknown:
             raise CommandError(f"--only takes {', '.join(KINDS)}, not {unknown[0]!r}", Exit.USAGE)
         if rounds is not None and not 0 < rounds <= ROUNDS_MAX:
             raise CommandError(f"--rounds must be a number from 1 to {ROUNDS_MAX}", Exit.USAGE)
         if not 0 < hold_s <= HOLD_S_MAX:
-            raise CommandError(f"--hold must be a number of seconds up to {HOLD_S_MAX:g}", Exit.USAGE)
+            raise CommandError(
+                f"--hold must be a number of seconds up to {HOLD_S_MAX:g}", Exit.USAGE
+            )
         return cls(rounds, kinds, hold_s, limits)
 
 
@@ -73,19 +101,37 @@ def command(
     home: Home,
     output: Output,
     confirm: Annotated[Question, always_ask("drill")],
-    rounds: Annotated[int | None, typer.Option(help="Rounds per fault, each on the next node. Default: one per node.")] = None,
-    only: Annotated[str | None, typer.Option(help="Faults to inject: kill,pause,partition.", metavar="FAULTS")] = None,
+    rounds: Annotated[
+        int | None,
+        typer.Option(help="Rounds per fault, each on the next node. Default: one per node."),
+    ] = None,
+    only: Annotated[
+        str | None, typer.Option(help="Faults to inject: kill,pause,partition.", metavar="FAULTS")
+    ] = None,
     hold: Annotated[float, typer.Option(help="Duration of a fault in seconds.")] = 5.0,
     url: Annotated[
-        list[str] | None, typer.Option(help="URL of a node of a remote cluster, once per node. Partitions only.", metavar="URL")
+        list[str] | None,
+        typer.Option(
+            help="URL of a node of a remote cluster, once per node. Partitions only.", metavar="URL"
+        ),
     ] = None,
     token: Annotated[
-        str, typer.Option(envvar="GITQUORUM_DRILL_TOKEN", help="The nodes' drill_token. Not needed for a local cluster.")
+        str,
+        typer.Option(
+            envvar="GITQUORUM_DRILL_TOKEN",
+            help="The nodes' drill_token. Not needed for a local cluster.",
+        ),
     ] = "",
-    deadline: Annotated[float, typer.Option(help="prepare_timeout_s of the cluster. Time limits are multiples of it.")] = 2.0,
-    recovery: Annotated[float, typer.Option(help="Seconds within which a node must be current again.")] = 30.0,
+    deadline: Annotated[
+        float,
+        typer.Option(help="prepare_timeout_s of the cluster. Time limits are multiples of it."),
+    ] = 2.0,
+    recovery: Annotated[
+        float, typer.Option(help="Seconds within which a node must be current again.")
+    ] = 30.0,
 ) -> None:
-    """Kill, pause and partition one node at a time while pushes continue. Each fault is undone. For staging."""
+    """Kill, pause and partition one node at a time while pushes continue. Each fault is undone.
+    For staging."""
     plan = Plan.of(rounds, only, hold, DrillLimits(deadline_s=deadline, current_s=recovery))
     result, code = drill(home, targets_of(home, url or (), token), plan, output, confirm)
     output.result(result, None if output.as_json else human(result))
@@ -94,20 +140,27 @@ def command(
 
 
 def targets_of(home: Home, urls: Sequence[str], token: str = "") -> list[Target]:
-    """Returns the nodes at the given URLs. Without URLs, returns the nodes of the cluster in ``home``."""
+    """Returns the nodes at the given URLs.
+    Without URLs, returns the nodes of the cluster in ``home``."""
     if not urls:
-        return [Target(node.id, node.url, node, token or token_of(node)) for node in home.load().nodes]
+        return [
+            Target(node.id, node.url, node, token or token_of(node)) for node in home.load().nodes
+        ]
     return [Target(_id_at(url.rstrip("/")), url.rstrip("/"), token=token) for url in urls]
 
 
 def drill(
-    home: Home, targets: Sequence[Target], plan: Plan, output: Output, confirm: Callable[[str], bool]
+    home: Home,
+    targets: Sequence[Target],
+    plan: Plan,
+    output: Output,
+    confirm: Callable[[str], bool],
 ) -> tuple[dict[str, Any], int]:
     """Runs the drill. Returns the results and the exit code.
 
     Raises:
-        CommandError: nothing was done (not healthy, not confirmed, no fault possible), or the drill stopped and everything is
-            undone.
+        CommandError: nothing was done (not healthy, not confirmed, no fault possible), or the drill
+            stopped and everything is undone.
     """
     _check_well(targets, 0.0)
     kinds, skipped = _possible(targets, plan.kinds)
@@ -117,7 +170,8 @@ def drill(
     about_s = len(kinds) * rounds * (plan.hold_s + 10)
     names = ", ".join(target.id for target in targets)
     if not confirm(
-        f"{', '.join(kinds)}: {rounds} times each, one node of {names} at a time, for about {about_s:.0f} s. Continue?"
+        f"{', '.join(kinds)}: {rounds} times each, one node of {names} at a time, "
+        f"for about {about_s:.0f} s. Continue?"
     ):
         raise CommandError("the drill was canceled; nothing was done")
     with ExitStack() as stack:
@@ -199,16 +253,26 @@ def _run(
 
 
 def _check_well(targets: Sequence[Target], timeout_s: float) -> None:
-    """Raises ``CommandError`` unless every node is writable and connected to all its peers within ``timeout_s``."""
+    """Raises ``CommandError`` unless every node is writable and connected to all its peers within
+    ``timeout_s``."""
     if len(targets) < 3:
-        raise CommandError("a drill needs at least three nodes: a smaller cluster cannot survive a fault", Exit.USAGE)
+        raise CommandError(
+            "a drill needs at least three nodes: a smaller cluster cannot survive a fault",
+            Exit.USAGE,
+        )
     give_up_at = time.monotonic() + timeout_s
-    while problems := [problem for target in targets if (problem := _unhealthy(target, len(targets)))]:
+    while problems := [
+        problem for target in targets if (problem := _unhealthy(target, len(targets)))
+    ]:
         if time.monotonic() >= give_up_at:
             word = (
-                "the cluster is not healthy" if not timeout_s else f"the cluster is not healthy {timeout_s:.0f} s after a round"
+                "the cluster is not healthy"
+                if not timeout_s
+                else f"the cluster is not healthy {timeout_s:.0f} s after a round"
             )
-            raise CommandError(f"{word}: {'; '.join(problems)}; see: gitquorum status", Exit.UNAVAILABLE)
+            raise CommandError(
+                f"{word}: {'; '.join(problems)}; see: gitquorum status", Exit.UNAVAILABLE
+            )
         time.sleep(0.2)
 
 
@@ -226,11 +290,18 @@ def _unhealthy(target: Target, nodes: int) -> str:
     if health.get("problem"):
         return f"{target.id}: {health['problem']}"
     others = len(health.get("peers", []))
-    return "" if others + 1 == nodes else f"{target.id} has {others} peers, and {nodes} nodes were named"
+    return (
+        ""
+        if others + 1 == nodes
+        else f"{target.id} has {others} peers, and {nodes} nodes were named"
+    )
 
 
-def _possible(targets: Sequence[Target], wanted: tuple[str, ...]) -> tuple[list[str], dict[str, str]]:
-    """Returns the faults that all nodes support, and why the others are skipped. Raises if a ``wanted`` one is unsupported."""
+def _possible(
+    targets: Sequence[Target], wanted: tuple[str, ...]
+) -> tuple[list[str], dict[str, str]]:
+    """Returns the faults that all nodes support, and why the others are skipped.
+    Raises if a ``wanted`` one is unsupported."""
     kinds = []
     skipped = {}
     for kind in wanted or KINDS:
@@ -284,15 +355,20 @@ def _remove(targets: Sequence[Target], repository: str) -> bool:
 
 @contextmanager
 def _alone(home: Home) -> Iterator[None]:
-    """Allows only one drill at a time per cluster folder. If the folder does not exist, no lock is taken."""
+    """Allows only one drill at a time per cluster folder.
+    If the folder does not exist, no lock is taken."""
     if not home.folder.is_dir():
         yield
         return
-    with open(os.open(home.folder / "drill.lock", os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)) as file:
+    with open(
+        os.open(home.folder / "drill.lock", os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    ) as file:
         try:
             fcntl.flock(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise CommandError(f"another drill is running in {home.folder}", Exit.UNAVAILABLE) from None
+            raise CommandError(
+                f"another drill is running in {home.folder}", Exit.UNAVAILABLE
+            ) from None
         yield
 
 
@@ -301,7 +377,10 @@ def human(result: dict[str, Any]) -> Group:
     proof = result["proof"]
     lines: list[Any] = [table(COLUMNS, [_row(seen) for seen in result["rounds"]]), ""]
     for seen in result["rounds"]:
-        lines += [f"{seen['fault']} {seen['node']}: {problem}" for problem in (*seen["problems"], *seen["failures"])]
+        lines += [
+            f"{seen['fault']} {seen['node']}: {problem}"
+            for problem in (*seen["problems"], *seen["failures"])
+        ]
     lines += [f"proof: {problem}" for problem in proof["problems"]]
     if not proof["problems"]:
         lines.append(
@@ -310,7 +389,9 @@ def human(result: dict[str, Any]) -> Group:
         )
     lines += [f"left out: {kind}: {reason}" for kind, reason in result["left_out"].items()]
     if not result["removed"]:
-        lines.append(f"{result['repository']} is still there: gitquorum repo delete {result['repository']}")
+        lines.append(
+            f"{result['repository']} is still there: gitquorum repo delete {result['repository']}"
+        )
     lines.append("PASSED" if result["ok"] else "FAILED")
     return Group(*lines)
 

@@ -1,6 +1,8 @@
-"""Treats Ctrl-C, SIGTERM and SIGHUP alike during a drill, and defers these signals while a fault is being undone.
+"""Treats Ctrl-C, SIGTERM and SIGHUP alike during a drill, and defers these signals while a fault is
+being undone.
 
-The module installs handlers. If it masked or ignored the signals instead, a node started meanwhile would inherit that setting.
+The module installs handlers. If it masked or ignored the signals instead, a node started meanwhile
+would inherit that setting.
 """
 
 import signal
@@ -11,7 +13,8 @@ from typing import Any
 
 
 class Interrupts:
-    """A context manager that turns Ctrl-C, SIGTERM and SIGHUP into ``KeyboardInterrupt``. Works only in the main thread."""
+    """A context manager that turns Ctrl-C, SIGTERM and SIGHUP into ``KeyboardInterrupt``.
+    Works only in the main thread."""
 
     def __init__(self) -> None:
         self._held = 0
@@ -29,7 +32,8 @@ class Interrupts:
 
     @contextmanager
     def held(self) -> Iterator[None]:
-        """Defers signals until the end of the block. A deferred signal is dropped if the block itself raises."""
+        """Defers signals until the end of the block.
+        A deferred signal is dropped if the block itself raises."""
         self._held += 1
         try:
             yield

@@ -1,7 +1,9 @@
-"""Generates a drill's load: pushes one commit after another through one or several nodes, and records each outcome.
+"""Generates a drill's load: pushes one commit after another through one or several nodes, and
+records each outcome.
 
-A lane is one thread with its own branch, so lanes never make each other's pushes stale. After a push with an unknown outcome,
-the lane continues on a new branch, because the state of the old branch is not known yet.
+A lane is one thread with its own branch, so lanes never make each other's pushes stale. After a
+push with an unknown outcome, the lane continues on a new branch, because the state of the old
+branch is not known yet.
 """
 
 import threading
@@ -17,7 +19,8 @@ RETRY_PAUSE_S = 0.1
 
 
 class Lane(threading.Thread):
-    """Pushes to ``clients`` in turn until it is stopped. Calls ``on_push`` for each push, in this thread."""
+    """Pushes to ``clients`` in turn until it is stopped.
+    Calls ``on_push`` for each push, in this thread."""
 
     def __init__(
         self,
@@ -40,7 +43,11 @@ class Lane(threading.Thread):
         try:
             while not self._ended.is_set():
                 done = self.once()
-                self._ended.wait(self._pause_s if done.fate is Fate.ACKNOWLEDGED else max(self._pause_s, RETRY_PAUSE_S))
+                self._ended.wait(
+                    self._pause_s
+                    if done.fate is Fate.ACKNOWLEDGED
+                    else max(self._pause_s, RETRY_PAUSE_S)
+                )
         finally:
             for client in self._clients:
                 client.close()
@@ -63,7 +70,8 @@ class Lane(threading.Thread):
         self._ended.set()
 
     def stop(self) -> list[Pushed]:
-        """Waits for the last push to be answered, and returns all pushes. Raises ``CommandError`` on a timeout."""
+        """Waits for the last push to be answered, and returns all pushes.
+        Raises ``CommandError`` on a timeout."""
         self._ended.set()
         self.join(timeout=STOP_TIMEOUT_S)
         if self.is_alive():
@@ -72,4 +80,8 @@ class Lane(threading.Thread):
 
     def acknowledged(self, since: float = 0.0) -> list[Pushed]:
         """The acknowledged pushes that began after ``since``."""
-        return [each for each in list(self.pushed) if each.fate is Fate.ACKNOWLEDGED and each.began_at >= since]
+        return [
+            each
+            for each in list(self.pushed)
+            if each.fate is Fate.ACKNOWLEDGED and each.began_at >= since
+        ]

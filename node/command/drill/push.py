@@ -1,8 +1,9 @@
-"""A minimal push client: builds a commit of one file, sends its pack by smart HTTP, and interprets the answer.
+"""A minimal push client: builds a commit of one file, sends its pack by smart HTTP, and interprets
+the answer.
 
-It does not use ``git push``: the drill must tell exactly whether a push was acknowledged, refused or unknown, and needs its
-transaction id. A process per push would also measure the machine instead of the cluster. Stock git checks the result at the end
-of a drill (``proof.py``).
+It does not use ``git push``: the drill must tell exactly whether a push was acknowledged, refused
+or unknown, and needs its transaction id. A process per push would also measure the machine instead
+of the cluster. Stock git checks the result at the end of a drill (``proof.py``).
 """
 
 import time
@@ -27,12 +28,14 @@ _WHO = b"gitquorum <drill@gitquorum.invalid>"
 
 
 class Fate(Enum):
-    """The outcome of a push from the client's point of view, after the answer has arrived or the request has failed."""
+    """The outcome of a push from the client's point of view, after the answer has arrived or the
+    request has failed."""
 
     ACKNOWLEDGED = "acknowledged"
     """From now on, the push must never be lost."""
     UNKNOWN = "unknown"
-    """The node reported an unknown outcome, or the connection broke after the request was sent. The push may still appear."""
+    """The node reported an unknown outcome, or the connection broke after the request was sent.
+    The push may still appear."""
     REFUSED = "refused"
     """The push will certainly never appear."""
     UNREACHABLE = "unreachable"
@@ -59,7 +62,8 @@ class Pushed:
 
 
 def commit(parent: str, text: str) -> tuple[str, bytes]:
-    """Builds a commit with one file containing ``text``. For a root commit, ``parent`` is ``ZERO``. Returns its id and pack."""
+    """Builds a commit with one file containing ``text``. For a root commit, ``parent`` is ``ZERO``.
+    Returns its id and pack."""
     blob = Blob.from_string(text.encode())
     tree = Tree()
     tree.add(b"drill.txt", 0o100644, blob.id)
@@ -76,7 +80,8 @@ def commit(parent: str, text: str) -> tuple[str, bytes]:
 
 
 class Client:
-    """Pushes to one node over one connection, and reconnects when it breaks. It is not thread-safe."""
+    """Pushes to one node over one connection, and reconnects when it breaks.
+    It is not thread-safe."""
 
     def __init__(self, node: str, url: str, repository: str, timeout_s: float) -> None:
         self.node = node
@@ -88,7 +93,9 @@ class Client:
         """Sends one push. Node and network errors are reported in the result rather than raised."""
         began_at = time.monotonic()
         fate, said = self._push(ref, old, new, pack)
-        return Pushed(self.node, ref, old, new, began_at, time.monotonic(), fate, transaction_in(said), said)
+        return Pushed(
+            self.node, ref, old, new, began_at, time.monotonic(), fate, transaction_in(said), said
+        )
 
     def close(self) -> None:
         self._connection.close()
@@ -101,22 +108,32 @@ class Client:
             **authorization(self._url),
         }
         try:
-            with self._connection.request("POST", self._path, headers, pkt(command) + FLUSH_PKT + pack) as answer:
+            with self._connection.request(
+                "POST", self._path, headers, pkt(command) + FLUSH_PKT + pack
+            ) as answer:
                 body = answer.read(ANSWER_BYTES_MAX)
         except NodeSilent as error:
-            return (Fate.UNKNOWN, f"no answer: {error.__cause__}") if error.sent else (Fate.UNREACHABLE, str(error.__cause__))
+            return (
+                (Fate.UNKNOWN, f"no answer: {error.__cause__}")
+                if error.sent
+                else (Fate.UNREACHABLE, str(error.__cause__))
+            )
         if answer.status != 200:
-            # A node returns an error status only if it has submitted nothing. It reports an unknown outcome with status 200.
+            # A node returns an error status only if it has submitted nothing. It reports an unknown
+            # outcome with status 200.
             return Fate.REFUSED, f"HTTP {answer.status}: {body[:300].decode('utf-8', 'replace')}"
         return meaning(body)
 
 
 def meaning(body: bytes) -> tuple[Fate, str]:
-    """Interprets the side-band report-status for the one pushed ref. An incomplete report counts as no report."""
+    """Interprets the side-band report-status for the one pushed ref.
+    An incomplete report counts as no report."""
     bands = defaultdict[int, bytearray](bytearray)
     try:
         written = read_report(BytesIO(body).read, lambda band, said: bands[band].extend(said))
     except PushFailed as failed:
         return Fate.UNKNOWN if failed.code is Exit.UNKNOWN else Fate.REFUSED, failed.reason
     said = bands[REMARKS if written else FATAL].decode("utf-8", "replace").strip()
-    return (Fate.ACKNOWLEDGED, said) if written else (Fate.UNKNOWN, said or "the answer was cut short")
+    return (
+        (Fate.ACKNOWLEDGED, said) if written else (Fate.UNKNOWN, said or "the answer was cut short")
+    )

@@ -1,4 +1,5 @@
-"""The target nodes of a drill, and the faults to inject. Every injected fault is undone, even after an error.
+"""The target nodes of a drill, and the faults to inject. Every injected fault is undone, even after
+an error.
 
     kill        SIGKILL, then a restart with the same environment            nodes of ``gitquorum up`` on this machine
     pause       SIGSTOP, then SIGCONT                                        the same
@@ -26,12 +27,14 @@ KINDS = ("kill", "pause", "partition")
 HOW_TO_ALLOW = "start its cluster with GITQUORUM_DRILLS=true"
 REQUEST_TIMEOUT_S = 5.0
 ISOLATION_SPARE_S = 10.0
-"""If the drill fails to end a partition, the partition ends by itself this many seconds later than planned."""
+"""If the drill fails to end a partition, the partition ends by itself this many seconds later than
+planned."""
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A node under test. ``place`` is set if the node runs on this machine and the drill may send signals to it."""
+    """A node under test.
+    ``place`` is set if the node runs on this machine and the drill may send signals to it."""
 
     id: str
     url: str
@@ -41,7 +44,8 @@ class Target:
 
 
 class Fault(Protocol):
-    """A fault on one node. It is always safe to call ``end``, even repeatedly or after ``begin`` has failed half-way."""
+    """A fault on one node.
+    It is always safe to call ``end``, even repeatedly or after ``begin`` has failed half-way."""
 
     kind: str
     target: Target
@@ -51,7 +55,8 @@ class Fault(Protocol):
         ...
 
     def end(self) -> None:
-        """Raises ``CommandError``, whose message includes the command that ends the fault manually."""
+        """Raises ``CommandError``, whose message includes the command that ends the fault
+        manually."""
         ...
 
 
@@ -94,7 +99,8 @@ class Pause:
                 self._process.resume()
         except psutil.NoSuchProcess as error:
             raise CommandError(
-                f"{self.target.id} exited while it was paused; start it: gitquorum start {self.target.id}"
+                f"{self.target.id} exited while it was paused; start it: "
+                f"gitquorum start {self.target.id}"
             ) from error
 
 
@@ -115,7 +121,10 @@ class Partition:
     def end(self) -> None:
         reason = _isolation(self.target, "DELETE")
         if reason:
-            raise CommandError(f"{self.target.id}: {reason}; its partition ends automatically within {self._seconds:.0f} s")
+            raise CommandError(
+                f"{self.target.id}: {reason}; "
+                f"its partition ends automatically within {self._seconds:.0f} s"
+            )
 
 
 def why_not(kind: str, target: Target) -> str:
@@ -128,7 +137,8 @@ def why_not(kind: str, target: Target) -> str:
 
 
 def environment(process: psutil.Process) -> dict[str, str]:
-    """Returns the environment of the node's process, so that a restart preserves the node's settings."""
+    """Returns the environment of the node's process, so that a restart preserves the node's
+    settings."""
     try:
         return dict(process.environ())
     except psutil.Error:
@@ -149,7 +159,9 @@ def token_of(place: ClusterNode) -> str:
 def _process(target: Target) -> psutil.Process:
     process = processes.running(target.place) if target.place is not None else None
     if process is None:
-        raise CommandError(f"{target.id} is not running; start it: gitquorum start {target.id}", Exit.UNAVAILABLE)
+        raise CommandError(
+            f"{target.id} is not running; start it: gitquorum start {target.id}", Exit.UNAVAILABLE
+        )
     return process
 
 
@@ -157,9 +169,19 @@ def _isolation(target: Target, method: str, body: Mapping[str, float] | None = N
     """Sends a request to ``/drill/isolation``. Returns why it failed, or an empty string."""
     headers = {"X-Gitquorum-Drill": target.token} if target.token else {}
     try:
-        answer = request(target.url, method, "/drill/isolation", body=body, headers=headers, timeout_s=REQUEST_TIMEOUT_S)
+        answer = request(
+            target.url,
+            method,
+            "/drill/isolation",
+            body=body,
+            headers=headers,
+            timeout_s=REQUEST_TIMEOUT_S,
+        )
     except NodeSilent as error:
         return str(error)
     if answer.status == 404:
-        return f"{target.id} runs without drills = true ({HOW_TO_ALLOW}), or --token is not its drill_token"
+        return (
+            f"{target.id} runs without drills = true ({HOW_TO_ALLOW}), "
+            "or --token is not its drill_token"
+        )
     return "" if answer.ok else answer.reason

@@ -1,15 +1,19 @@
-"""``gitquorum dataloss``: shows what would be lost if the cluster continued with only the reachable nodes. Changes nothing.
+"""``gitquorum dataloss``: shows what would be lost if the cluster continued with only the reachable
+nodes. Changes nothing.
 
-The command queries the reachable nodes. For an unreachable node whose disk is on this machine, it reads a copy of the journal.
-Each repository would continue from the highest committed version on a reachable node. The command lists every ref on an
-unreachable node's disk that is newer than that version or conflicts with it.
+The command queries the reachable nodes. For an unreachable node whose disk is on this machine, it
+reads a copy of the journal. Each repository would continue from the highest committed version on a
+reachable node. The command lists every ref on an unreachable node's disk that is newer than that
+version or conflicts with it.
 
-Such a disk may contain a change that was accepted but not marked as committed. A lost coordinator may have acknowledged that
-change, so it is listed as undecided. The command cannot read disks on other machines, and it learns little from an incomplete
-journal (rejoining, new, or partly missing). It cannot list pushes that were stored only on those nodes. It uses each
-repository's voters to report whether such pushes may exist.
+Such a disk may contain a change that was accepted but not marked as committed. A lost coordinator
+may have acknowledged that change, so it is listed as undecided. The command cannot read disks on
+other machines, and it learns little from an incomplete journal (rejoining, new, or partly missing).
+It cannot list pushes that were stored only on those nodes. It uses each repository's voters to
+report whether such pushes may exist.
 
-Replica positions are read first, page by page, into temporary files. Refs are read only for repositories that would lose data.
+Replica positions are read first, page by page, into temporary files. Refs are read only for
+repositories that would lose data.
 """
 
 import json
@@ -68,9 +72,11 @@ class Holding:
     """The refs, which are loaded only when needed."""
     in_doubt: bool = False
     accepted: tuple[tuple[str, str | None], ...] = ()
-    """The refs and new values in the undecided change. Creating or deleting the repository is listed as ``repository``."""
+    """The refs and new values in the undecided change.
+    Creating or deleting the repository is listed as ``repository``."""
     spelled: str = ""
-    """The repository's name in its original letter case, for querying a node. If it is empty, the query uses the ID."""
+    """The repository's name in its original letter case, for querying a node.
+    If it is empty, the query uses the ID."""
     voters: VoterSet | None = None
     next_voters: VoterSet | None = None
     """The new voters of a handover that is still undecided."""
@@ -78,7 +84,8 @@ class Holding:
 
 @dataclass(slots=True)
 class Source:
-    """The data read from one node. ``how`` names its origin: ``answers`` (the running node), ``disk`` or ``nothing``."""
+    """The data read from one node.
+    ``how`` names its origin: ``answers`` (the running node), ``disk`` or ``nothing``."""
 
     id: str
     how: str
@@ -87,19 +94,24 @@ class Source:
     forgot: str = ""
     """Explains why the node's journal has lost data. It is empty if the journal is complete."""
     copies: MutableMapping[str, Copy] = field(default_factory=lambda: DiskMap(Copy))
-    """The cluster's list of repositories, by id. It is empty if the node does not answer or the cluster has no list."""
+    """The cluster's list of repositories, by id.
+    It is empty if the node does not answer or the cluster has no list."""
     unrestored: MutableMapping[str, bool] = field(default_factory=disk_set)
     """The repositories whose state this node may have lost (P6)."""
 
 
 def dataloss(home: WholeCluster, output: Output) -> None:
-    """Show what would be lost if the cluster continued with the reachable nodes. Changes nothing."""
+    """Show what would be lost if the cluster continued with the reachable nodes.
+    Changes nothing."""
     nodes = home.load().nodes
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).copies
     names = disk_set(chain(listed, *(source.holds for source in sources)))
-    for name, each in listed.items():  # ``repo recover --accept-loss`` has already accepted the loss of abandoned repositories
-        if each.state == "abandoned" or (each.state in ("erasing", "erased") and not _at_risk(name, sources)):
+    # ``repo recover --accept-loss`` has already accepted the loss of abandoned repositories.
+    for name, each in listed.items():
+        if each.state == "abandoned" or (
+            each.state in ("erasing", "erased") and not _at_risk(name, sources)
+        ):
             del names[name]
     _add_refs(nodes, sources, names)
     known = [source for source in sources if source.how != "nothing" and not source.forgot]
@@ -108,14 +120,22 @@ def dataloss(home: WholeCluster, output: Output) -> None:
         | {
             "repo_id": listed[name].name.lower() if name in listed else name,
             "id": name,
-            "reference": reference(name, listed[name].name.lower(), listed[name].state) if name in listed else name,
+            "reference": reference(name, listed[name].name.lower(), listed[name].state)
+            if name in listed
+            else name,
             "certain": _certain(name, sources, known),
         }
         for name in names
     )
     repositories = DiskMap(dict[str, Any], ((row["id"], row) for row in rows)).values()
-    # If no repository list is available, the unreadable nodes may store repositories that no other node knows.
-    sizes = (len(held.voters.nodes) for source in sources for held in source.holds.values() if held.voters)
+    # If no repository list is available, the unreadable nodes may store repositories that no other
+    # node knows.
+    sizes = (
+        len(held.voters.nodes)
+        for source in sources
+        for held in source.holds.values()
+        if held.voters
+    )
     all_seen = bool(listed) or len(nodes) - len(known) < majority(min(sizes, default=len(nodes)))
     certain = all_seen and all(repository["certain"] for repository in repositories)
     result = {
@@ -138,11 +158,22 @@ def _list_version(source: Source) -> int:
 
 
 def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
-    """Whether every possible majority of the repository's newest voters includes a node whose data is known."""
+    """Whether every possible majority of the repository's newest voters includes a node whose data
+    is known."""
     held = [source.holds[name] for source in sources if name in source.holds]
-    sets = [*(source.copies[name].voters for source in sources if name in source.copies), *(each.voters for each in held)]
-    newest = max(filter(None, sets), key=lambda voters: voters.number, default=VoterSet.of(NodeId(s.id) for s in sources))
-    possible = [newest, *(each.next_voters for each in held if each.next_voters and each.voters == newest)]
+    sets = [
+        *(source.copies[name].voters for source in sources if name in source.copies),
+        *(each.voters for each in held),
+    ]
+    newest = max(
+        filter(None, sets),
+        key=lambda voters: voters.number,
+        default=VoterSet.of(NodeId(s.id) for s in sources),
+    )
+    possible = [
+        newest,
+        *(each.next_voters for each in held if each.next_voters and each.voters == newest),
+    ]
     witnesses = {source.id for source in known if name not in source.unrestored}
     return all(len(witnesses.intersection(voters.nodes)) >= voters.blocking for voters in possible)
 
@@ -170,43 +201,77 @@ def _source(node: ClusterNode) -> Source:
 
 
 def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
-    """Asks the node for the version and digest of each of its replicas. Used if the cluster has no repository list."""
+    """Asks the node for the version and digest of each of its replicas.
+    Used if the cluster has no repository list."""
     listed, _ = list_repos(node.url, sys.maxsize)
-    return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
+    return {
+        repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"])
+        for repo in listed
+    }
 
 
 def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterable[str]) -> None:
-    """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node is now unreadable or has changed."""
+    """Loads the refs that ``_repository`` compares.
+    Raises ``CommandError`` if a node is now unreadable or has changed."""
     compared = disk_set(name for name in names if _at_risk(name, sources))
     lists: dict[str, Mapping[str, str]] = {}
     for node, source in zip(nodes, sources, strict=True):
-        wanted = disk_set(held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None)
-        read = _stored_refs if source.copies else _queried_refs if source.how == "answers" else _read_refs
+        wanted = disk_set(
+            held.spelled or name
+            for name in compared
+            if (held := source.holds.get(name)) and held.refs is None
+        )
+        read = (
+            _stored_refs
+            if source.copies
+            else _queried_refs
+            if source.how == "answers"
+            else _read_refs
+        )
         try:
             for name, refs in read(node, wanted) if wanted else ():
                 if name == ACCESS_REPOSITORY.key:
                     lists[source.id] = refs
                 else:
-                    source.holds[name.lower()] = replace(source.holds[name.lower()], refs=dict(refs.items()))
+                    source.holds[name.lower()] = replace(
+                        source.holds[name.lower()], refs=dict(refs.items())
+                    )
         except (NodeSilent, OSError, StorageError, sqlite3.Error) as error:
-            raise CommandError(f"{node.id} changed while it was being read: {error}; run the command again") from error
+            raise CommandError(
+                f"{node.id} changed while it was being read: {error}; run the command again"
+            ) from error
     _add_differing_refs(sources, lists)
 
 
 def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, str]]) -> None:
-    """Loads the refs of ``gitquorum/access``, but only those that will appear in the report. ``lists`` maps each node to all
-    its refs in that repository. These refs include the repository list."""
-    held = {source.id: source.holds[ACCESS_REPOSITORY.key] for source in sources if source.id in lists}
+    """Loads the refs of ``gitquorum/access``, but only those that will appear in the report.
+    ``lists`` maps each node to all its refs in that repository. These refs include the repository
+    list."""
+    held = {
+        source.id: source.holds[ACCESS_REPOSITORY.key] for source in sources if source.id in lists
+    }
     kept = _kept(ACCESS_REPOSITORY.key, sources)
-    stays = next((lists[s.id] for s in sources if s.how == "answers" and s.id in lists and held[s.id] == kept), {})
+    stays = next(
+        (
+            lists[s.id]
+            for s in sources
+            if s.how == "answers" and s.id in lists and held[s.id] == kept
+        ),
+        {},
+    )
     reported = {ref for there in held.values() for ref, _ in there.accepted}
     for refs in (lists[node] for node, there in held.items() if _is_beyond(there, kept)):
         reported.update(
-            ref for one, other in ((refs, stays), (stays, refs)) for ref, oid in one.items() if other.get(ref) != oid
+            ref
+            for one, other in ((refs, stays), (stays, refs))
+            for ref, oid in one.items()
+            if other.get(ref) != oid
         )
     for source in (source for source in sources if source.id in lists):
         refs = lists[source.id]
-        source.holds[ACCESS_REPOSITORY.key] = replace(held[source.id], refs={ref: refs[ref] for ref in reported if ref in refs})
+        source.holds[ACCESS_REPOSITORY.key] = replace(
+            held[source.id], refs={ref: refs[ref] for ref in reported if ref in refs}
+        )
 
 
 def _stored_refs(node: ClusterNode, ids: Iterable[str]) -> Iterator[tuple[str, Mapping[str, str]]]:
@@ -215,7 +280,9 @@ def _stored_refs(node: ClusterNode, ids: Iterable[str]) -> Iterator[tuple[str, M
             yield each, DiskMap(str, _received_refs(connection, node, each))
 
 
-def _received_refs(connection: Connection, node: ClusterNode, repository: str) -> Iterator[tuple[str, str]]:
+def _received_refs(
+    connection: Connection, node: ClusterNode, repository: str
+) -> Iterator[tuple[str, str]]:
     """Streams the refs from one JSON object. No key-value pair of that object spans two lines."""
     with connection.request("GET", f"/-/copies/{repository}", authorization(node.url)) as response:
         if response.status != 200:
@@ -252,11 +319,16 @@ def _read_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str, M
 
 
 def _load(db: sqlite3.Connection, repository: RepoId, node: ClusterNode) -> Loaded:
-    """Loads a repository from the journal. Like a running node, it leaves a long repository list on disk (N7)."""
+    """Loads a repository from the journal.
+    Like a running node, it leaves a long repository list on disk (N7)."""
 
     def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
         rows = StoredList(db, lambda _: None)
-        stored = rows.refs(db, row, rows.now, lambda _: None) if repository == ACCESS_REPOSITORY.key else None
+        stored = (
+            rows.refs(db, row, rows.now, lambda _: None)
+            if repository == ACCESS_REPOSITORY.key
+            else None
+        )
         return read_refs(db, row) if stored is None else stored
 
     return load(db, repository, VoterSet.of([NodeId(node.id)]), refs)
@@ -267,11 +339,16 @@ def _with_loss_as_problem(source: Source) -> Source:
 
 
 def _read(node: ClusterNode) -> tuple[MutableMapping[str, Holding], str]:
-    """Verifies and reads a copy of the node's journal. Returns the node's replicas, and the reason if data may be missing."""
+    """Verifies and reads a copy of the node's journal.
+    Returns the node's replicas, and the reason if data may be missing."""
     holds: DiskMap[str, Holding] = DiskMap(Holding)
     with copied(node.data) as db:
         record = read_member_record(db)
-        forgot = "" if record.state is MemberState.MEMBER else f"it has lost its earlier data: {record.reason or 'it is new'}"
+        forgot = (
+            ""
+            if record.state is MemberState.MEMBER
+            else f"it has lost its earlier data: {record.reason or 'it is new'}"
+        )
         left = unrestored.count(db)
         if left:
             forgot = forgot or f"it has not restored {left:,} of its repositories"
@@ -284,7 +361,9 @@ def _read(node: ClusterNode) -> tuple[MutableMapping[str, Holding], str]:
                 doubt = loaded.record.in_doubt
                 if position.version or doubt is not None:
                     moved = _moved(doubt) if doubt is not None else ()
-                    held = Holding(position.version, position.digest, None, doubt is not None, moved)
+                    held = Holding(
+                        position.version, position.digest, None, doubt is not None, moved
+                    )
                     held.voters = loaded.register.voters if position.version else None
                     held.next_voters = doubt.handover.new if doubt and doubt.handover else None
                     holds[name] = held
@@ -297,17 +376,24 @@ def _moved(change: Change) -> tuple[tuple[str, str | None], ...]:
     if change.kind is not ChangeKind.UPDATE:
         return (("repository", change.name or None),)
     updates = [update for request in change.requests for update in request.updates]
-    return tuple((str(update.ref), None if update.deletes else str(update.new)) for update in updates) or (("HEAD", None),)
+    return tuple(
+        (str(update.ref), None if update.deletes else str(update.new)) for update in updates
+    ) or (("HEAD", None),)
 
 
 def _kept(name: str, sources: list[Source]) -> Holding | None:
     """Returns the copy that the cluster would continue from."""
-    answering = [source.holds[name] for source in sources if source.how == "answers" and name in source.holds]
+    answering = [
+        source.holds[name] for source in sources if source.how == "answers" and name in source.holds
+    ]
     return max(answering, key=lambda holding: holding.version, default=None)
 
 
 def _is_beyond(there: Holding, kept: Holding | None) -> bool:
-    return kept is None or (there.version >= kept.version and (there.version, there.digest) != (kept.version, kept.digest))
+    return kept is None or (
+        there.version >= kept.version
+        and (there.version, there.digest) != (kept.version, kept.digest)
+    )
 
 
 def _at_risk(name: str, sources: list[Source]) -> bool:
@@ -317,7 +403,8 @@ def _at_risk(name: str, sources: list[Source]) -> bool:
 
 
 def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
-    """Returns the version that the cluster would continue from, and the data on other nodes that would be lost."""
+    """Returns the version that the cluster would continue from, and the data on other nodes that
+    would be lost."""
     held = {source.id: source.holds[name] for source in sources if name in source.holds}
     kept = _kept(name, sources)
     stays = kept.refs or {} if kept else {}
@@ -325,14 +412,23 @@ def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
     for node, beyond in held.items():
         if _is_beyond(beyond, kept):
             assert beyond.refs is not None, "see _add_refs"
-            moved = [(ref, oid) for ref, oid in sorted(beyond.refs.items()) if stays.get(ref) != oid]
+            moved = [
+                (ref, oid) for ref, oid in sorted(beyond.refs.items()) if stays.get(ref) != oid
+            ]
             deleted = [(ref, None) for ref in sorted(stays) if ref not in beyond.refs]
-            lost += [{"node_id": node, "ref": ref, "oid": oid, "kept": stays.get(ref)} for ref, oid in (*moved, *deleted)]
+            lost += [
+                {"node_id": node, "ref": ref, "oid": oid, "kept": stays.get(ref)}
+                for ref, oid in (*moved, *deleted)
+            ]
     return {
         "repo_id": name,
         "version": kept.version if kept else None,
         "digest": kept.digest if kept else None,
-        "replicas": [{"node_id": s.id, "source": s.how, **_position(held.get(s.id))} for s in sources if s.how != "nothing"],
+        "replicas": [
+            {"node_id": s.id, "source": s.how, **_position(held.get(s.id))}
+            for s in sources
+            if s.how != "nothing"
+        ],
         "lost": lost,
         "undecided": [
             {"node_id": source.id, "ref": ref, "oid": oid, "kept": stays.get(ref)}
@@ -354,26 +450,49 @@ def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
     parts = []
     if result["lost"]:
         count = sum(len(repository["lost"]) for repository in result["repositories"])
-        parts.append(f"{count} refs would be lost if the cluster continued with the reachable nodes: start the others instead")
+        parts.append(
+            f"{count} refs would be lost if the cluster continued with the reachable nodes: "
+            "start the others instead"
+        )
     if result["undecided"]:
         count = sum(len(repository["undecided"]) for repository in result["repositories"])
         parts.append(
-            f"{count} refs were moved by changes that only an unreachable node has accepted: they may have been acknowledged"
+            f"{count} refs were moved by changes that only an unreachable node has accepted: "
+            "they may have been acknowledged"
         )
     if not result["certain"]:
-        blind = ", ".join(source.id for source in sources if source.how == "nothing" or source.forgot or source.unrestored)
+        blind = ", ".join(
+            source.id
+            for source in sources
+            if source.how == "nothing" or source.forgot or source.unrestored
+        )
         parts.append(f"pushes that only {blind} held cannot be listed: there may have been some")
-        unsure = list(islice((each["reference"] for each in result["repositories"] if not each["certain"]), SHOWN_MAX + 1))
+        unsure = list(
+            islice(
+                (each["reference"] for each in result["repositories"] if not each["certain"]),
+                SHOWN_MAX + 1,
+            )
+        )
         if unsure and any(each["certain"] for each in result["repositories"]):
-            parts.append(f"this concerns {', '.join(unsure[:SHOWN_MAX])}" + " and more: --json" * (len(unsure) > SHOWN_MAX))
+            parts.append(
+                f"this concerns {', '.join(unsure[:SHOWN_MAX])}"
+                + " and more: --json" * (len(unsure) > SHOWN_MAX)
+            )
     return "; ".join(parts)
 
 
 def _human(result: dict[str, Any]) -> Group:
-    rows = [(node["id"], node["source"], node["repositories"], node["problem"]) for node in result["nodes"]]
+    rows = [
+        (node["id"], node["source"], node["repositories"], node["problem"])
+        for node in result["nodes"]
+    ]
     parts: list[Any] = [table(("node", "source", "repositories", "reason"), rows), ""]
     places = [
-        (repo["reference"], repo["version"], *(f"v{r['version']}" if r["version"] else "–" for r in repo["replicas"]))
+        (
+            repo["reference"],
+            repo["version"],
+            *(f"v{r['version']}" if r["version"] else "–" for r in repo["replicas"]),
+        )
         for repo in islice(result["repositories"], ROWS_MAX)
     ]
     heads = [node["id"] for node in result["nodes"] if node["source"] != "nothing"]
@@ -385,9 +504,12 @@ def _human(result: dict[str, Any]) -> Group:
         ("undecided", "accepted on", "may have been acknowledged", "–"),
     ):
         if result[kind]:
-            refs = ((repo["reference"], each) for repo in result["repositories"] for each in repo[kind])
+            refs = (
+                (repo["reference"], each) for repo in result["repositories"] for each in repo[kind]
+            )
             found = [
-                (repo, e["node_id"], e["ref"], e["oid"] or no_oid, e["kept"] or "–") for repo, e in islice(refs, SHOWN_MAX)
+                (repo, e["node_id"], e["ref"], e["oid"] or no_oid, e["kept"] or "–")
+                for repo, e in islice(refs, SHOWN_MAX)
             ]
             parts += ["", table(("repository", place, "ref", fate, "would stay"), found)]
             more = sum(1 for _ in refs)

@@ -16,8 +16,11 @@ COPY_S = 3600.0
 
 
 def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: bool) -> Recovered:
-    """Recovers a repository from the copy on the node at ``url``, and returns that node's final report."""
-    body = {"repo_id": str(repository_name(name)), "accept_loss": accept_loss} | ({"by_id": True} if by_id else {})
+    """Recovers a repository from the copy on the node at ``url``, and returns that node's final
+    report."""
+    body = {"repo_id": str(repository_name(name)), "accept_loss": accept_loss} | (
+        {"by_id": True} if by_id else {}
+    )
     shown = f"--id {name}" if by_id else name
 
     def step() -> Recovered:
@@ -25,7 +28,14 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
             f"cannot recover {shown}", Recovered
         )
         # Release 0.3.0 lacks these fields.
-        return {"reference": name, "old_state": "live", "kept_in": name, "old_copies": [], "unusable_copies": [], **answer}
+        return {
+            "reference": name,
+            "old_state": "live",
+            "kept_in": name,
+            "old_copies": [],
+            "unusable_copies": [],
+            **answer,
+        }
 
     report = step()
     give_up_at = time.monotonic() + COPY_S
@@ -34,7 +44,8 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
     while report["state"] == "copying":
         if time.monotonic() > give_up_at:
             raise CommandError(
-                "the repository is still being copied; check 'gitquorum node list', and run this command again",
+                "the repository is still being copied; check 'gitquorum node list', "
+                "and run this command again",
                 Exit.UNAVAILABLE,
             )
         time.sleep(POLL_S)
@@ -44,20 +55,31 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
 
 def consequences(report: Recovered, source: str | None) -> Iterator[str]:
     """Yields one line for each item kept or lost by a recovery."""
-    yield from _of_outpost(report) if report["old_state"] == "outpost" else _of_repository(report, source)
+    yield from (
+        _of_outpost(report) if report["old_state"] == "outpost" else _of_repository(report, source)
+    )
     if report["refs_in_doubt"]:
-        yield f"lost: a push to {', '.join(report['refs_in_doubt'])}, which may have been acknowledged"
+        yield (
+            f"lost: a push to {', '.join(report['refs_in_doubt'])}, "
+            "which may have been acknowledged"
+        )
     if report["missing_files"]:
         yield f"lost: large files that {source} lacks ({report['missing_files']:,})"
     if report["unusable_copies"]:
-        yield f"lost: the newer copy on {', '.join(report['unusable_copies'])}, which is set aside; its files stay there"
+        yield (
+            f"lost: the newer copy on {', '.join(report['unusable_copies'])}, which is set aside; "
+            "its files stay there"
+        )
 
 
 def _of_repository(report: Recovered, source: str | None) -> Iterator[str]:
     state = report["old_state"]
     if state == "erasing" and report["old_copies"]:
         holders = ", ".join(report["old_copies"])
-        yield f"lost: nothing, it was being erased; files of {report['old_id']} may stay in the data directory of {holders}"
+        yield (
+            "lost: nothing, it was being erased; "
+            f"files of {report['old_id']} may stay in the data directory of {holders}"
+        )
     elif state not in ("live", "trash"):
         yield "lost: nothing, it is no longer in use"
     elif not report["new_id"]:
@@ -66,18 +88,33 @@ def _of_repository(report: Recovered, source: str | None) -> Iterator[str]:
         if report["version"]:
             yield f"kept: version {report['version']} from {source} (refs: {report['refs']:,})"
         else:
-            yield "kept: only what its outposts or an earlier recovery have, because no copy of it answers"
+            yield (
+                "kept: only what its outposts or an earlier recovery have, "
+                "because no copy of it answers"
+            )
         yield "lost: any later push, the record of past pushes, and LFS locks"
         if state == "trash":
-            yield f"it stays in the trash; to bring it back: gitquorum repo undelete --id {report['new_id']}"
+            yield (
+                "it stays in the trash; to bring it back: "
+                f"gitquorum repo undelete --id {report['new_id']}"
+            )
 
 
 def _of_outpost(report: Recovered) -> Iterator[str]:
     if report["new_id"]:
-        yield f"kept: its refs, as the private repository {report['kept_in']}, because they cannot be written to its home"
+        yield (
+            f"kept: its refs, as the private repository {report['kept_in']}, "
+            "because they cannot be written to its home"
+        )
     elif report["kept_in"]:
         refs = counted(report["refs"], "ref")
-        yield f"kept: {refs} that home lacks, as conflict refs; see: gitquorum repo conflicts {report['kept_in']}"
+        yield (
+            f"kept: {refs} that home lacks, as conflict refs; see: "
+            f"gitquorum repo conflicts {report['kept_in']}"
+        )
     since = f" after version {report['version']}" if report["version"] else ""
     yield f"lost: any push to the outpost{since} that was not home yet"
-    yield "the outpost is removed; to add one again, use: gitquorum repo edit OWNER/REPO --outpost REGION"
+    yield (
+        "the outpost is removed; to add one again, use: "
+        "gitquorum repo edit OWNER/REPO --outpost REGION"
+    )

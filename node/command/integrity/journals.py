@@ -1,4 +1,5 @@
-"""Reads a node's journal from a copy, so that the node can keep running and its files are not modified."""
+"""Reads a node's journal from a copy, so that the node can keep running and its files are not
+modified."""
 
 import shutil
 import sqlite3
@@ -15,13 +16,14 @@ from node.storage.journal.startup.migration import OLD_FORMAT, stored_format
 
 COPIES_MAX = 5
 LOG_HEADER_BYTES = 32
-"""The WAL header changes whenever SQLite restarts the WAL (https://www.sqlite.org/fileformat2.html#walformat)."""
+"""The WAL header changes whenever SQLite restarts the WAL
+(https://www.sqlite.org/fileformat2.html#walformat)."""
 
 
 @contextmanager
 def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connection]:
-    """Yields a connection to a temporary copy, which needs as much space in the temporary folder as the journal itself.
-    ``kept_in`` is the folder of a journal that was moved aside.
+    """Yields a connection to a temporary copy, which needs as much space in the temporary folder as
+    the journal itself. ``kept_in`` is the folder of a journal that was moved aside.
 
     Raises:
         OSError, StorageError, sqlite3.Error: the journal is missing, incomplete or damaged.
@@ -39,7 +41,8 @@ def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connecti
 
 
 def _migrate(copy: Path) -> None:
-    """Migrates the journal copy to the current format. A node that has not started since an upgrade still has old tables."""
+    """Migrates the journal copy to the current format.
+    A node that has not started since an upgrade still has old tables."""
     with closing(connect_reader(copy)) as db:
         node, cluster = inspection.node_and_cluster(db)
     with redirect_stdout(StringIO()):  # keep the migration's log line out of the command's output
@@ -47,8 +50,9 @@ def _migrate(copy: Path) -> None:
 
 
 def _copy(database: Path, folder: Path) -> None:
-    """Copies the database and then its WAL. The node may be running. If SQLite restarts the WAL during the copy, some writes
-    may be missing from the copied files, so both files are copied again."""
+    """Copies the database and then its WAL. The node may be running. If SQLite restarts the WAL
+    during the copy, some writes may be missing from the copied files, so both files are copied
+    again."""
     log = database.with_name(f"{database.name}-wal")
     for _ in range(COPIES_MAX):
         before = _log_header(log)

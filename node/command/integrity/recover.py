@@ -1,4 +1,5 @@
-"""``gitquorum repo recover``: continues a repository from one node's copy, after a majority of its voters is lost."""
+"""``gitquorum repo recover``: continues a repository from one node's copy, after a majority of its
+voters is lost."""
 
 from pathlib import Path
 from typing import Annotated
@@ -18,32 +19,47 @@ from node.command.output import Output
 def recover(
     context: typer.Context,
     output: Output,
-    name: Annotated[str | None, typer.Argument(help="The repository.", metavar="OWNER/NAME")] = None,
+    name: Annotated[
+        str | None, typer.Argument(help="The repository.", metavar="OWNER/NAME")
+    ] = None,
     by_id: ById = False,
     source: Annotated[
         str | None,
         typer.Option(
-            "--from", help="The node whose copy continues; with --all, its region. Default: the newest copy.", metavar="NODE"
+            "--from",
+            help="The node whose copy continues; with --all, its region. Default: the newest copy.",
+            metavar="NODE",
         ),
     ] = None,
-    everything: Annotated[bool, typer.Option("--all", help="Every stored repository that has lost its majority.")] = False,
+    everything: Annotated[
+        bool, typer.Option("--all", help="Every stored repository that has lost its majority.")
+    ] = False,
     into: Annotated[
-        Path | None, typer.Option(help="With --all, if the home region is lost: where to write the backup.", metavar="FOLDER")
+        Path | None,
+        typer.Option(
+            help="With --all, if the home region is lost: where to write the backup.",
+            metavar="FOLDER",
+        ),
     ] = None,
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="Recover. Without this option, only show what may be lost.")
+        bool,
+        typer.Option(
+            "--accept-loss", help="Recover. Without this option, only show what may be lost."
+        ),
     ] = False,
     node: At = None,
 ) -> None:
     """Continue a repository from one copy, after most of its nodes are lost for good.
 
-    --id and --all also recover outposts and trashed or erased repositories. Until then, these block the removal of lost nodes.
+    --id and --all also recover outposts and trashed or erased repositories. Until then, these block
+    the removal of lost nodes.
     """
     if everything == (name is not None) or (into and not everything) or (by_id and everything):
         raise CommandError("specify either one repository or --all; --into needs --all", Exit.USAGE)
     url = url_of(context, node)
     if name is None:
-        from node.command.integrity.recover_all import recover_all  # it imports the slow backup modules
+        # It imports the slow backup modules.
+        from node.command.integrity.recover_all import recover_all
 
         recover_all(url, source, into, output, accept_loss=accept_loss)
         return
@@ -51,11 +67,21 @@ def recover(
     urls = {each["node_id"]: each["url"] for each in nodes.survey(url)["nodes"]}
     source = _best_source(url, name, by_id) if source is None else nodes.resolve(url, source)
     if source is not None and source not in urls:
-        raise CommandError(f"there is no node {source}; the nodes are {', '.join(urls)}", Exit.USAGE)
-    report = recovered(urls[source] if source else url, name, output, accept_loss=accept_loss, by_id=by_id)
-    cause = f"no answer from {', '.join(report['lost_voters'])}" if report["lost_voters"] else "part of its history is lost"
+        raise CommandError(
+            f"there is no node {source}; the nodes are {', '.join(urls)}", Exit.USAGE
+        )
+    report = recovered(
+        urls[source] if source else url, name, output, accept_loss=accept_loss, by_id=by_id
+    )
+    cause = (
+        f"no answer from {', '.join(report['lost_voters'])}"
+        if report["lost_voters"]
+        else "part of its history is lost"
+    )
     lines = [f"{report['reference']}: {cause}", *consequences(report, source)]
-    lines.append("done" if report["state"] == "done" else "nothing was changed; to do it, add --accept-loss")
+    lines.append(
+        "done" if report["state"] == "done" else "nothing was changed; to do it, add --accept-loss"
+    )
     over = f"{report['reference']} was recovered or given up before, so nothing is left to do"
     output.result(report, over if report["old_state"] == "abandoned" else "\n".join(lines))
 

@@ -1,8 +1,10 @@
-"""``gitquorum rejoin --node N --from …``: rebuilds a node from the remaining data if the node cannot rejoin by itself.
+"""``gitquorum rejoin --node N --from …``: rebuilds a node from the remaining data if the node
+cannot rejoin by itself.
 
-A node rejoins by itself once a majority of the other nodes can report the promises that it made earlier. If that majority is
-permanently lost, an operator must choose the nodes whose data counts as complete. This command applies that choice, and can
-lose acknowledged pushes. It returns when the node has restored all its repositories.
+A node rejoins by itself once a majority of the other nodes can report the promises that it made
+earlier. If that majority is permanently lost, an operator must choose the nodes whose data counts
+as complete. This command applies that choice, and can lose acknowledged pushes. It returns when the
+node has restored all its repositories.
 """
 
 from typing import Annotated
@@ -22,29 +24,44 @@ from node.quorum_loss.reports import Stored
 
 def rejoin(
     home: DefaultCluster,
-    name: Annotated[str, typer.Option("--node", help="Node that cannot rejoin by itself (id or number).")],
+    name: Annotated[
+        str, typer.Option("--node", help="Node that cannot rejoin by itself (id or number).")
+    ],
     sources: Annotated[
         str | None,
-        typer.Option("--from", metavar="NODE,…|none", help="Nodes whose records replace what was lost. none: start empty."),
+        typer.Option(
+            "--from",
+            metavar="NODE,…|none",
+            help="Nodes whose records replace what was lost. none: start empty.",
+        ),
     ],
     output: Output,
     *,
     accept_loss: Annotated[
         bool,
-        typer.Option("--accept-loss", help="Accept that acknowledged pushes held only by other nodes are permanently lost."),
+        typer.Option(
+            "--accept-loss",
+            help="Accept that acknowledged pushes held only by other nodes are permanently lost.",
+        ),
     ] = False,
     yes: Apply = False,
 ) -> None:
-    """Let a node that lost its data rejoin without a majority of the other nodes. Without --yes, this is a dry run."""
+    """Let a node that lost its data rejoin without a majority of the other nodes.
+    Without --yes, this is a dry run."""
     cluster = home.load()
     node = cluster.node(name)
     if sources is None:
         raise CommandError(
-            f"{node.id} rejoins by itself once a majority of the other nodes answers (see gitquorum status). "
-            "To continue without a majority, name the nodes to copy from: --from node-1,… or --from none",
+            f"{node.id} rejoins by itself once a majority of the other nodes answers (see "
+            "gitquorum status). To continue without a majority, name the nodes to copy from: "
+            "--from node-1,… or --from none",
             Exit.USAGE,
         )
-    chosen = [] if sources == "none" else [cluster.node(each.strip()).id for each in sources.split(",") if each.strip()]
+    chosen = (
+        []
+        if sources == "none"
+        else [cluster.node(each.strip()).id for each in sources.split(",") if each.strip()]
+    )
     wanted = {"sources": chosen, "accept_loss": accept_loss, "dry_run": not yes}
     answer = request(node.url, "POST", "/rejoin", body=wanted)
     if answer.status == 409:
@@ -52,7 +69,9 @@ def rejoin(
     body = answer.require(f"{node.id} did not accept the request to rejoin", RejoinPlan)
     result = {"node": node.id, "from": chosen, "begun": body["begun"], "plan": body["plan"]}
     if not yes:
-        output.result(result, f"{node.id}: {body['plan']}\nnothing was changed; to do it, add --yes")
+        output.result(
+            result, f"{node.id}: {body['plan']}\nnothing was changed; to do it, add --yes"
+        )
         return
     try:
         with output.waiting(f"{body['plan']}; waiting for it …"):
@@ -64,7 +83,8 @@ def rejoin(
 
 
 class _NeedsNextStep(Exception):
-    """The node has rejoined, but the operator has more to do. Either more nodes must rejoin, or a repository has no copy."""
+    """The node has rejoined, but the operator has more to do.
+    Either more nodes must rejoin, or a repository has no copy."""
 
 
 def _has_no_copy(repository: Stored) -> bool:
@@ -72,9 +92,18 @@ def _has_no_copy(repository: Stored) -> bool:
 
 
 def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
-    """Returns what blocks the rejoin, or an empty string. The rejoining node waits for every node in ``chosen``."""
+    """Returns what blocks the rejoin, or an empty string.
+    The rejoining node waits for every node in ``chosen``."""
     cluster = Availability.of(home)
-    if name in cluster.working and (not cluster.has_majority or any(map(_has_no_copy, cluster.stranded))):
+    if name in cluster.working and (
+        not cluster.has_majority or any(map(_has_no_copy, cluster.stranded))
+    ):
         raise _NeedsNextStep
-    absent = [each for each in chosen if each in (*cluster.silent, *cluster.rejoining) or not cluster.working]
-    return f"it waits for {', '.join(absent)}, which must be running and have data" if absent else ""
+    absent = [
+        each
+        for each in chosen
+        if each in (*cluster.silent, *cluster.rejoining) or not cluster.working
+    ]
+    return (
+        f"it waits for {', '.join(absent)}, which must be running and have data" if absent else ""
+    )

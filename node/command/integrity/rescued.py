@@ -1,4 +1,5 @@
-"""``gitquorum repo rescue``: brings back the pushes that exist only in a node's ``.rescued`` folder, as new repositories."""
+"""``gitquorum repo rescue``: brings back the pushes that exist only in a node's ``.rescued``
+folder, as new repositories."""
 
 import os
 import re
@@ -39,7 +40,8 @@ def _with_files(context: typer.Context) -> Home:
         home = choose_home(home, "node", named=False)
         use_folder(context, home, named=False)
     if isinstance(home, MachineNode):
-        context.with_resource(chdir("/"))  # git fails in a folder that it may not read, and warns of such a home
+        # git fails in a folder that it may not read, and warns of such a home.
+        context.with_resource(chdir("/"))
         os.environ["HOME"] = "/nonexistent"
         context.with_resource(as_owner_of(home.folder))
     return home
@@ -50,17 +52,34 @@ def rescue(
     home: Annotated[Home, From(_with_files)],
     url: NodeUrl,
     output: Output,
-    owner: Annotated[str | None, typer.Option(help=f"The owner of the new repositories. Default: {OWNER}.")] = None,
+    owner: Annotated[
+        str | None, typer.Option(help=f"The owner of the new repositories. Default: {OWNER}.")
+    ] = None,
     yes: Apply = False,
 ) -> None:
-    """Copy pushes that only this machine's .rescued folders have into new private repositories. It deletes nothing."""
-    folders = [each for node in home.load().nodes if node.config.is_file() for each in unsaved(data_dir_of(node))]
-    if folders and owner is None and get(url, f"/access?name={OWNER}").body_as(AccessPage).get("records", {}).get(OWNER):
-        raise CommandError(f"{OWNER} is an account or a group, and could read the pushes; choose one with --owner", Exit.USAGE)
+    """Copy pushes that only this machine's .rescued folders have into new private repositories.
+    It deletes nothing."""
+    folders = [
+        each
+        for node in home.load().nodes
+        if node.config.is_file()
+        for each in unsaved(data_dir_of(node))
+    ]
+    if (
+        folders
+        and owner is None
+        and get(url, f"/access?name={OWNER}").body_as(AccessPage).get("records", {}).get(OWNER)
+    ):
+        raise CommandError(
+            f"{OWNER} is an account or a group, and could read the pushes; choose one with --owner",
+            Exit.USAGE,
+        )
     found = []
     lines = []
     for folder in folders:
-        refs = {_LABEL.sub("refs/", ref): oid for ref, oid in LocalRepository(folder).refs().items()}
+        refs = {
+            _LABEL.sub("refs/", ref): oid for ref, oid in LocalRepository(folder).refs().items()
+        }
         lacking = _lacking(folder, refs)
         name = f"{owner_name(owner or OWNER)}/{_new_name(folder)}" if lacking else None
         if yes:
@@ -70,15 +89,24 @@ def rescue(
             fsync(folder)
         found.append({"folder": str(folder), "refs": lacking, "repo_id": name})
         lines.append(
-            f"{folder}: " + (f"{some(lacking)} {'are in' if yes else 'go to'} {name}" if name else "nothing is missing")
+            f"{folder}: "
+            + (
+                f"{some(lacking)} {'are in' if yes else 'go to'} {name}"
+                if name
+                else "nothing is missing"
+            )
         )
     if folders and not yes:
         lines.append("nothing was changed; to do it, add --yes")
-    output.result({"done": yes, "rescued": found}, "\n".join(lines) or "no rescued repository on this machine is unsaved")
+    output.result(
+        {"done": yes, "rescued": found},
+        "\n".join(lines) or "no rescued repository on this machine is unsaved",
+    )
 
 
 def _lacking(folder: Path, refs: dict[str, str]) -> list[str]:
-    """Returns the refs whose targets this node's current copy does not reach. Without a copy, that is all of them."""
+    """Returns the refs whose targets this node's current copy does not reach.
+    Without a copy, that is all of them."""
     owner, _, rest = folder.name.partition("--")
     current = LocalRepository(folder.parents[1] / owner / f"{rest.rpartition('.git-')[0]}.git")
     try:
@@ -102,9 +130,17 @@ def _import(url: str, folder: Path, refs: dict[str, str], name: str, output: Out
         view = LocalRepository(Path(temporary))
         view.create(LocalRepository(folder).object_format())
         (view.path / "objects/info/alternates").write_text(f"{folder.absolute() / 'objects'}\n")
-        view.run("update-ref", "--stdin", given=(f"create {ref} {oid}" for ref, oid in refs.items()))
+        view.run(
+            "update-ref", "--stdin", given=(f"create {ref} {oid}" for ref, oid in refs.items())
+        )
         view.run("symbolic-ref", "HEAD", LocalRepository(folder).run("symbolic-ref", "HEAD"))
-        job = Job(temporary, name, update=get(url, f"/repos/{name}").ok, missing_files=True, allow_unrelated=True)
+        job = Job(
+            temporary,
+            name,
+            update=get(url, f"/repos/{name}").ok,
+            missing_files=True,
+            allow_unrelated=True,
+        )
         report = import_repository(url, job, output)
     for line in (*report.left_out, *report.warnings):
         output.warning(f"{name}: {line}")

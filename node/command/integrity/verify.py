@@ -1,7 +1,9 @@
-"""``gitquorum verify``: makes every node check its data now, and then compares the replicas. It can check a single repository.
+"""``gitquorum verify``: makes every node check its data now, and then compares the replicas. It can
+check a single repository.
 
-The nodes repair any damage themselves, and this command only reports it. The exit code is 0 if there was no damage and all
-replicas agree. It is 1 if damage was found (repaired or not), or if the replicas differ.
+The nodes repair any damage themselves, and this command only reports it. The exit code is 0 if
+there was no damage and all replicas agree. It is 1 if damage was found (repaired or not), or if the
+replicas differ.
 """
 
 import time
@@ -67,45 +69,75 @@ class Compared(TypedDict):
 
 def verify(
     home: WholeCluster,
-    name: Annotated[str | None, typer.Argument(help="owner/name. Default: everything.", metavar="[OWNER/REPO]")],
+    name: Annotated[
+        str | None, typer.Argument(help="owner/name. Default: everything.", metavar="[OWNER/REPO]")
+    ],
     output: Output,
     *,
     by_id: ById = False,
 ) -> None:
-    """Check everything that the nodes store, and repair damage. Exits with 1 if any damage was found."""
+    """Check everything that the nodes store, and repair damage.
+    Exits with 1 if any damage was found."""
     if by_id and name is None:
         raise CommandError("--id needs the ID of a repository", Exit.USAGE)
-    path = "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}" + "?id" * by_id
-    if by_id and name is not None:  # check that the ID exists, because scrubbing an unknown ID would report success
+    path = (
+        "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}" + "?id" * by_id
+    )
+    # Check that the ID exists, because scrubbing an unknown ID would report success.
+    if by_id and name is not None:
         stored(first_alive((node.url for node in home.load().nodes), local=home.exists), name)
     nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
     alive = [node for node in nodes if not node["problem"]]
     if not alive:
-        first_alive((node["url"] for node in nodes), local=home.exists)  # raises an error if no node is reachable
-        raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
+        # Raises an error if no node is reachable.
+        first_alive((node["url"] for node in nodes), local=home.exists)
+        raise CommandError(
+            "; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE
+        )
     _check_one_cluster(alive)
-    replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id, keep=output.as_json)
+    replicas = _compare(
+        alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id, keep=output.as_json
+    )
     _add_references(alive[0]["url"], [report for node in nodes for report in node["reports"]])
     found = sum(len(node["reports"]) for node in nodes)
     silent = [node["id"] for node in nodes if node["problem"]]
-    clean = not found and not silent and not any(node["skipped"] for node in nodes) and all(r["agree"] for r in replicas)
-    output.result({"clean": clean, "nodes": nodes, "repositories": replicas}, None if output.as_json else _human(nodes))
+    clean = (
+        not found
+        and not silent
+        and not any(node["skipped"] for node in nodes)
+        and all(r["agree"] for r in replicas)
+    )
+    output.result(
+        {"clean": clean, "nodes": nodes, "repositories": replicas},
+        None if output.as_json else _human(nodes),
+    )
     if not clean:
         raise CommandError(_verdict(nodes, replicas))
 
 
 def _check_one_cluster(nodes: list[Scrubbed]) -> None:
-    """Refuses nodes of different clusters, because each node compares its replicas only within its own cluster."""
+    """Refuses nodes of different clusters, because each node compares its replicas only within its
+    own cluster."""
     for node in nodes:
         with suppress(NodeSilent):
             others = get(node["url"], "/health").body_as(Health).get("other_clusters")
             if others:
-                raise CommandError(f"{node['id']} and {', '.join(others)} belong to different clusters; run: gitquorum doctor")
+                raise CommandError(
+                    f"{node['id']} and {', '.join(others)} belong to different clusters; run: "
+                    "gitquorum doctor"
+                )
 
 
 def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
     """Starts a scrub on the node, waits for it to finish, and returns its findings."""
-    result: Scrubbed = {"id": node.id, "url": node.url, "problem": "", "reports": [], "repositories": 0, "skipped": 0}
+    result: Scrubbed = {
+        "id": node.id,
+        "url": node.url,
+        "problem": "",
+        "reports": [],
+        "repositories": 0,
+        "skipped": 0,
+    }
     try:
         before = get(node.url, "/scrub")
         begun = request(node.url, "POST", path)
@@ -116,32 +148,55 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
             state = get(node.url, "/scrub").body_as(ScrubProgress)
             if state["run"] >= begun.body_as(ScrubBegun)["run"] and not state["running"]:
                 break
-            progress.report(f"{node.id}: {state['repositories']} repositories, now {state['repository'] or '…'}")
+            progress.report(
+                f"{node.id}: {state['repositories']} repositories, now {state['repository'] or '…'}"
+            )
             time.sleep(POLL_S)
     except NodeSilent as error:
         return {**result, "problem": str(error)}
     new = state["found"] - before.body_as(ScrubProgress)["found"]
-    reports = [Finding(**each, reference=each["repository"]) for each in state["reports"][-new:]] if new > 0 else []
-    return {**result, "reports": reports, "repositories": state["repositories"], "skipped": state["skipped"]}
+    reports = (
+        [Finding(**each, reference=each["repository"]) for each in state["reports"][-new:]]
+        if new > 0
+        else []
+    )
+    return {
+        **result,
+        "reports": reports,
+        "repositories": state["repositories"],
+        "skipped": state["skipped"],
+    }
 
 
-def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True) -> list[Compared]:
-    """Returns the position of every replica. Repositories whose replicas already agree are included only if ``keep`` is set.
+def _compare(
+    url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True
+) -> list[Compared]:
+    """Returns the position of every replica. Repositories whose replicas already agree are included
+    only if ``keep`` is set.
 
-    Under load, replicas may never be at the same version. A replica only has to reach the highest version seen at the start.
+    Under load, replicas may never be at the same version. A replica only has to reach the highest
+    version seen at the start.
     """
     replicas_of = _stored_replicas if by_id else _replicas
-    listed = iter([str(repository_name(name))]) if name is not None else (repo["repo_id"] for repo in each_listed(url))
+    listed = (
+        iter([str(repository_name(name))])
+        if name is not None
+        else (repo["repo_id"] for repo in each_listed(url))
+    )
     found = dict[str, list[Replica]]()
     targets = dict[str, int]()
 
     def worth_asking_again(repo: str) -> bool:
-        """A busy voter may miss one query, so it is asked again. A voter whose scrub failed counts as down."""
+        """A busy voter may miss one query, so it is asked again.
+        A voter whose scrub failed counts as down."""
         silent = {each["node_id"] for each in found[repo] if each["version"] is None}
         return _consistent(found[repo]) and not reached(repo) and silent <= answering
 
     def reached(repo: str) -> bool:
-        return all(each["version"] is not None and (each["applied"] or 0) >= targets[repo] for each in found[repo])
+        return all(
+            each["version"] is not None and (each["applied"] or 0) >= targets[repo]
+            for each in found[repo]
+        )
 
     while page := list(islice(listed, LONG_PAGE)):
         for repo, replicas in zip(page, at_once(partial(replicas_of, url), page), strict=True):
@@ -152,7 +207,14 @@ def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = F
     while time.monotonic() < deadline and (behind := list(filter(worth_asking_again, found))):
         time.sleep(POLL_S)
         found.update(zip(behind, at_once(partial(replicas_of, url), behind), strict=True))
-    return [{"repo_id": repo, "agree": _consistent(found[repo]) and reached(repo), "replicas": found[repo]} for repo in found]
+    return [
+        {
+            "repo_id": repo,
+            "agree": _consistent(found[repo]) and reached(repo),
+            "replicas": found[repo],
+        }
+        for repo in found
+    ]
 
 
 def _replicas(url: str, repo: str) -> list[Replica]:
@@ -166,14 +228,22 @@ def _replicas(url: str, repo: str) -> list[Replica]:
 def _stored_replicas(url: str, repository: str) -> list[Replica]:
     """Like ``_replicas``, but finds the repository by ID, whatever its state."""
     found = stored(url, repository)
-    known = {node: Replica(node_id=node, version=0, digest="", applied=0) for node in found.answering}
+    known = {
+        node: Replica(node_id=node, version=0, digest="", applied=0) for node in found.answering
+    }
     for each in found.copies:
-        known[each.node] = Replica(node_id=each.node, version=each.version, digest=each.digest, applied=each.applied)
-    return [known.get(node) or Replica(node_id=node, version=None, digest=None, applied=None) for node in found.voters]
+        known[each.node] = Replica(
+            node_id=each.node, version=each.version, digest=each.digest, applied=each.applied
+        )
+    return [
+        known.get(node) or Replica(node_id=node, version=None, digest=None, applied=None)
+        for node in found.voters
+    ]
 
 
 def _add_references(url: str, reports: list[Finding]) -> None:
-    """Adds the repository's name to each report, if a node knows the name. The reports themselves contain only IDs."""
+    """Adds the repository's name to each report, if a node knows the name.
+    The reports themselves contain only IDs."""
     references = {report["repository"]: report["repository"] for report in reports}
     for repository in filter(None, references):
         with suppress(CommandError, NodeSilent):
@@ -194,14 +264,25 @@ def _verdict(nodes: list[Scrubbed], replicas: list[Compared]) -> str:
     unrepaired = [report for report in reports if report["problem"]]
     if reports:
         parts.append(f"damage found: {len(reports)}, repaired: {len(reports) - len(unrepaired)}")
-    parts += [f"{node['id']} could not check {node['skipped']}: try again" for node in nodes if node["skipped"]]
+    parts += [
+        f"{node['id']} could not check {node['skipped']}: try again"
+        for node in nodes
+        if node["skipped"]
+    ]
     differing = [each for each in replicas if not each["agree"]]
     for each in differing[:DIFFERENCES_SHOWN]:
-        silent = ", ".join(replica["node_id"] for replica in each["replicas"] if replica["version"] is None)
+        silent = ", ".join(
+            replica["node_id"] for replica in each["replicas"] if replica["version"] is None
+        )
         unknown = silent and _consistent(each["replicas"])
-        parts.append(f"{each['repo_id']}: " + (f"not compared with {silent}" if unknown else "the replicas differ"))
+        parts.append(
+            f"{each['repo_id']}: "
+            + (f"not compared with {silent}" if unknown else "the replicas differ")
+        )
     if len(differing) > DIFFERENCES_SHOWN:
-        parts.append(f"and {len(differing) - DIFFERENCES_SHOWN:,} more repositories, which --json lists")
+        parts.append(
+            f"and {len(differing) - DIFFERENCES_SHOWN:,} more repositories, which --json lists"
+        )
     return "; ".join(parts)
 
 
@@ -218,7 +299,12 @@ def _human(nodes: list[Scrubbed]) -> Group:
     ]
     parts: list[Any] = [table(("node", "checked", "damaged", "repaired", "problem"), rows)]
     found = [
-        (node["id"], report["reference"] or "the journal's file", "; ".join(report["found"]), report["problem"] or "repaired")
+        (
+            node["id"],
+            report["reference"] or "the journal's file",
+            "; ".join(report["found"]),
+            report["problem"] or "repaired",
+        )
         for node in nodes
         for report in node["reports"]
     ]

@@ -1,7 +1,7 @@
 """Creates the first account of a local cluster: an admin account for the user who runs ``up``.
 
-``cluster.json`` records the account's name, so it is created only once. Its token is stored in ``git-credentials``
-(``git_credentials.py``), and is reissued if it goes missing.
+``cluster.json`` records the account's name, so it is created only once. Its token is stored in
+``git-credentials`` (``git_credentials.py``), and is reissued if it goes missing.
 """
 
 import getpass
@@ -22,7 +22,8 @@ OTHERWISE = "first"
 
 
 def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
-    """Creates the account, unless it exists or the cluster needs none. ``wanted`` is the name from the command line.
+    """Creates the account, unless it exists or the cluster needs none. ``wanted`` is the name from
+    the command line.
 
     Raises:
         CommandError: USAGE if the name is invalid, or the first account already has another name.
@@ -33,7 +34,8 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
     ):  # there are no records if all disks were lost
         if wanted not in (None, cluster.account):
             raise CommandError(
-                f"the first account is already {cluster.account}; to add {wanted}, run: gitquorum user add {wanted} --admin",
+                f"the first account is already {cluster.account}; to add {wanted}, run: "
+                f"gitquorum user add {wanted} --admin",
                 Exit.USAGE,
             )
         return cluster
@@ -49,13 +51,17 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
 
 
 def has_token(home: Home) -> bool:
-    """Whether git's stored token is accepted by a node. If no node answers, the token is assumed to be valid."""
+    """Whether git's stored token is accepted by a node.
+    If no node answers, the token is assumed to be valid."""
     found = git_credentials.secrets(home)
     if "" in found:
         return False
     try:
         url = first_alive(node.url for node in home.load().nodes)
-        return request(url, "GET", "/whoami", headers={"Authorization": f"Bearer {found[0]}"}).status != 401
+        return (
+            request(url, "GET", "/whoami", headers={"Authorization": f"Bearer {found[0]}"}).status
+            != 401
+        )
     except (CommandError, NodeSilent):
         return True
 
@@ -67,7 +73,9 @@ def renew(home: Home) -> None:
 
 def _issue(home: Home, cluster: Cluster) -> None:
     url = first_alive(node.url for node in cluster.nodes)
-    token = tokens.issue(url, cluster.account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS, replace=True)
+    token = tokens.issue(
+        url, cluster.account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS, replace=True
+    )
     git_credentials.store(home, cluster, token["token"])
 
 

@@ -1,7 +1,9 @@
-"""A private certificate authority, so that a new cluster serves its clients over TLS without any other tool.
+"""A private certificate authority, so that a new cluster serves its clients over TLS without any
+other tool.
 
-Every node's folder has the authority (``ca.pem``, ``ca.key``) and a certificate issued by it (``cert.pem``, ``tls.pem``). Only
-clients rely on it: nodes recognize each other by their own keys (``crypto/peer_tls.py``).
+Every node's folder has the authority (``ca.pem``, ``ca.key``) and a certificate issued by it
+(``cert.pem``, ``tls.pem``). Only clients rely on it: nodes recognize each other by their own keys
+(``crypto/peer_tls.py``).
 """
 
 from collections.abc import Iterable
@@ -41,14 +43,16 @@ def create(*folders: Path) -> None:
 
 
 def issue(folder: Path, hosts: Iterable[str]) -> x509.Certificate:
-    """Writes a certificate for these names or IP addresses, signed by the folder's CA. Raises ``CommandError``."""
+    """Writes a certificate for these names or IP addresses, signed by the folder's CA. Raises
+    ``CommandError``."""
     return _issue(hosts, folder / CERTIFICATE, folder / KEY)
 
 
 def renew(home: OwnedHome, output: Output) -> None:
     """Issue a new TLS certificate for this node from the cluster's own CA. Needs no restart.
 
-    A node renews its certificate by itself. Run this to add new host names, or if the node cannot write to its folder.
+    A node renews its certificate by itself. Run this to add new host names, or if the node cannot
+    write to its folder.
     """
     if not home.config.is_file():
         raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, as root")
@@ -67,15 +71,25 @@ def renew(home: OwnedHome, output: Output) -> None:
     found = validity.finding(now)
     if found and found.refused:
         if validity.ends_at <= now:
-            raise CommandError(f"clients will refuse the new certificate too, because {found.detail}: {found.fix}")
+            raise CommandError(
+                f"clients will refuse the new certificate too, because {found.detail}: {found.fix}"
+            )
         output.warning(f"this machine's clock seems to be behind, because {found.detail}")
     expires = validity.ends_at.date().isoformat()
-    output.result({"hosts": hosts, "expires": expires}, f"new certificate for {', '.join(hosts)}, valid until {expires}")
+    output.result(
+        {"hosts": hosts, "expires": expires},
+        f"new certificate for {', '.join(hosts)}, valid until {expires}",
+    )
 
 
 def hosts_of(config: Config) -> list[str]:
     """Returns the names that the node's certificate must cover."""
-    return sorted({*(urlsplit(url).hostname or "" for url in (config.urls[config.me], config.client_url)), *config.host_names})
+    return sorted(
+        {
+            *(urlsplit(url).hostname or "" for url in (config.urls[config.me], config.client_url)),
+            *config.host_names,
+        }
+    )
 
 
 def _issue(hosts: Iterable[str], file: Path, key: Path) -> x509.Certificate:
@@ -90,26 +104,33 @@ def _issue(hosts: Iterable[str], file: Path, key: Path) -> x509.Certificate:
 
 
 def _signer(file: Path) -> Authority:
-    """During a rotation, the CA of the present certificate signs. Without such a certificate, the old CA does."""
+    """During a rotation, the CA of the present certificate signs.
+    Without such a certificate, the old CA does."""
     signers: list[Authority] = []
     with suppress(KeyRefused):
         signers = [each for each in read_authorities(file.parent) if each.key]
         present = read_certificates(file)[0]
         signers.sort(key=lambda each: not each.has_issued(present))
     if not signers:
-        raise CommandError(f"{file.parent} has no usable {CA} and {CA_KEY}: copy both files from another node")
+        raise CommandError(
+            f"{file.parent} has no usable {CA} and {CA_KEY}: copy both files from another node"
+        )
     return signers[0]
 
 
 def in_use(folder: Path) -> bool:
-    """Whether the folder's certificate was issued by the folder's CA. An operator may have replaced the certificate."""
+    """Whether the folder's certificate was issued by the folder's CA. An operator may have replaced
+    the certificate."""
     return _is_from_folders_ca(folder / CERTIFICATE)
 
 
 def _is_from_folders_ca(file: Path) -> bool:
     try:
         certificate = read_certificates(file)[0]
-        return any(Authority(each, b"").has_issued(certificate) for each in read_certificates(file.with_name(CA)))
+        return any(
+            Authority(each, b"").has_issued(certificate)
+            for each in read_certificates(file.with_name(CA))
+        )
     except KeyRefused:
         return False
 

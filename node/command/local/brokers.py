@@ -1,16 +1,19 @@
 """Chooses the broker of a local cluster, and starts, kills and stops it.
 
-The order of preference is the given URL, the machine's ``rabbitmq-server`` (run privately), a Docker engine, and finally the
-direct transport, without a broker. ``--broker`` is remembered until it is given again. ``auto`` chooses again at every ``up``
-of a cluster that is down. If a broker that was found automatically does not start, the next one is tried, with a warning. If a
-broker requested by name does not start, the command fails. But if the cluster has used it before, the nodes start without it.
+The order of preference is the given URL, the machine's ``rabbitmq-server`` (run privately), a
+Docker engine, and finally the direct transport, without a broker. ``--broker`` is remembered until
+it is given again. ``auto`` chooses again at every ``up`` of a cluster that is down. If a broker
+that was found automatically does not start, the next one is tried, with a warning. If a broker
+requested by name does not start, the command fails. But if the cluster has used it before, the
+nodes start without it.
 
-With a URL, all nodes use that URL: RabbitMQ refuses a message whose ``user_id`` is not the connection's user, so the nodes
-share the URL's user, and only the signature identifies a sender. The user needs configure, write and read access to the vhost:
-each node declares the topology itself when it connects. The vhost must not be used for anything else, nor by a second
-cluster.
+With a URL, all nodes use that URL: RabbitMQ refuses a message whose ``user_id`` is not the
+connection's user, so the nodes share the URL's user, and only the signature identifies a sender.
+The user needs configure, write and read access to the vhost: each node declares the topology itself
+when it connects. The vhost must not be used for anything else, nor by a second cluster.
 
-``status`` imports this module. So the topology and the settings model, which load slowly, are imported only where needed.
+``status`` imports this module. So the topology and the settings model, which load slowly, are
+imported only where needed.
 """
 
 import json
@@ -53,7 +56,8 @@ class ClusterBroker(Protocol):
     def running(self) -> bool: ...
 
     def start(self) -> BrokerChoice:
-        """Starts the broker if it is not running, and waits until it serves. Raises ``CommandError``."""
+        """Starts the broker if it is not running, and waits until it serves.
+        Raises ``CommandError``."""
         ...
 
     def stop(self) -> None: ...
@@ -61,7 +65,8 @@ class ClusterBroker(Protocol):
     def kill(self) -> None: ...
 
     def stop_for_new_users(self) -> None:
-        """Stops the broker so that the next ``start`` creates the new nodes' users. Running nodes use HTTP meanwhile."""
+        """Stops the broker so that the next ``start`` creates the new nodes' users.
+        Running nodes use HTTP meanwhile."""
         ...
 
 
@@ -72,7 +77,10 @@ def check_wanted(wanted: str) -> str:
         CommandError: USAGE.
     """
     if wanted not in KINDS and not all(map(_usable, _urls(wanted))):
-        raise CommandError(f"--broker must be one of {', '.join(KINDS)} or amqp://user:password@host:port/vhost", Exit.USAGE)
+        raise CommandError(
+            f"--broker must be one of {', '.join(KINDS)} or amqp://user:password@host:port/vhost",
+            Exit.USAGE,
+        )
     return wanted
 
 
@@ -84,7 +92,9 @@ def _urls(wanted: str) -> list[str]:
 def _usable(url: str) -> bool:
     parts = urlsplit(url)
     try:
-        return parts.scheme in ("amqp", "amqps") and bool(parts.hostname) and (parts.port or 5672) > 0
+        return (
+            parts.scheme in ("amqp", "amqps") and bool(parts.hostname) and (parts.port or 5672) > 0
+        )
     except ValueError:
         return False
 
@@ -94,11 +104,15 @@ def broker_of(home: Home, cluster: Cluster, image: str = docker.IMAGE) -> Cluste
     return _make(cluster.broker.kind, home, cluster, cluster.broker.wanted, image)
 
 
-def choose(home: Home, cluster: Cluster, wanted: str, output: Output, image: str = docker.IMAGE) -> Cluster:
-    """Finds a broker, starts it, and points every node's configuration at it. No node may be running.
+def choose(
+    home: Home, cluster: Cluster, wanted: str, output: Output, image: str = docker.IMAGE
+) -> Cluster:
+    """Finds a broker, starts it, and points every node's configuration at it. No node may be
+    running.
 
     Raises:
-        CommandError: the broker that was requested by name is new to this cluster, and not available.
+        CommandError: the broker that was requested by name is new to this cluster, and not
+            available.
     """
     for kind in _candidates(wanted):
         try:
@@ -118,7 +132,8 @@ def choose(home: Home, cluster: Cluster, wanted: str, output: Output, image: str
 
 
 def restart(broker: ClusterBroker, output: Output) -> bool:
-    """Restarts the broker while the nodes are running, and returns whether it is up. The nodes also work without it."""
+    """Restarts the broker while the nodes are running, and returns whether it is up.
+    The nodes also work without it."""
     try:
         with output.waiting("starting the broker again …"):
             broker.start()
@@ -129,7 +144,8 @@ def restart(broker: ClusterBroker, output: Output) -> bool:
 
 
 def stop_unrecorded(home: Home, cluster: Cluster) -> None:
-    """Stops a broker that was never recorded. This happens if ``up`` is killed just after it starts the broker."""
+    """Stops a broker that was never recorded.
+    This happens if ``up`` is killed just after it starts the broker."""
     if cluster.broker.kind in ("local", "docker") or not home.broker_folder.is_dir():
         return
     if any(home.broker_folder.iterdir()):
@@ -139,11 +155,14 @@ def stop_unrecorded(home: Home, cluster: Cluster) -> None:
 
 
 def wait_connected(cluster: Cluster, output: Output) -> None:
-    """Waits for the nodes to connect to the broker. Readiness alone would not reveal a wrong password or vhost."""
+    """Waits for the nodes to connect to the broker.
+    Readiness alone would not reveal a wrong password or vhost."""
     give_up_at = time.monotonic() + CONNECT_TIMEOUT_S
     while True:
         seen = at_once(_broker_health, cluster.nodes)
-        if time.monotonic() >= give_up_at or not any(each["state"] == "down" or each.get("fallback") for each in seen if each):
+        if time.monotonic() >= give_up_at or not any(
+            each["state"] == "down" or each.get("fallback") for each in seen if each
+        ):
             break
         time.sleep(0.1)
     for node, each in zip(cluster.nodes, seen, strict=True):
@@ -159,7 +178,8 @@ def _broker_health(node: ClusterNode) -> answers.Broker | None:
 
 
 def _candidates(wanted: str) -> Iterator[str]:
-    """Yields the kinds of broker to try, in order. Each kind is probed only after the previous kinds have failed."""
+    """Yields the kinds of broker to try, in order.
+    Each kind is probed only after the previous kinds have failed."""
     if wanted != "auto":
         yield wanted if wanted in KINDS else "url"
         return
@@ -175,10 +195,15 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     from broker.topology import VHOST
     from node.command.local.init import set_transport
 
-    if choice.kind == "url" and urlsplit(choice.wanted).username in {node.id for node in cluster.nodes}:
-        # If the broker user has a node's name, that node requires user_id to match the sender, and rejects its peers' messages.
+    if choice.kind == "url" and urlsplit(choice.wanted).username in {
+        node.id for node in cluster.nodes
+    }:
+        # If the broker user has a node's name, that node requires user_id to match the sender, and
+        # rejects its peers' messages.
         raise CommandError(
-            "the user in the broker URL must not have the name of a node, because all nodes share that user", Exit.USAGE
+            "the user in the broker URL must not have the name of a node, "
+            "because all nodes share that user",
+            Exit.USAGE,
         )
     words = passwords(home, cluster) if choice.kind in ("local", "docker") else {}
     for node in cluster.nodes:
@@ -193,9 +218,13 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
 
 
 def check_linkable(wanted: str) -> None:
-    """Raises ``CommandError`` (USAGE) unless the broker is a single AMQP URL without TLS. The link supports nothing else."""
+    """Raises ``CommandError`` (USAGE) unless the broker is a single AMQP URL without TLS. The link
+    supports nothing else."""
     if wanted not in KINDS and (len(_urls(wanted)) > 1 or urlsplit(wanted).scheme != "amqp"):
-        raise CommandError("in a cluster with regions, --broker must be a single amqp:// URL without TLS", Exit.USAGE)
+        raise CommandError(
+            "in a cluster with regions, --broker must be a single amqp:// URL without TLS",
+            Exit.USAGE,
+        )
 
 
 def _through_link(url: str, host: str, port: int) -> str:
@@ -211,13 +240,18 @@ def management_user() -> str:
 
 
 def passwords(home: Home, cluster: Cluster) -> dict[str, str]:
-    """Returns the password of each broker user (one per node, and the operator), generating any that are missing."""
+    """Returns the password of each broker user (one per node, and the operator), generating any
+    that are missing."""
     file = home.passwords
     try:
         known: dict[str, str] = read_json(file)
     except FileNotFoundError:
         known = {}
-    missing = [name for name in (*(node.id for node in cluster.nodes), management_user()) if name not in known]
+    missing = [
+        name
+        for name in (*(node.id for node in cluster.nodes), management_user())
+        if name not in known
+    ]
     if missing:
         known |= {name: secrets.token_urlsafe(24) for name in missing}
         write_private_text(file, json.dumps(known, indent=2) + "\n")
@@ -278,7 +312,8 @@ class _Local:
 
 
 class _Docker:
-    """A broker in a Docker container. The ports are chosen when the container is created, and never change."""
+    """A broker in a Docker container.
+    The ports are chosen when the container is created, and never change."""
 
     ours = True
 
@@ -298,15 +333,20 @@ class _Docker:
             self._container.wait(known.amqp_port)
             return known
         if not docker.engine():
-            raise CommandError("no Docker engine answers; start it, or use --broker local or --broker direct")
+            raise CommandError(
+                "no Docker engine answers; start it, or use --broker local or --broker direct"
+            )
         amqp, management = sockets.free_ports(2)
         self._container.create(_definitions(self._home, self._cluster), amqp, management)
         try:
             self._container.wait(amqp)
         except BaseException:
-            self._container.remove()  # cluster.json does not list the container yet, so no later command could remove it
+            # cluster.json does not list the container yet, so no later command could remove it.
+            self._container.remove()
             raise
-        return BrokerChoice("docker", self._wanted, amqp, management, container=self._container.name)
+        return BrokerChoice(
+            "docker", self._wanted, amqp, management, container=self._container.name
+        )
 
     def stop(self) -> None:
         self._container.remove()
@@ -334,7 +374,8 @@ class _NotOurs:
 
 
 class _Given(_NotOurs):
-    """An externally managed broker or RabbitMQ cluster. It is never started or stopped. One responding broker is enough."""
+    """An externally managed broker or RabbitMQ cluster. It is never started or stopped.
+    One responding broker is enough."""
 
     def __init__(self, url: str) -> None:
         self._url = url
@@ -346,7 +387,10 @@ class _Given(_NotOurs):
     def start(self) -> BrokerChoice:
         if not self.running():
             where = " or ".join(url_host(host, port) for host, port, _ in self._addresses)
-            raise CommandError(f"no AMQP broker answers at {where}; start it, or use --broker auto", Exit.UNAVAILABLE)
+            raise CommandError(
+                f"no AMQP broker answers at {where}; start it, or use --broker auto",
+                Exit.UNAVAILABLE,
+            )
         host, port, _ = self._addresses[0]
         return BrokerChoice("url", self._url, port, host=host)
 

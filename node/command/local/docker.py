@@ -1,8 +1,10 @@
-"""RabbitMQ as a Docker container on loopback ports, if the machine has a Docker engine but no rabbitmq-server.
+"""RabbitMQ as a Docker container on loopback ports, if the machine has a Docker engine but no
+rabbitmq-server.
 
-The container is created, the definitions are copied into it, and then it is started. Unlike a bind mount, this also works if
-the engine is on another filesystem. The container's name is derived from the cluster's folder. Its ports are fixed, so
-that a killed container comes back at the address that the nodes know.
+The container is created, the definitions are copied into it, and then it is started. Unlike a bind
+mount, this also works if the engine is on another filesystem. The container's name is derived from
+the cluster's folder. Its ports are fixed, so that a killed container comes back at the address that
+the nodes know.
 """
 
 import hashlib
@@ -22,11 +24,15 @@ IMAGE = "rabbitmq:4-management"
 COMMAND_TIMEOUT_S = 60
 PULL_TIMEOUT_S = 600
 START_TIMEOUT_S = 240
-"""RabbitMQ starts in ten seconds, or in over a minute on a busy machine. If startup fails, the container exits."""
+"""RabbitMQ starts in ten seconds, or in over a minute on a busy machine.
+If startup fails, the container exits."""
 POLL_S = 5.0
 """How often a waiting command checks whether the container still runs."""
 
-_CONF = "management.load_definitions = /etc/rabbitmq/gitquorum.json\nload_definitions = /etc/rabbitmq/gitquorum.json\n"
+_CONF = (
+    "management.load_definitions = /etc/rabbitmq/gitquorum.json\n"
+    "load_definitions = /etc/rabbitmq/gitquorum.json\n"
+)
 
 
 def engine() -> bool:
@@ -63,11 +69,13 @@ class Container:
             _docker("cp", "-", f"{self.name}:/", stdin=_archive(definitions))
             _docker("start", self.name)
         except CommandError:
-            self.remove()  # cluster.json does not list the container yet, so no later command could remove it
+            # cluster.json does not list the container yet, so no later command could remove it.
+            self.remove()
             raise
 
     def redefine(self, definitions: Mapping[str, Any]) -> None:
-        """Replaces the broker definitions and stops the container. The broker loads the new definitions at its next start."""
+        """Replaces the broker definitions and stops the container.
+        The broker loads the new definitions at its next start."""
         _docker("cp", "-", f"{self.name}:/", stdin=_archive(definitions))
         _docker("stop", self.name)
 
@@ -88,14 +96,26 @@ class Container:
         _docker("start", self.name)
 
     def wait(self, amqp_port: int) -> None:
-        """Returns once the broker responds. Raises ``CommandError`` if the container exits, or after a timeout."""
+        """Returns once the broker responds.
+        Raises ``CommandError`` if the container exits, or after a timeout."""
         give_up_at = time.monotonic() + START_TIMEOUT_S
         while not wait_for(lambda: speaks_amqp("127.0.0.1", amqp_port), POLL_S):
-            ended = _docker("inspect", "--format", "{{.State.Running}}", self.name).strip() != "true"
+            ended = (
+                _docker("inspect", "--format", "{{.State.Running}}", self.name).strip() != "true"
+            )
             if ended or time.monotonic() > give_up_at:
-                what = "exited during startup" if ended else f"does not answer after {START_TIMEOUT_S} s"
-                said = " ".join(_docker("logs", "--tail", "5", self.name).split()) or "its log is empty"
-                raise CommandError(f"RabbitMQ's container {what} ({said}); try --broker local or --broker direct")
+                what = (
+                    "exited during startup"
+                    if ended
+                    else f"does not answer after {START_TIMEOUT_S} s"
+                )
+                said = (
+                    " ".join(_docker("logs", "--tail", "5", self.name).split())
+                    or "its log is empty"
+                )
+                raise CommandError(
+                    f"RabbitMQ's container {what} ({said}); try --broker local or --broker direct"
+                )
 
     def kill(self) -> None:
         _docker("kill", self.name)
@@ -106,7 +126,8 @@ class Container:
 
 
 def _archive(definitions: Mapping[str, Any]) -> bytes:
-    """Packs the files that the broker reads at startup. They are world-readable, because the broker runs as another user."""
+    """Packs the files that the broker reads at startup.
+    They are world-readable, because the broker runs as another user."""
     files = {"gitquorum.json": json.dumps(definitions), "conf.d/90-gitquorum.conf": _CONF}
     buffer = BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
@@ -118,13 +139,21 @@ def _archive(definitions: Mapping[str, Any]) -> bytes:
     return buffer.getvalue()
 
 
-def _docker(*arguments: str, timeout_s: float = COMMAND_TIMEOUT_S, accept: str = "", stdin: bytes = b"") -> str:
+def _docker(
+    *arguments: str, timeout_s: float = COMMAND_TIMEOUT_S, accept: str = "", stdin: bytes = b""
+) -> str:
     try:
-        done = subprocess.run(["docker", *arguments], capture_output=True, timeout=timeout_s, check=False, input=stdin)
+        done = subprocess.run(
+            ["docker", *arguments], capture_output=True, timeout=timeout_s, check=False, input=stdin
+        )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise CommandError(f"docker {arguments[0]} did not work ({error}); try --broker local or --broker direct") from error
+        raise CommandError(
+            f"docker {arguments[0]} did not work ({error}); try --broker local or --broker direct"
+        ) from error
     complaint = done.stderr.decode("utf-8", "replace")
     if done.returncode != 0 and not (accept and accept in complaint):
         said = (complaint.strip().splitlines() or ["no reason given"])[-1]
-        raise CommandError(f"docker {arguments[0]} failed: {said}; try --broker local or --broker direct")
+        raise CommandError(
+            f"docker {arguments[0]} failed: {said}; try --broker local or --broker direct"
+        )
     return done.stdout.decode("utf-8", "replace")

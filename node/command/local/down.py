@@ -1,7 +1,9 @@
-"""Stops the local cluster: nodes first (they finish their work), then the broker if this cluster started it, and the link.
+"""Stops the local cluster: nodes first (they finish their work), then the broker if this cluster
+started it, and the link.
 
-``--purge`` also removes the cluster's repositories, keys and broker data. Only names that this package creates are removed,
-never the whole folder: ``--directory`` may name a folder with other files in it.
+``--purge`` also removes the cluster's repositories, keys and broker data. Only names that this
+package creates are removed, never the whole folder: ``--directory`` may name a folder with other
+files in it.
 """
 
 import shutil
@@ -31,7 +33,9 @@ def command(
     home: Home,
     output: Output,
     confirm: Confirm,
-    purge: Annotated[bool, typer.Option("--purge", help="Also delete repositories, keys and configuration.")] = False,
+    purge: Annotated[
+        bool, typer.Option("--purge", help="Also delete repositories, keys and configuration.")
+    ] = False,
     dry_run: DryRun = False,
 ) -> None:
     """Stop all nodes and the cluster's own broker."""
@@ -39,7 +43,9 @@ def command(
         raise CommandError("--dry-run needs --purge; without it, down deletes nothing", Exit.USAGE)
     if dry_run:
         statement = _purge_statement(home) or f"There is no cluster in {home.folder}."
-        show_dry_run({"folder": str(home.folder), "repositories": _stored_names(home)}, [statement], output)
+        show_dry_run(
+            {"folder": str(home.folder), "repositories": _stored_names(home)}, [statement], output
+        )
         return
     if purge:
         confirm_purge(home, output, confirm)
@@ -47,7 +53,8 @@ def command(
 
 
 def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
-    """Ends every process of the cluster, and returns how each one ended. Without a cluster there is nothing to do."""
+    """Ends every process of the cluster, and returns how each one ended.
+    Without a cluster there is nothing to do."""
     if not home.exists and not home.config.is_file():
         if isinstance(home, BesideService) and service.may_be_running():
             raise home.not_local(Exit.USAGE)
@@ -77,7 +84,11 @@ def confirm_purge(home: Home, output: Output, confirm: Callable[[str], None]) ->
 
 
 def _stored_names(home: Home) -> list[str]:
-    found = {f"{path.parent.name}/{path.stem}" for folder in home.node_folders for path in folder.glob("data/[!.]*/*.git")}
+    found = {
+        f"{path.parent.name}/{path.stem}"
+        for folder in home.node_folders
+        for path in folder.glob("data/[!.]*/*.git")
+    }
     return sorted(found - {str(ACCESS_REPOSITORY)})
 
 
@@ -86,13 +97,17 @@ def _purge_statement(home: Home) -> str:
     folders = home.node_folders
     if not folders:
         return ""
-    aside = any(former_data(folder / "data") or any(folder.glob("data/.rescued/*.git-*")) for folder in folders)
+    aside = any(
+        former_data(folder / "data") or any(folder.glob("data/.rescued/*.git-*"))
+        for folder in folders
+    )
     names = _stored_names(home)
     listed = f" ({', '.join(names[:NAMES_MAX])}{', …' * (len(names) > NAMES_MAX)})" if names else ""
     return (
-        f"This permanently deletes the cluster in {home.folder}: {counted(len(names), 'repository', 'repositories')}{listed}, "
-        f"{'the repositories in .former and .rescued, ' * aside}"
-        f"the large files on its disks, all accounts, and the keys and configuration of {counted(len(folders), 'node')}."
+        f"This permanently deletes the cluster in {home.folder}: "
+        f"{counted(len(names), 'repository', 'repositories')}{listed}, "
+        f"{'the repositories in .former and .rescued, ' * aside}the large files on its disks, "
+        f"all accounts, and the keys and configuration of {counted(len(folders), 'node')}."
     )
 
 
@@ -107,7 +122,8 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
         return {"nodes": nodes, "broker": "not ours" if cluster.broker.kind == "url" else "none"}
     was_running = broker.running()
     with output.waiting("stopping the broker …"):
-        # Call stop() even if the broker is down, to clean up leftover helper processes or a stopped container.
+        # Call stop() even if the broker is down, to clean up leftover helper processes or a stopped
+        # container.
         broker.stop()
     output.progress(f"broker: {'stopped' if was_running else 'was not running'}")
     return {"nodes": nodes, "broker": "stopped" if was_running else "was not running"}
@@ -123,7 +139,14 @@ def _remove(home: Home) -> None:
     for folder in [old_link, *home.node_folders, home.broker_folder]:
         if folder.is_dir():
             shutil.rmtree(folder)
-    for name in ("cluster.json", "passwords.json", "git-credentials", "drill.lock", *programs.NAMES, home.unfinished.name):
+    for name in (
+        "cluster.json",
+        "passwords.json",
+        "git-credentials",
+        "drill.lock",
+        *programs.NAMES,
+        home.unfinished.name,
+    ):
         (home.folder / f"{name}.new").unlink(missing_ok=True)
         (home.folder / name).unlink(missing_ok=True)
     (home.folder / "lock").unlink(missing_ok=True)

@@ -1,8 +1,8 @@
 """Kills and starts single nodes and the broker, to see how the cluster reacts.
 
-``kill`` is SIGKILL: the process flushes nothing and notifies no peer. ``start`` returns when the node serves. It does
-not wait for a write quorum, which may be unreachable while other nodes are down. A broker is restarted at the address that
-the nodes know.
+``kill`` is SIGKILL: the process flushes nothing and notifies no peer. ``start`` returns when the
+node serves. It does not wait for a write quorum, which may be unreachable while other nodes are
+down. A broker is restarted at the address that the nodes know.
 """
 
 from collections.abc import Mapping
@@ -37,8 +37,11 @@ def kill_node(home: Home, name: str, output: Output) -> dict[str, Any]:
     return {"node": node.id, "killed": pid is not None, "pid": pid}
 
 
-def start_node(home: Home, name: str, output: Output, environ: Mapping[str, str] | None = None) -> dict[str, Any]:
-    """Starts a node, unless it is running, and waits until it serves. ``environ`` is the node's previous environment."""
+def start_node(
+    home: Home, name: str, output: Output, environ: Mapping[str, str] | None = None
+) -> dict[str, Any]:
+    """Starts a node, unless it is running, and waits until it serves.
+    ``environ`` is the node's previous environment."""
     with home.locked():
         node = home.load().node(name)
         if processes.running(node) is not None:
@@ -72,15 +75,27 @@ def start_broker(home: Home, output: Output) -> None:
         was_running = broker.running()
         with output.waiting("starting the broker …"):
             choice = broker.start()
-        if (choice.amqp_port, choice.management_port) != (cluster.broker.amqp_port, cluster.broker.management_port):
-            raise CommandError("the broker restarted on different ports; restart the cluster: gitquorum down && gitquorum up")
-    output.progress("the broker is running already" if was_running else f"broker: {cluster.broker.title}")
+        if (choice.amqp_port, choice.management_port) != (
+            cluster.broker.amqp_port,
+            cluster.broker.management_port,
+        ):
+            raise CommandError(
+                "the broker restarted on different ports; restart the cluster: "
+                "gitquorum down && gitquorum up"
+            )
+    output.progress(
+        "the broker is running already" if was_running else f"broker: {cluster.broker.title}"
+    )
     output.result({"broker": cluster.broker.kind, "started": not was_running})
 
 
 def _own_broker(home: Home, cluster: Cluster) -> brokers.ClusterBroker:
     broker = brokers.broker_of(home, cluster)
     if not broker.ours:
-        why = "uses an external broker" if cluster.broker.kind == "url" else "has no broker (direct transport)"
+        why = (
+            "uses an external broker"
+            if cluster.broker.kind == "url"
+            else "has no broker (direct transport)"
+        )
         raise CommandError(f"this cluster {why}; nothing to kill or start", Exit.USAGE)
     return broker

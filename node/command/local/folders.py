@@ -10,7 +10,12 @@ from node.storage.node_list import load_nodes
 
 def is_lost(node: ClusterNode) -> bool:
     """Whether a node of a local cluster has lost both its settings and its journal."""
-    return not (node.address or node.config.exists() or (node.data / ".journal").exists() or processes.running(node))
+    return not (
+        node.address
+        or node.config.exists()
+        or (node.data / ".journal").exists()
+        or processes.running(node)
+    )
 
 
 def newest_list(nodes: Sequence[ClusterNode]) -> NodeList | None:

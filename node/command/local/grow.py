@@ -1,7 +1,8 @@
 """Adds nodes to a local cluster's folder, and removes them from it.
 
-A new node is recorded in ``cluster.json`` before it starts. This lets ``down`` find the node's process, and lets the next
-``up`` finish adding the node after an interruption. If a killed run leaves a partial node folder, the next run recreates it.
+A new node is recorded in ``cluster.json`` before it starts. This lets ``down`` find the node's
+process, and lets the next ``up`` finish adding the node after an interruption. If a killed run
+leaves a partial node folder, the next run recreates it.
 """
 
 import shutil
@@ -32,16 +33,32 @@ MADE_BY = "gitquorum up"
 
 
 def new_nodes(home: Home, cluster: Cluster, total: int) -> list[ClusterNode]:
-    """Picks IDs and ports for new nodes, skipping the names of removed ones. Raises ``CommandError`` (USAGE)."""
-    listed = [name for node in cluster.nodes if (known := load_nodes(node.data, node.key)) for name in known.nodes]
+    """Picks IDs and ports for new nodes, skipping the names of removed ones.
+    Raises ``CommandError`` (USAGE)."""
+    listed = [
+        name
+        for node in cluster.nodes
+        if (known := load_nodes(node.data, node.key))
+        for name in known.nodes
+    ]
     used = {*listed, *(node.id for node in cluster.nodes)}
     base_port = cluster.nodes[0].port - port_offset(int(cluster.nodes[0].id.removeprefix("node-")))
-    ports = {f"node-{number}": base_port + port_offset(number) for number in range(1, 2 * SSH_ABOVE + 1)}
-    places = [home.local_node(name, port) for name, port in ports.items() if port + METRICS_ABOVE <= 65_535]
-    free = [place for place in places if place.id not in used and _is_unused(place)][: NODES_MAX - len(cluster.nodes)]
+    ports = {
+        f"node-{number}": base_port + port_offset(number) for number in range(1, 2 * SSH_ABOVE + 1)
+    }
+    places = [
+        home.local_node(name, port)
+        for name, port in ports.items()
+        if port + METRICS_ABOVE <= 65_535
+    ]
+    free = [place for place in places if place.id not in used and _is_unused(place)][
+        : NODES_MAX - len(cluster.nodes)
+    ]
     most = len(cluster.nodes) + len(free)
     if total > most:
-        raise CommandError(f"this local cluster can grow to at most {most} nodes, not {total}", Exit.USAGE)
+        raise CommandError(
+            f"this local cluster can grow to at most {most} nodes, not {total}", Exit.USAGE
+        )
     return free[: total - len(cluster.nodes)]
 
 
@@ -52,11 +69,14 @@ def _is_unused(place: ClusterNode) -> bool:
         return False
     if any(path.name.removesuffix(".new") not in made for path in place.folder.rglob("*")):
         return False
-    return not place.config.exists() or place.config.read_bytes().startswith(f"# Made by {MADE_BY}.".encode())
+    return not place.config.exists() or place.config.read_bytes().startswith(
+        f"# Made by {MADE_BY}.".encode()
+    )
 
 
 def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str) -> Cluster:
-    """Creates the folders of new nodes, copying the first node's settings. The cluster must be running."""
+    """Creates the folders of new nodes, copying the first node's settings.
+    The cluster must be running."""
     first = cluster.nodes[0]
     template = read_toml(first.config)
     members = [_member(each) for each in nodes.survey(first.url)["nodes"]]
@@ -75,7 +95,10 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
             "data_dir": place.data.name,
             "private_key": place.key.name,
             "existing_cluster": True,
-            "members": [*members, {"id": place.id, "url": place.url, "public_keys": [make_files(place)]}],
+            "members": [
+                *members,
+                {"id": place.id, "url": place.url, "public_keys": [make_files(place)]},
+            ],
         }
         write_private_text(place.config, settings_toml(template | own, MADE_BY))
     grown = replace(cluster, nodes=(*cluster.nodes, *places))
@@ -91,27 +114,42 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
 
 
 def is_new(node: ClusterNode) -> bool:
-    """Whether the node may still have to join. A node list at version 0 is ignored, as 0.3.0 just copied ``members`` to it."""
+    """Whether the node may still have to join.
+    A node list at version 0 is ignored, as 0.3.0 just copied ``members`` to it."""
     try:
         if not read_toml(node.config).get("existing_cluster"):
             return False
         known = load_nodes(node.data, node.key)
-        return known is None or not known.version or node.id not in known.having("active", "draining", "gone", "removed")
+        return (
+            known is None
+            or not known.version
+            or node.id not in known.having("active", "draining", "gone", "removed")
+        )
     except (OSError, ValueError):  # the node reports the error when it starts
         return False
 
 
 def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output: Output) -> None:
-    """Asks the node at ``url`` to add the running nodes to the cluster. If the cluster refuses, their folders are deleted."""
+    """Asks the node at ``url`` to add the running nodes to the cluster.
+    If the cluster refuses, their folders are deleted."""
     known = {each["node_id"] for each in nodes.survey(url)["nodes"]}
     unlisted = [node for node in new if node.id not in known]
     if unlisted and cluster.regions:
         nodes.set_placement(url, {"home": cluster.regions[0]})
     for done, node in enumerate(unlisted):
-        keys = next(each["public_keys"] for each in read_toml(node.config)["members"] if each["id"] == node.id)
+        keys = next(
+            each["public_keys"]
+            for each in read_toml(node.config)["members"]
+            if each["id"] == node.id
+        )
         body = {"node_id": node.id, "url": node.url, "public_key": keys[0]}
-        if node.region:  # nodes in the first region learn other regions' addresses only from the node list
-            body |= {"url": regions.url_from(cluster, cluster.regions[0], node), "region": node.region, "new_region": True}
+        # Nodes in the first region learn other regions' addresses only from the node list.
+        if node.region:
+            body |= {
+                "url": regions.url_from(cluster, cluster.regions[0], node),
+                "region": node.region,
+                "new_region": True,
+            }
         try:
             _retried(cluster, partial(nodes.add, url, body))
         except CommandError as error:
@@ -123,12 +161,14 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
             raise
     _retried(cluster, partial(nodes.wait_active, url, [node.id for node in new], output))
     if unlisted and not cluster.regions:
-        output.progress("repositories move in the background; follow them with: gitquorum node list --watch")
+        output.progress(
+            "repositories move in the background; follow them with: gitquorum node list --watch"
+        )
 
 
 def _retried(cluster: Cluster, step: Callable[[], object]) -> None:
-    """Runs an idempotent step, with retries if the cluster is large. All nodes share one machine, so a new node may be too
-    slow to answer in time."""
+    """Runs an idempotent step, with retries if the cluster is large. All nodes share one machine,
+    so a new node may be too slow to answer in time."""
     for _ in range(len(cluster.nodes) // NODES_PER_TRY - 1):
         with suppress(CommandError):
             step()
@@ -153,7 +193,11 @@ def _member(listed: ListedNode) -> dict[str, Any]:
 
 def _drop(home: Home, cluster: Cluster, dropped: list[ClusterNode]) -> None:
     processes.stop(dropped, STOP_S)
-    _save(home, cluster, replace(cluster, nodes=tuple(node for node in cluster.nodes if node not in dropped)))
+    _save(
+        home,
+        cluster,
+        replace(cluster, nodes=tuple(node for node in cluster.nodes if node not in dropped)),
+    )
 
 
 def _save(home: Home, before: Cluster, after: Cluster) -> None:
@@ -161,5 +205,7 @@ def _save(home: Home, before: Cluster, after: Cluster) -> None:
     path = home.folder / "prometheus.yml"
     with suppress(OSError, CommandError):
         if path.read_text() == prometheus_text(home, before):
-            write_private_text(path, prometheus_text(home, after), stat.S_IMODE(path.stat().st_mode))
+            write_private_text(
+                path, prometheus_text(home, after), stat.S_IMODE(path.stat().st_mode)
+            )
     home.save(after)

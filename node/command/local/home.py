@@ -2,12 +2,15 @@
 
     .gitquorum/                 mode 0700: it holds private keys and broker passwords
       cluster.json              nodes, ports, the broker that was chosen, and the first account
-      cluster.json.unfinished   replaces it while the cluster is created or deleted, and marks the nodes' folders as invalid
-      passwords.json            passwords of the broker's users: one per node, and gitquorum-operator for the management UI
+      cluster.json.unfinished   replaces it while the cluster is created or deleted, and marks the
+                                nodes' folders as invalid
+      passwords.json            passwords of the broker's users: one per node, and
+                                gitquorum-operator for the management UI
       git-credentials           this user's token, as git stores it
       open.html                 redirects a browser to the web UI; written by gitquorum open
       lock                      ensures that only one command changes the cluster at a time
-      prometheus.yml rules.yml  for a Prometheus that the user starts (``node.command.observability.programs``)
+      prometheus.yml rules.yml  for a Prometheus that the user starts
+                                (``node.command.observability.programs``)
       broker/                   the private RabbitMQ's own folder
       link/                     with regions: the proxy between them, its settings and its log
       node-1/
@@ -18,10 +21,12 @@
         log  log.1              its latest output, and the previous 16 MiB
         process.json            pid and start time of its last process
 
-``cluster.json`` is replaced by rename, so a reader without the lock (``status``) sees the old one or the new one.
+``cluster.json`` is replaced by rename, so a reader without the lock (``status``) sees the old one
+or the new one.
 
-The folder may also be a single node's (``/etc/gitquorum`` in a container). It then holds ``key.pem`` and ``node.toml``, which
-names the other nodes. Commands that query nodes work there, but commands that start or stop processes refuse to run.
+The folder may also be a single node's (``/etc/gitquorum`` in a container). It then holds
+``key.pem`` and ``node.toml``, which names the other nodes. Commands that query nodes work there,
+but commands that start or stop processes refuse to run.
 """
 
 import fcntl
@@ -44,7 +49,8 @@ from node.storage.files import write_private_text
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
-"""Must exceed the longest run of ``up``, so that a second ``up`` can wait for the first one without timing out."""
+"""Must exceed the longest run of ``up``, so that a second ``up`` can wait for the first one without
+timing out."""
 
 METRICS_ABOVE = 1000
 """The offset of a node's metrics port from its main port."""
@@ -62,7 +68,8 @@ class ClusterNode:
     port: int
     folder: Path
     address: str = ""
-    """The node's URL. It is set only if the cluster is not local, in which case this command does not manage the process."""
+    """The node's URL. It is set only if the cluster is not local, in which case this command does
+    not manage the process."""
     region: str = ""
     """The node's region. Set only in a cluster created with ``up --regions``."""
 
@@ -106,7 +113,8 @@ class BrokerChoice:
     kind: str = "direct"
     """``local``, ``docker``, ``url`` or ``direct``."""
     wanted: str = "auto"
-    """The value of ``--broker``. With ``auto``, the broker is chosen again whenever a stopped cluster is started."""
+    """The value of ``--broker``.
+    With ``auto``, the broker is chosen again whenever a stopped cluster is started."""
     amqp_port: int = 0
     management_port: int = 0
     host: str = "127.0.0.1"
@@ -137,7 +145,8 @@ class Cluster:
     account: str = ""
     """The account created by ``up`` for the current user. Empty if there is no account yet."""
     regions: tuple[str, ...] = ()
-    """The regions connected by the link. The first region founded the cluster, and hosts the broker."""
+    """The regions connected by the link.
+    The first region founded the cluster, and hosts the broker."""
 
     def node(self, name: str) -> ClusterNode:
         """Finds a node by its id, or by its number alone.
@@ -148,23 +157,33 @@ class Cluster:
         for node in self.nodes:
             if name in (node.id, node.id.removeprefix("node-")):
                 return node
-        raise CommandError(f"no node {name!r}; the nodes are: {', '.join(node.id for node in self.nodes)}", Exit.NOT_FOUND)
+        raise CommandError(
+            f"no node {name!r}; the nodes are: {', '.join(node.id for node in self.nodes)}",
+            Exit.NOT_FOUND,
+        )
 
 
 class NoCluster(CommandError):
     """The folder holds neither a cluster nor a node."""
 
-    def __init__(self, folder: Path, advice: str = "this command needs a node's files, so run it on a node's machine") -> None:
+    def __init__(
+        self,
+        folder: Path,
+        advice: str = "this command needs a node's files, so run it on a node's machine",
+    ) -> None:
         super().__init__(
-            f"no cluster in {folder}; {advice}. To use another folder, add --directory. For a local cluster, start one with: "
-            "gitquorum up",
+            f"no cluster in {folder}; {advice}. To use another folder, add --directory. "
+            "For a local cluster, start one with: gitquorum up",
             Exit.NOT_FOUND,
         )
 
 
 def how_to_run(installation: Installation) -> str:
     start, stop = (" && ".join(commands) for commands in (installation.start, installation.stop))
-    return f"To stop the node, run: {installation.advice(stop)}. To start it: {start}. To read its log: {installation.logs}"
+    return (
+        f"To stop the node, run: {installation.advice(stop)}. To start it: {start}. "
+        f"To read its log: {installation.logs}"
+    )
 
 
 class Home:
@@ -207,8 +226,13 @@ class Home:
 
     @property
     def node_folders(self) -> list[Path]:
-        """The nodes' folders. They are found by name, so folders left by an interrupted ``init`` are included."""
-        return sorted(each for each in self.folder.glob("node-*") if each.name[5:].isdecimal() and each.is_dir())
+        """The nodes' folders.
+        They are found by name, so folders left by an interrupted ``init`` are included."""
+        return sorted(
+            each
+            for each in self.folder.glob("node-*")
+            if each.name[5:].isdecimal() and each.is_dir()
+        )
 
     def has_node(self, url: str) -> bool:
         try:
@@ -217,25 +241,31 @@ class Home:
             return False
 
     def check_found(self) -> None:
-        """Checks that an automatically discovered folder has private permissions. A cloned repository could contain a malicious
-        folder that steals tokens or starts programs, but git cannot check out a folder with private permissions.
+        """Checks that an automatically discovered folder has private permissions. A cloned
+        repository could contain a malicious folder that steals tokens or starts programs, but git
+        cannot check out a folder with private permissions.
 
         Raises:
             CommandError: the folder may not belong to the current user.
         """
-        if not os.path.isdir(self.folder):  # isdir is also false if the current directory is inaccessible, e.g. after sudo -u
+        # Isdir is also false if the current directory is inaccessible, e.g. after sudo -u.
+        if not os.path.isdir(self.folder):
             return
         if self.folder.stat().st_mode & 0o077:
             raise CommandError(
-                f"{self.folder} is not private and may come from a git clone; if you trust it, run: chmod 700 {self.folder}"
+                f"{self.folder} is not private and may come from a git clone; if you trust it, "
+                f"run: chmod 700 {self.folder}"
             )
         if self.config.is_file() and not self.exists:
             raise CommandError(
-                f"{self.folder} is the folder of one node; if you trust it, select it with: -C {self.folder}", Exit.USAGE
+                f"{self.folder} is the folder of one node; if you trust it, select it with: "
+                f"-C {self.folder}",
+                Exit.USAGE,
             )
 
     def make(self) -> None:
-        """Creates the folder, without any files. An existing folder keeps its mode, as each secret file is private anyway."""
+        """Creates the folder, without any files.
+        An existing folder keeps its mode, as each secret file is private anyway."""
         self.folder.parent.mkdir(parents=True, exist_ok=True)
         self.folder.mkdir(mode=0o700, exist_ok=True)
 
@@ -252,16 +282,22 @@ class Home:
             raise NoCluster(self.folder) from None
         except (ValueError, KeyError, TypeError) as error:
             raise CommandError(
-                f"{self.file} is damaged ({error}); correct it or restore a copy. The repositories are not affected, and "
-                f"each node still starts with: gitquorum serve --config {self.folder}/NODE/node.toml"
+                f"{self.file} is damaged ({error}); correct it or restore a copy. The repositories "
+                "are not affected, and each node still starts with: "
+                f"gitquorum serve --config {self.folder}/NODE/node.toml"
             ) from error
 
     def _parse(self, data: dict[str, Any]) -> Cluster:
         if data["format"] != _FORMAT:
             raise ValueError(f"format {data['format']} is not supported by this version")
-        nodes = tuple(self.local_node(node["id"], int(node["port"]), node.get("region", "")) for node in data["nodes"])
+        nodes = tuple(
+            self.local_node(node["id"], int(node["port"]), node.get("region", ""))
+            for node in data["nodes"]
+        )
         regions = tuple(data.get("regions", ()))
-        return Cluster(data["name"], nodes, BrokerChoice(**data["broker"]), data.get("account", ""), regions)
+        return Cluster(
+            data["name"], nodes, BrokerChoice(**data["broker"]), data.get("account", ""), regions
+        )
 
     def _of_one_node(self) -> Cluster:
         try:
@@ -275,22 +311,34 @@ class Home:
         except InvalidFile as error:
             raise CommandError(str(error)) from error
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            raise CommandError(f"{self.config} cannot be used: {error!r}; correct the file") from error
+            raise CommandError(
+                f"{self.config} cannot be used: {error!r}; correct the file"
+            ) from error
         broker = urlsplit(url.partition(",")[0])
         port = broker.port or (5671 if broker.scheme == "amqps" else 5672)
-        choice = BrokerChoice("url", url, port, host=broker.hostname or "") if url else BrokerChoice()
+        choice = (
+            BrokerChoice("url", url, port, host=broker.hostname or "") if url else BrokerChoice()
+        )
         return Cluster(settings.get("cluster", "gitquorum"), nodes, choice)
 
     def _addresses(self, settings: dict[str, Any]) -> dict[str, str]:
-        """Returns the members' addresses as last recorded by this folder's node. That node's own address is as configured."""
+        """Returns the members' addresses as last recorded by this folder's node.
+        That node's own address is as configured."""
         from node.storage.node_list import load_nodes
 
         configured = {each["id"]: each["url"].rstrip("/") for each in settings["members"]}
         listed = load_nodes(self.folder / settings.get("data_dir", "data"), self.folder / "key.pem")
         if listed is None:
             return configured
-        found = {node: each.address(configured.get(node)) for node, each in listed.nodes.items() if each.state != "removed"}
-        return {node: configured.get(node, url) if node == settings["node_id"] else url for node, url in found.items()}
+        found = {
+            node: each.address(configured.get(node))
+            for node, each in listed.nodes.items()
+            if each.state != "removed"
+        }
+        return {
+            node: configured.get(node, url) if node == settings["node_id"] else url
+            for node, url in found.items()
+        }
 
     def save(self, cluster: Cluster) -> None:
         self.make()
@@ -298,20 +346,28 @@ class Home:
             "format": _FORMAT,
             "name": cluster.name,
             "nodes": [
-                {"id": node.id, "port": node.port, **({"region": node.region} if node.region else {})} for node in cluster.nodes
+                {
+                    "id": node.id,
+                    "port": node.port,
+                    **({"region": node.region} if node.region else {}),
+                }
+                for node in cluster.nodes
             ],
             "broker": asdict(cluster.broker),
             "account": cluster.account,
             **({"regions": cluster.regions} if cluster.regions else {}),
         }
         finishes = self.unfinished.exists()
-        write_private_text(self.unfinished if finishes else self.file, json.dumps(data, indent=2) + "\n")
+        write_private_text(
+            self.unfinished if finishes else self.file, json.dumps(data, indent=2) + "\n"
+        )
         if finishes:
             self.unfinished.replace(self.file)
 
     def mark_unfinished(self) -> None:
-        """Atomically marks the node folders as invalid until the next ``save``. The mark prevents a partial cluster from
-        starting after a command was killed while creating or deleting the folders."""
+        """Atomically marks the node folders as invalid until the next ``save``. The mark prevents a
+        partial cluster from starting after a command was killed while creating or deleting the
+        folders."""
         if self.exists:
             self.file.replace(self.unfinished)
         else:
@@ -325,17 +381,21 @@ class Home:
 
     @contextmanager
     def locked(self, wait_s: float = LOCK_WAIT_S, *, make: bool = False) -> Iterator[None]:
-        """Locks the cluster against changes by other commands, until exit. If ``make`` is set, creates the folder first.
+        """Locks the cluster against changes by other commands, until exit. If ``make`` is set,
+        creates the folder first.
 
         Raises:
-            CommandError: NOT_FOUND if there is no folder; USAGE for a node's folder; UNAVAILABLE if another command does
-                not finish in ``wait_s``.
+            CommandError: NOT_FOUND if there is no folder; USAGE for a node's folder; UNAVAILABLE if
+                another command does not finish in ``wait_s``.
         """
         if self.config.is_file() and not self.exists:
             own = next((node for node in self.load().nodes if node.folder == self.folder), None)
             advice = f". {how_to_run(own.installation)}" if own else ""
             raise CommandError(
-                f"{self.folder} is the folder of one node, not of a local cluster: specify another folder with --directory"
+                (
+                    f"{self.folder} is the folder of one node, not of a local cluster: "
+                    "specify another folder with --directory"
+                )
                 + advice,
                 Exit.USAGE,
             )
@@ -347,7 +407,10 @@ class Home:
         with open(self.folder / "lock", "w") as file:
             while not _try_lock(file.fileno()):
                 if time.monotonic() >= give_up_at:
-                    raise CommandError(f"another gitquorum command is running in {self.folder}; try again", Exit.UNAVAILABLE)
+                    raise CommandError(
+                        f"another gitquorum command is running in {self.folder}; try again",
+                        Exit.UNAVAILABLE,
+                    )
                 time.sleep(0.1)
             yield
 

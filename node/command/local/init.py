@@ -1,7 +1,9 @@
-"""Creates a local cluster's folder, with a key and a data directory per node. Every configuration lists all public keys.
+"""Creates a local cluster's folder, with a key and a data directory per node. Every configuration
+lists all public keys.
 
-Existing files are overwritten only if ``force`` is set. That option deletes the cluster's old keys and data, including all
-repositories. ``set_transport`` changes only the two broker lines of a ``node.toml``, so it preserves the user's own settings.
+Existing files are overwritten only if ``force`` is set. That option deletes the cluster's old keys
+and data, including all repositories. ``set_transport`` changes only the two broker lines of a
+``node.toml``, so it preserves the user's own settings.
 """
 
 import json
@@ -14,27 +16,42 @@ from typing import Any
 
 from node.client.errors import CommandError, Exit
 from node.command.local import shared_keys
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, ClusterNode, Home
+from node.command.local.home import (
+    METRICS_ABOVE,
+    SSH_ABOVE,
+    BrokerChoice,
+    Cluster,
+    ClusterNode,
+    Home,
+)
 from node.command.local.regions import ACCESS_MAX_AGE_S, url_from
 from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
 from node.storage.files import write_private_text
 
 NODES_MAX = 30
-"""The most nodes that ``up`` or ``init`` creates. In a local cluster, each node is a process on this machine."""
+"""The most nodes that ``up`` or ``init`` creates.
+In a local cluster, each node is a process on this machine."""
 
 PORT = 3001
 
 NEW_CLUSTER = (
-    "# Initial values. Change them later with gitquorum node replicas and gitquorum repo trash --days.",
+    (
+        "# Initial values. Change them later with gitquorum node replicas and gitquorum "
+        "repo trash --days."
+    ),
     "replicas = 3",
     "trash_days = 7",
 )
-"""Settings for a new cluster's ``node.toml``. Making them defaults would change the behavior of upgraded clusters."""
+"""Settings for a new cluster's ``node.toml``.
+Making them defaults would change the behavior of upgraded clusters."""
 
 OTHER_REGION = (
     "",
-    "# This node is outside the home region. While it is cut off, it keeps using the permissions that it has, for a day.",
+    (
+        "# This node is outside the home region. While it is cut off, "
+        "it keeps using the permissions that it has, for a day."
+    ),
     "existing_cluster = true",
     f"access_max_age_s = {ACCESS_MAX_AGE_S}",
 )
@@ -50,17 +67,23 @@ def init(
     access: str = "tokens",
     regions: Mapping[str, int] | None = None,
 ) -> Cluster:
-    """Creates the folder of a cluster with ``nodes`` nodes. Ports start at ``base_port``. The caller holds the folder's lock.
+    """Creates the folder of a cluster with ``nodes`` nodes. Ports start at ``base_port``. The
+    caller holds the folder's lock.
 
-    ``regions`` divides the nodes into regions. The first region founds the cluster, and ``up`` adds the other nodes to it.
+    ``regions`` divides the nodes into regions. The first region founds the cluster, and ``up`` adds
+    the other nodes to it.
 
     Raises:
-        CommandError: USAGE if the node count or a port is out of range; FAILED if the files already exist.
+        CommandError: USAGE if the node count or a port is out of range; FAILED if the files already
+            exist.
     """
     check_numbers(nodes, base_port)
     check_name(name)
     located = [region for region, count in (regions or {"": nodes}).items() for _ in range(count)]
-    places = tuple(home.local_node(f"node-{n}", base_port + port_offset(n), region) for n, region in enumerate(located, 1))
+    places = tuple(
+        home.local_node(f"node-{n}", base_port + port_offset(n), region)
+        for n, region in enumerate(located, 1)
+    )
     cluster = Cluster(name, places, BrokerChoice(), regions=tuple(regions or ()))
     home.make()
     _make_room(home, force)
@@ -73,18 +96,23 @@ def init(
 
 
 def check_numbers(nodes: int, base_port: int) -> None:
-    """Raises ``CommandError`` (USAGE) if the number of nodes, or one of their ports, is out of range."""
+    """Raises ``CommandError`` (USAGE) if the number of nodes, or one of their ports, is out of
+    range."""
     if not 1 <= nodes <= NODES_MAX:
-        raise CommandError(f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE)
+        raise CommandError(
+            f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE
+        )
     if not 1024 <= base_port <= 65_534 - METRICS_ABOVE - port_offset(nodes):
         raise CommandError(
-            f"--base-port {base_port} is out of range: all ports, including metrics (+{METRICS_ABOVE}), must be 1024 to 65535",
+            f"--base-port {base_port} is out of range: all ports, "
+            f"including metrics (+{METRICS_ABOVE}), must be 1024 to 65535",
             Exit.USAGE,
         )
 
 
 def port_offset(number: int) -> int:
-    """Returns the offset of ``node-NUMBER``'s port from node-1's port. Ports reserved for SSH are skipped."""
+    """Returns the offset of ``node-NUMBER``'s port from node-1's port.
+    Ports reserved for SSH are skipped."""
     block, index = divmod(number - 1, SSH_ABOVE)
     return 2 * SSH_ABOVE * block + index
 
@@ -92,21 +120,25 @@ def port_offset(number: int) -> int:
 def check_name(name: str) -> None:
     """Raises ``CommandError`` if ``name`` is not a valid cluster name."""
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", name):
-        raise CommandError("a cluster's name must be 1 to 64 letters, digits, '.', '_' or '-'", Exit.USAGE)
+        raise CommandError(
+            "a cluster's name must be 1 to 64 letters, digits, '.', '_' or '-'", Exit.USAGE
+        )
 
 
 def _make_room(home: Home, force: bool) -> None:
     old = home.node_folders
     if not force and (home.exists or (old and not home.unfinished.exists())):
         raise CommandError(
-            f"{home.folder} already has a cluster; start it with: gitquorum up, or choose another folder with --directory"
+            f"{home.folder} already has a cluster; start it with: gitquorum up, "
+            "or choose another folder with --directory"
         )
     replaces = home.exists or old or home.unfinished.exists()
     home.mark_unfinished()
     for folder in old:
         shutil.rmtree(folder)
     if replaces:
-        (home.folder / "prometheus.yml").unlink(missing_ok=True)  # this file still lists the old cluster's nodes
+        # This file still lists the old cluster's nodes.
+        (home.folder / "prometheus.yml").unlink(missing_ok=True)
 
 
 def make_files(place: ClusterNode) -> str:
@@ -120,7 +152,10 @@ def node_toml(place: ClusterNode, cluster: Cluster, keys: dict[str, str], access
     """The configuration of one node; paths are relative to the file's folder."""
     joins = place.region != cluster.nodes[0].region
     head = [
-        "# Made by gitquorum init. Every setting is described in docs/reference/settings.md and node/config.py;",
+        (
+            "# Made by gitquorum init. Every setting is described in docs/reference/settings.md "
+            "and node/config.py;"
+        ),
         "# the environment (GITQUORUM_PREPARE_TIMEOUT_S=5 …) overrides this file.",
         f"node_id = {toml_string(place.id)}",
         f"cluster = {toml_string(cluster.name)}",
@@ -152,26 +187,43 @@ def node_toml(place: ClusterNode, cluster: Cluster, keys: dict[str, str], access
 
 
 def set_transport(path: Path, amqp_url: str | None) -> None:
-    """Points one ``node.toml`` at a broker, or at the direct transport if ``amqp_url`` is ``None``. Keeps all other lines."""
+    """Points one ``node.toml`` at a broker, or at the direct transport if ``amqp_url`` is ``None``.
+    Keeps all other lines."""
     read_toml(path)  # checks the syntax; an error names the file
     lines = [line for line in read_text(path).splitlines() if not re.match(r"amqp_url\s*=", line)]
-    wanted = ['transport = "direct"'] if amqp_url is None else ['transport = "amqp"', f"amqp_url = {toml_string(amqp_url)}"]
-    at = next((number for number, line in enumerate(lines) if re.match(r"transport\s*=", line)), None)
+    wanted = (
+        ['transport = "direct"']
+        if amqp_url is None
+        else ['transport = "amqp"', f"amqp_url = {toml_string(amqp_url)}"]
+    )
+    at = next(
+        (number for number, line in enumerate(lines) if re.match(r"transport\s*=", line)), None
+    )
     if at is None:
         at = next((number for number, line in enumerate(lines) if line.startswith("[")), len(lines))
         lines.insert(at, "")
     lines[at : at + 1] = wanted
     text = "\n".join(lines) + "\n"
     parsed = tomllib.loads(text)
-    if parsed.get("transport") != ("direct" if amqp_url is None else "amqp") or parsed.get("amqp_url") != amqp_url:
-        raise CommandError(f"{path} could not be changed; set transport and amqp_url in it manually, then try again")
+    if (
+        parsed.get("transport") != ("direct" if amqp_url is None else "amqp")
+        or parsed.get("amqp_url") != amqp_url
+    ):
+        raise CommandError(
+            f"{path} could not be changed; set transport and amqp_url in it manually, "
+            "then try again"
+        )
     if text != read_text(path):
         write_private_text(path, text)
 
 
 def settings_toml(settings: Mapping[str, Any], made_by: str) -> str:
     """Renders a ``node.toml``. Settings may be scalars, lists of scalars, or lists of tables."""
-    tables = {name: rows for name, rows in settings.items() if isinstance(rows, list) and rows and isinstance(rows[0], dict)}
+    tables = {
+        name: rows
+        for name, rows in settings.items()
+        if isinstance(rows, list) and rows and isinstance(rows[0], dict)
+    }
     return (
         f"# Made by {made_by}. Every setting is described in docs/reference/settings.md.\n"
         + _toml_pairs({name: value for name, value in settings.items() if name not in tables})
@@ -189,10 +241,15 @@ def _toml_pairs(values: Mapping[str, Any]) -> str:
 
 def _toml_value(value: object) -> str:
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{toml_string(key)} = {_toml_value(each)}" for key, each in value.items()) + "}"
+        return (
+            "{"
+            + ", ".join(f"{toml_string(key)} = {_toml_value(each)}" for key, each in value.items())
+            + "}"
+        )
     return json.dumps(value, ensure_ascii=False)
 
 
 def toml_string(text: str) -> str:
-    """Quotes a TOML basic string. For the values used here (no lone surrogates, no U+007F), JSON's syntax is the same."""
+    """Quotes a TOML basic string.
+    For the values used here (no lone surrogates, no U+007F), JSON's syntax is the same."""
     return json.dumps(text, ensure_ascii=False)

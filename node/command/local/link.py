@@ -1,4 +1,5 @@
-"""Starts, cuts, restores and shows the link between the regions of a local cluster (``link_process.py``).
+"""Starts, cuts, restores and shows the link between the regions of a local cluster
+(``link_process.py``).
 
 Each function that changes the link waits until the link process has applied the change.
 """
@@ -28,9 +29,16 @@ from node.command.output import Output, table
 APPLY_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 5.0
 
-Region = Annotated[str | None, typer.Argument(help="Only the links of this region. Default: all.", metavar="[REGION]")]
-Source = Annotated[str | None, typer.Option("--from", metavar="REGION", help="Only what this region sends.")]
-Destination = Annotated[str | None, typer.Option("--to", metavar="REGION", help="Only what this region receives.")]
+Region = Annotated[
+    str | None,
+    typer.Argument(help="Only the links of this region. Default: all.", metavar="[REGION]"),
+]
+Source = Annotated[
+    str | None, typer.Option("--from", metavar="REGION", help="Only what this region sends.")
+]
+Destination = Annotated[
+    str | None, typer.Option("--to", metavar="REGION", help="Only what this region receives.")
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +51,8 @@ class Selection:
 
 
 def start(home: Home, cluster: Cluster) -> bool:
-    """Starts the link, routes it to the current broker, and undoes all cuts. Returns whether the link had been down or cut."""
+    """Starts the link, routes it to the current broker, and undoes all cuts.
+    Returns whether the link had been down or cut."""
     if not cluster.regions:
         return False
     place = files_of(home)
@@ -53,7 +62,8 @@ def start(home: Home, cluster: Cluster) -> bool:
 
 
 def configure(home: Home, round_trip_ms: float | None, bits_per_s: int | None) -> None:
-    """Sets the delay and bandwidth. ``None`` leaves a value unchanged, and a bandwidth of 0 removes the limit."""
+    """Sets the delay and bandwidth.
+    ``None`` leaves a value unchanged, and a bandwidth of 0 removes the limit."""
     place = files_of(home)
     settings = _settings(place)
     if round_trip_ms is not None:
@@ -71,7 +81,9 @@ def stop(home: Home) -> str:
 def is_up(home: Home, cluster: Cluster) -> bool:
     """Whether all regions can reach each other."""
     place = files_of(home)
-    return not cluster.regions or (processes.running(place) is not None and not _settings(place).cut)
+    return not cluster.regions or (
+        processes.running(place) is not None and not _settings(place).cut
+    )
 
 
 def cut(home: Home, selection: Annotated[Selection, From(Selection)], output: Output) -> None:
@@ -85,15 +97,23 @@ def restore(home: Home, selection: Annotated[Selection, From(Selection)], output
 
 
 def set_cut(home: Home, selection: Selection, output: Output, *, cut: bool) -> dict[str, Any]:
-    """Cuts or restores the selected directions, and returns the link's state. Raises ``CommandError``."""
+    """Cuts or restores the selected directions, and returns the link's state.
+    Raises ``CommandError``."""
     with home.locked():
         cluster = _with_regions(home)
         place = files_of(home)
         chosen = _directions(cluster, selection)
         if processes.running(place) is None:
-            raise CommandError("the link is not running; start it with: gitquorum up", Exit.UNAVAILABLE)
+            raise CommandError(
+                "the link is not running; start it with: gitquorum up", Exit.UNAVAILABLE
+            )
         settings = _settings(place)
-        _apply(place, replace(settings, cut=settings.cut.union(chosen) if cut else settings.cut.difference(chosen)))
+        _apply(
+            place,
+            replace(
+                settings, cut=settings.cut.union(chosen) if cut else settings.cut.difference(chosen)
+            ),
+        )
         output.progress(f"link {'cut' if cut else 'restored'}: {', '.join(chosen)}")
         return _state(home, cluster)
 
@@ -103,25 +123,42 @@ def show(home: Home, output: Output) -> None:
     with home.locked():
         cluster = _with_regions(home)
         place = files_of(home)
-        _apply(place, _settings(place))  # this makes the link process save its current traffic counters
+        # This makes the link process save its current traffic counters.
+        _apply(place, _settings(place))
         state = _state(home, cluster)
         delivered = place.state().delivered_bytes
     for each in state["directions"]:
-        each["delivered_bytes"] = delivered.get(direction_name(each["from"], each["to"]), 0) if state["running"] else 0
-    rows = [(each["from"], each["to"], each["state"], decimal(each["delivered_bytes"])) for each in state["directions"]]
-    output.result(state, Group(summary(state), "", table(("from", "to", "state", "delivered"), rows)))
+        each["delivered_bytes"] = (
+            delivered.get(direction_name(each["from"], each["to"]), 0) if state["running"] else 0
+        )
+    rows = [
+        (each["from"], each["to"], each["state"], decimal(each["delivered_bytes"]))
+        for each in state["directions"]
+    ]
+    output.result(
+        state, Group(summary(state), "", table(("from", "to", "state", "delivered"), rows))
+    )
 
 
 def status(home: Home, cluster: Cluster) -> dict[str, Any] | None:
-    """Returns the link's state, or ``None`` if the cluster has no link. The caller need not hold the lock."""
+    """Returns the link's state, or ``None`` if the cluster has no link.
+    The caller need not hold the lock."""
     return _state(home, cluster) if cluster.regions else None
 
 
 def summary(state: dict[str, Any]) -> str:
     """Summarizes the result of ``status`` in one line."""
-    places = ", ".join(f"{region} ({', '.join(nodes)})" for region, nodes in state["regions"].items())
-    bandwidth = f"{state['bits_per_s'] / 1e6:g} Mbit/s" if state["bits_per_s"] else "unlimited bandwidth"
-    cut = [direction_name(each["from"], each["to"]) for each in state["directions"] if each["state"] == "cut"]
+    places = ", ".join(
+        f"{region} ({', '.join(nodes)})" for region, nodes in state["regions"].items()
+    )
+    bandwidth = (
+        f"{state['bits_per_s'] / 1e6:g} Mbit/s" if state["bits_per_s"] else "unlimited bandwidth"
+    )
+    cut = [
+        direction_name(each["from"], each["to"])
+        for each in state["directions"]
+        if each["state"] == "cut"
+    ]
     problem = "  NOT RUNNING" if not state["running"] else f"  CUT: {', '.join(cut)}" if cut else ""
     return f"link: {places}; {state['round_trip_ms']:g} ms round trip, {bandwidth}{problem}"
 
@@ -136,15 +173,26 @@ def _state(home: Home, cluster: Cluster) -> dict[str, Any]:
     process = processes.running(place)
 
     def word(source: str, destination: str) -> str:
-        return "down" if process is None else "cut" if direction_name(source, destination) in settings.cut else "up"
+        return (
+            "down"
+            if process is None
+            else "cut"
+            if direction_name(source, destination) in settings.cut
+            else "up"
+        )
 
     return {
         "running": process is not None,
         "pid": process.pid if process else None,
         "round_trip_ms": settings.round_trip_ms,
         "bits_per_s": settings.bits_per_s,
-        "regions": {region: [node.id for node in cluster.nodes if node.region == region] for region in cluster.regions},
-        "directions": [{"from": a, "to": b, "state": word(a, b)} for a, b in permutations(cluster.regions, 2)],
+        "regions": {
+            region: [node.id for node in cluster.nodes if node.region == region]
+            for region in cluster.regions
+        },
+        "directions": [
+            {"from": a, "to": b, "state": word(a, b)} for a, b in permutations(cluster.regions, 2)
+        ],
     }
 
 
@@ -152,7 +200,8 @@ def _with_regions(home: Home) -> Cluster:
     cluster = home.load()
     if not cluster.regions:
         raise CommandError(
-            "this cluster has no link between regions; create a cluster with regions: gitquorum -C FOLDER up --regions us,eu",
+            "this cluster has no link between regions; create a cluster with regions: "
+            "gitquorum -C FOLDER up --regions us,eu",
             Exit.USAGE,
         )
     return cluster
@@ -161,29 +210,44 @@ def _with_regions(home: Home) -> Cluster:
 def _directions(cluster: Cluster, selection: Selection) -> list[str]:
     for name in (selection.region, selection.source, selection.destination):
         if name is not None and name not in cluster.regions:
-            raise CommandError(f"no region {name!r}; the regions are: {', '.join(cluster.regions)}", Exit.NOT_FOUND)
+            raise CommandError(
+                f"no region {name!r}; the regions are: {', '.join(cluster.regions)}", Exit.NOT_FOUND
+            )
     if selection.region and (selection.source or selection.destination):
-        raise CommandError("specify a region (two directions) or --from and --to (one direction), but not both", Exit.USAGE)
+        raise CommandError(
+            "specify a region (two directions) or --from and --to (one direction), but not both",
+            Exit.USAGE,
+        )
     if selection.source and selection.source == selection.destination:
         raise CommandError("--from and --to must not be the same region", Exit.USAGE)
     return [
         direction_name(a, b)
         for a, b in permutations(cluster.regions, 2)
-        if selection.region in (None, a, b) and selection.source in (None, a) and selection.destination in (None, b)
+        if selection.region in (None, a, b)
+        and selection.source in (None, a)
+        and selection.destination in (None, b)
     ]
 
 
 def _routes(cluster: Cluster) -> tuple[Route, ...]:
     first, *others = cluster.regions
     routes = [
-        Route(source, node.region, (regions.link_host(cluster, source), node.port), ("127.0.0.1", node.port))
+        Route(
+            source,
+            node.region,
+            (regions.link_host(cluster, source), node.port),
+            ("127.0.0.1", node.port),
+        )
         for source in cluster.regions
         for node in cluster.nodes
         if node.region != source
     ]
     if cluster.broker.amqp_port:
         broker = (cluster.broker.host, cluster.broker.amqp_port)
-        routes += [Route(source, first, regions.broker_address(cluster, source), broker) for source in others]
+        routes += [
+            Route(source, first, regions.broker_address(cluster, source), broker)
+            for source in others
+        ]
     return tuple(routes)
 
 
@@ -191,11 +255,14 @@ def _settings(place: LinkFiles) -> LinkSettings:
     try:
         return place.settings()
     except msgspec.DecodeError as error:
-        raise CommandError(f"{place.config} is damaged ({error}); delete it, and run: gitquorum up") from error
+        raise CommandError(
+            f"{place.config} is damaged ({error}); delete it, and run: gitquorum up"
+        ) from error
 
 
 def _apply(place: LinkFiles, settings: LinkSettings, *, launch: bool = False) -> None:
-    """Saves the settings and signals the link process. Starts a stopped link only if ``launch`` is set. Requires the lock."""
+    """Saves the settings and signals the link process.
+    Starts a stopped link only if ``launch`` is set. Requires the lock."""
     serial = max(settings.serial, place.state().serial) + 1
     place.save_settings(replace(settings, serial=serial))
     process = processes.running(place)
@@ -203,11 +270,24 @@ def _apply(place: LinkFiles, settings: LinkSettings, *, launch: bool = False) ->
         with suppress(psutil.NoSuchProcess):
             process.send_signal(signal.SIGHUP)
     elif launch:
-        processes.start(place, [sys.executable, "-P", "-m", "node.command.local.link_process", str(place.config)])
+        processes.start(
+            place,
+            [sys.executable, "-P", "-m", "node.command.local.link_process", str(place.config)],
+        )
     else:
         return
-    wait_for(lambda: place.state().serial == serial or processes.running(place) is None, APPLY_TIMEOUT_S, 0.005)
+    wait_for(
+        lambda: place.state().serial == serial or processes.running(place) is None,
+        APPLY_TIMEOUT_S,
+        0.005,
+    )
     if processes.running(place) is None:
-        raise CommandError(f"the link process exited: {' '.join(processes.last_lines(place.log, 1))[:600]} (log: {place.log})")
+        raise CommandError(
+            f"the link process exited: {' '.join(processes.last_lines(place.log, 1))[:600]} (log: "
+            f"{place.log})"
+        )
     if place.state().serial != serial:
-        raise CommandError(f"the link does not respond after {APPLY_TIMEOUT_S:g} s (log: {place.log})", Exit.UNKNOWN)
+        raise CommandError(
+            f"the link does not respond after {APPLY_TIMEOUT_S:g} s (log: {place.log})",
+            Exit.UNKNOWN,
+        )

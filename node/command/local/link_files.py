@@ -1,4 +1,5 @@
-"""The files through which commands communicate with the link process. Each is replaced by an atomic rename."""
+"""The files through which commands communicate with the link process.
+Each is replaced by an atomic rename."""
 
 from pathlib import Path
 
@@ -9,7 +10,8 @@ from node.storage.files import write_private_text
 
 
 class Route(msgspec.Struct, frozen=True):
-    """Nodes in the ``source`` region connect to ``listen`` to reach the ``target`` address in the ``destination`` region."""
+    """Nodes in the ``source`` region connect to ``listen`` to reach the ``target`` address in the
+    ``destination`` region."""
 
     source: str
     destination: str
@@ -56,7 +58,10 @@ class LinkFiles(ClusterNode):
 
     def save_settings(self, settings: LinkSettings) -> None:
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        write_private_text(self.config, msgspec.json.format(msgspec.json.encode(settings, order="deterministic")) + b"\n")
+        write_private_text(
+            self.config,
+            msgspec.json.format(msgspec.json.encode(settings, order="deterministic")) + b"\n",
+        )
 
     def state(self) -> LinkState:
         try:

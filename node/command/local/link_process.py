@@ -1,7 +1,8 @@
-"""The process that carries all traffic between the regions of a local cluster. ``link.py`` starts and controls it.
+"""The process that carries all traffic between the regions of a local cluster. ``link.py`` starts
+and controls it.
 
-It applies ``link.json`` at startup and on every SIGHUP. It then confirms the settings by writing their serial number to
-``state.json``.
+It applies ``link.json`` at startup and on every SIGHUP. It then confirms the settings by writing
+their serial number to ``state.json``.
 """
 
 import asyncio
@@ -58,7 +59,9 @@ class LinkProcess:
         if route.listen not in self._relays:
             there = self._directions[direction_name(route.source, route.destination)]
             back = self._directions[direction_name(route.destination, route.source)]
-            relay = self._relays[route.listen] = Relay(partial(self._targets.__getitem__, route.listen), there, back)
+            relay = self._relays[route.listen] = Relay(
+                partial(self._targets.__getitem__, route.listen), there, back
+            )
             await relay.listen(route.listen)
 
 
@@ -66,7 +69,12 @@ def _adjust(name: str, direction: Direction, settings: LinkSettings) -> None:
     shape = (settings.round_trip_ms / 2000, settings.bits_per_s)
     if shape != (direction.delay_s, direction.bits_per_s):
         direction.delay_s, direction.bits_per_s = shape
-        log.info("link configured", direction=name, ms=settings.round_trip_ms / 2, bytes_per_s=(settings.bits_per_s or 0) // 8)
+        log.info(
+            "link configured",
+            direction=name,
+            ms=settings.round_trip_ms / 2,
+            bytes_per_s=(settings.bits_per_s or 0) // 8,
+        )
     if (cut := name in settings.cut) != direction.is_cut:
         direction.set_cut(cut)
         if cut:

@@ -32,21 +32,39 @@ _BY_TIME = itemgetter("timestamp")
 
 def show(
     home: Home,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines until Ctrl-C.")] = False,
-    tx: Annotated[str, typer.Option(metavar="ID", help="Only the lines of this transaction, or of this request id.")] = "",
-    names: Annotated[list[str] | None, typer.Option("--node", help="Only this node: node-2, or 2. May be repeated.")] = None,
-    lines: Annotated[int | None, typer.Option("--lines", "-n", min=0, help="Number of lines to show. Default: 100.")] = None,
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Keep printing new lines until Ctrl-C.")
+    ] = False,
+    tx: Annotated[
+        str,
+        typer.Option(
+            metavar="ID", help="Only the lines of this transaction, or of this request id."
+        ),
+    ] = "",
+    names: Annotated[
+        list[str] | None,
+        typer.Option("--node", help="Only this node: node-2, or 2. May be repeated."),
+    ] = None,
+    lines: Annotated[
+        int | None,
+        typer.Option("--lines", "-n", min=0, help="Number of lines to show. Default: 100."),
+    ] = None,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print one JSON object per line.")
+    ] = False,
 ) -> None:
     """Show the logs of the nodes on this machine, merged by time."""
     about = tx.partition(".")[0]  # drop the suffix, so that retries of the transaction match too
     with ExitStack() as stack:
-        logs = [stack.enter_context(closing(NodeLog(node, about))) for node in _nodes(home, names or ())]
+        logs = [
+            stack.enter_context(closing(NodeLog(node, about))) for node in _nodes(home, names or ())
+        ]
         count = LINES if lines is None and not about else lines
         last = deque(heapq.merge(*(log.all_lines() for log in logs), key=_BY_TIME), maxlen=count)
         if about and not last and not follow:
             raise CommandError(
-                f'no log line mentions {about}. Successful pushes are logged only with log_level = "debug"; '
+                f"no log line mentions {about}. Successful pushes are logged only with log_level "
+                '= "debug"; '
                 f"try: gitquorum tx show {about}",
                 Exit.NOT_FOUND,
             )
@@ -62,9 +80,14 @@ def _nodes(home: Home, names: Sequence[str]) -> Sequence[ClusterNode]:
         own = (node for node in cluster.nodes if node.folder == home.folder)
         chosen = [node.installation for node in (map(cluster.node, names) if names else own)]
         advice = "; ".join(each.advice(each.logs) for each in chosen)
-        raise CommandError(f"these nodes log to standard error; to read that, run: {advice}", Exit.USAGE)
+        raise CommandError(
+            f"these nodes log to standard error; to read that, run: {advice}", Exit.USAGE
+        )
     others = {"link": LinkFiles.within(home.folder)} if cluster.regions else {}
-    return list(dict.fromkeys(others.get(name) or cluster.node(name) for name in names)) or [*cluster.nodes, *others.values()]
+    return list(dict.fromkeys(others.get(name) or cluster.node(name) for name in names)) or [
+        *cluster.nodes,
+        *others.values(),
+    ]
 
 
 class NodeLog:
@@ -99,7 +122,9 @@ class NodeLog:
 
     def _replaced(self) -> bool:
         try:
-            return self._file is None or not os.path.samestat(os.fstat(self._file.fileno()), self._node.log.stat())
+            return self._file is None or not os.path.samestat(
+                os.fstat(self._file.fileno()), self._node.log.stat()
+            )
         except FileNotFoundError:
             return False
 
@@ -112,13 +137,18 @@ class NodeLog:
                 yield self._parse(text)
 
     def _parse(self, text: bytes) -> Line:
-        """Parses a log line. Python's crash output is not JSON, so it gets the timestamp of the previous line."""
+        """Parses a log line.
+        Python's crash output is not JSON, so it gets the timestamp of the previous line."""
         try:
             line = json.loads(text)
         except ValueError:
             line = None
         if not (isinstance(line, dict) and isinstance(line.get("timestamp"), str)):
-            line = {"timestamp": self._timestamp, "level": "error", "event": text.decode(errors="replace").rstrip()}
+            line = {
+                "timestamp": self._timestamp,
+                "level": "error",
+                "event": text.decode(errors="replace").rstrip(),
+            }
         self._timestamp = line["timestamp"]
         return {**line, "node": self._node.id}
 
@@ -129,13 +159,22 @@ def _print(lines: Iterable[Line], as_json: bool) -> None:
 
 
 def readable(line: Line) -> str:
-    """Formats the time (UTC), node, level, event and other fields. A traceback follows on separate lines."""
+    """Formats the time (UTC), node, level, event and other fields.
+    A traceback follows on separate lines."""
     fields = dict(line)
-    at, node, level, event, trace = (str(fields.pop(name, "")) for name in ("timestamp", "node", "level", "event", "exception"))
+    at, node, level, event, trace = (
+        str(fields.pop(name, "")) for name in ("timestamp", "node", "level", "event", "exception")
+    )
     head = f"{at[:23].replace('T', ' '):23} {node} {level:7} {event}"
-    first = "  ".join((head, *(f"{name}={_value(value)}" for name, value in fields.items() if value != "")))
+    first = "  ".join(
+        (head, *(f"{name}={_value(value)}" for name, value in fields.items() if value != ""))
+    )
     return "\n    ".join(map(printable, (first, *trace.splitlines())))
 
 
 def _value(value: object) -> str:
-    return value if isinstance(value, str) and " " not in value else json.dumps(value, ensure_ascii=False)
+    return (
+        value
+        if isinstance(value, str) and " " not in value
+        else json.dumps(value, ensure_ascii=False)
+    )

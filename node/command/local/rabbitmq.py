@@ -1,12 +1,15 @@
-"""Runs a private RabbitMQ broker from one folder, on loopback ports. The distribution's server runs as the current user.
+"""Runs a private RabbitMQ broker from one folder, on loopback ports. The distribution's server runs
+as the current user.
 
-This module manages only the processes that it starts: the Erlang VM and the port mapper ``epmd``. Their pids are stored in the
-folder, so that a later command can stop or kill them. A process is signalled only if its HOME variable names this folder, so an
-unrelated process with the same pid is safe. The ports, cookie and node name are chosen only once, so that a killed broker
-restarts at the same address. This module does not interpret the broker's definitions (see ``broker/topology.py``).
+This module manages only the processes that it starts: the Erlang VM and the port mapper ``epmd``.
+Their pids are stored in the folder, so that a later command can stop or kill them. A process is
+signalled only if its HOME variable names this folder, so an unrelated process with the same pid is
+safe. The ports, cookie and node name are chosen only once, so that a killed broker restarts at the
+same address. This module does not interpret the broker's definitions (see ``broker/topology.py``).
 
-The wrapper in /usr/sbin must not be used: it runs ``su rabbitmq`` as root, and refuses other users. The underlying script is
-told that it runs under systemd. It then replaces itself with the Erlang VM (``exec``), so the stored pid is the broker's pid.
+The wrapper in /usr/sbin must not be used: it runs ``su rabbitmq`` as root, and refuses other users.
+The underlying script is told that it runs under systemd. It then replaces itself with the Erlang VM
+(``exec``), so the stored pid is the broker's pid.
 """
 
 import json
@@ -27,7 +30,8 @@ import psutil
 from node.command.local.sockets import free_ports, wait_for
 
 START_TIMEOUT_S = 180.0
-"""Startup takes 5 to 15 s, or five times as long on a busy machine. If the broker exits, that is noticed at once."""
+"""Startup takes 5 to 15 s, or five times as long on a busy machine.
+If the broker exits, that is noticed at once."""
 STOP_TIMEOUT_S = 20.0
 KILL_TIMEOUT_S = 5.0
 
@@ -38,15 +42,18 @@ _SCRIPTS = (
     "/usr/local/opt/rabbitmq/sbin/rabbitmq-server",
 )
 _PROGRAMS = ("beam.smp", "epmd", "erl_child_setup", "inet_gethost", "erlexec", "erl")
-"""The names of Erlang's processes. A matching process is signalled only if its HOME variable points to the broker's folder."""
+"""The names of Erlang's processes.
+A matching process is signalled only if its HOME variable points to the broker's folder."""
 _PROTOCOL_HEADER = b"AMQP\x00\x00\x09\x01"
 
 _children: list[subprocess.Popen[bytes]] = []
-"""The child processes. They may outlive this process, but a child that exits first must be reaped."""
+"""The child processes.
+They may outlive this process, but a child that exits first must be reaped."""
 
 
 class RabbitmqRefused(Exception):
-    """The private broker is not installed, or did not start. The message says why, and where its log is."""
+    """The private broker is not installed, or did not start.
+    The message says why, and where its log is."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,11 +77,13 @@ class _Addresses:
 
 
 def server_script() -> Path | None:
-    """Returns a ``rabbitmq-server`` script that runs without root, or ``None`` if this machine has no such script."""
+    """Returns a ``rabbitmq-server`` script that runs without root, or ``None`` if this machine has
+    no such script."""
     if shutil.which("erl") is None:
         return None
     found = shutil.which("rabbitmq-server")
-    # Prefer the script on the PATH, which matches the Erlang on the PATH. But a distribution's wrapper script may need root.
+    # Prefer the script on the PATH, which matches the Erlang on the PATH. But a distribution's
+    # wrapper script may need root.
     candidates = list(_SCRIPTS)
     if found and (folder := Path(found).parent.resolve()) != Path("/usr/sbin"):
         candidates.insert(len(candidates) if folder == Path("/usr/bin") else 0, found)
@@ -82,7 +91,8 @@ def server_script() -> Path | None:
 
 
 class PrivateRabbitmq:
-    """One broker in ``folder``. All methods block for seconds, so async code must call them from a thread."""
+    """One broker in ``folder``.
+    All methods block for seconds, so async code must call them from a thread."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder.resolve()
@@ -95,26 +105,33 @@ class PrivateRabbitmq:
         return self.folder / "log" / "broker.log"
 
     def endpoints(self) -> Endpoints | None:
-        """Returns the broker's address, or ``None`` if it is not running. Another process may have started the broker."""
+        """Returns the broker's address, or ``None`` if it is not running.
+        Another process may have started the broker."""
         broker = self._running("broker.pid")
         addresses = self._saved_addresses()
         if broker is None or addresses is None:
             return None
         return Endpoints(addresses.amqp_port, addresses.management_port, broker.pid)
 
-    def start(self, definitions: Mapping[str, Any], *, timeout_s: float = START_TIMEOUT_S) -> Endpoints:
-        """Starts the broker if necessary, and waits until it has loaded the definitions and serves clients.
+    def start(
+        self, definitions: Mapping[str, Any], *, timeout_s: float = START_TIMEOUT_S
+    ) -> Endpoints:
+        """Starts the broker if necessary, and waits until it has loaded the definitions and serves
+        clients.
 
         After ``stop`` or ``kill``, the broker restarts with the same ports and data.
         Raises:
-            RabbitmqRefused: the broker is not installed, or was not ready in time. No process is left running.
+            RabbitmqRefused: the broker is not installed, or was not ready in time. No process is
+                left running.
         """
         running = self.endpoints()
         if running is not None:
             return running
         script = server_script()
         if script is None:
-            raise RabbitmqRefused("rabbitmq-server is not installed; run: apt-get install rabbitmq-server")
+            raise RabbitmqRefused(
+                "rabbitmq-server is not installed; run: apt-get install rabbitmq-server"
+            )
         self.kill()  # an interrupted start may have left unrecorded processes behind
         addresses = self._choose_addresses()
         self._write_files(addresses, definitions)
@@ -128,7 +145,8 @@ class PrivateRabbitmq:
         return Endpoints(addresses.amqp_port, addresses.management_port, broker.pid)
 
     def stop(self) -> None:
-        """Stops the broker gracefully (it flushes its queues), then its port mapper. Kills processes that do not stop."""
+        """Stops the broker gracefully (it flushes its queues), then its port mapper.
+        Kills processes that do not stop."""
         self._end(signal.SIGTERM)
 
     def kill(self) -> None:
@@ -149,7 +167,9 @@ class PrivateRabbitmq:
             return known
         self.folder.mkdir(parents=True, exist_ok=True)
         amqp, management, distribution, epmd = free_ports(4)
-        addresses = _Addresses(amqp, management, distribution, epmd, f"gitquorum-{secrets.token_hex(4)}@localhost")
+        addresses = _Addresses(
+            amqp, management, distribution, epmd, f"gitquorum-{secrets.token_hex(4)}@localhost"
+        )
         _write_private(self.folder / "place.json", json.dumps(asdict(addresses)))
         _write_private(self.folder / "home" / ".erlang.cookie", secrets.token_hex(20))
         (self.folder / "home" / ".erlang.cookie").chmod(0o400)
@@ -164,8 +184,13 @@ class PrivateRabbitmq:
         _write_private(self.folder / "rabbitmq-env.conf", "")
 
     def _environment(self, addresses: _Addresses) -> dict[str, str]:
-        # Remove Erlang's and RabbitMQ's variables, so that settings for a system-wide RabbitMQ cannot affect this broker.
-        kept = {name: value for name, value in os.environ.items() if not name.startswith(("RABBITMQ_", "ERL_", "NOTIFY_"))}
+        # Remove Erlang's and RabbitMQ's variables, so that settings for a system-wide RabbitMQ
+        # cannot affect this broker.
+        kept = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(("RABBITMQ_", "ERL_", "NOTIFY_"))
+        }
         return kept | {
             "HOME": str(self.folder / "home"),
             "RUNNING_UNDER_SYSTEMD": "true",
@@ -186,11 +211,16 @@ class PrivateRabbitmq:
     # ------------------------------------------------------------ processes
 
     def _start_epmd(self, addresses: _Addresses) -> None:
-        # Start epmd here, in the foreground. If Erlang started it, epmd would have no parent and would keep running.
+        # Start epmd here, in the foreground. If Erlang started it, epmd would have no parent and
+        # would keep running.
         if self._running("epmd.pid") is not None:
             return
         epmd = shutil.which("epmd") or _bundled_epmd()
-        process = self._spawn([epmd, "-port", str(addresses.epmd_port), "-address", "127.0.0.1"], addresses, "epmd.log")
+        process = self._spawn(
+            [epmd, "-port", str(addresses.epmd_port), "-address", "127.0.0.1"],
+            addresses,
+            "epmd.log",
+        )
         self._remember("epmd.pid", process)
         wait_for(lambda: _answers(addresses.epmd_port, b"", 0) or process.poll() is not None, 5.0)
         if process.poll() is not None:
@@ -201,7 +231,9 @@ class PrivateRabbitmq:
         self._remember("broker.pid", process)
         return process
 
-    def _spawn(self, command: list[str], addresses: _Addresses, log: str) -> subprocess.Popen[bytes]:
+    def _spawn(
+        self, command: list[str], addresses: _Addresses, log: str
+    ) -> subprocess.Popen[bytes]:
         with (self.folder / "log" / log).open("ab") as output:
             process = subprocess.Popen(
                 command,
@@ -215,22 +247,33 @@ class PrivateRabbitmq:
         _children.append(process)
         return process
 
-    def _await_ready(self, broker: subprocess.Popen[bytes], addresses: _Addresses, timeout_s: float) -> None:
+    def _await_ready(
+        self, broker: subprocess.Popen[bytes], addresses: _Addresses, timeout_s: float
+    ) -> None:
         def settled() -> bool:
             return broker.poll() is not None or (
-                _answers(addresses.amqp_port, _PROTOCOL_HEADER, 1) and _answers(addresses.management_port, b"", 0)
+                _answers(addresses.amqp_port, _PROTOCOL_HEADER, 1)
+                and _answers(addresses.management_port, b"", 0)
             )
 
         in_time = wait_for(settled, timeout_s)
         if broker.poll() is not None:
-            raise RabbitmqRefused(f"rabbitmq-server exited with status {broker.returncode}: {self._log_tail()}")
+            raise RabbitmqRefused(
+                f"rabbitmq-server exited with status {broker.returncode}: {self._log_tail()}"
+            )
         if not in_time:
-            raise RabbitmqRefused(f"rabbitmq-server was not ready within {timeout_s:.0f} s; see {self.log}")
+            raise RabbitmqRefused(
+                f"rabbitmq-server was not ready within {timeout_s:.0f} s; see {self.log}"
+            )
 
     def _log_tail(self) -> str:
         for path in (self.log, self.folder / "log" / "console.log"):
             with suppress(FileNotFoundError):
-                lines = [line for line in path.read_text(errors="replace").splitlines() if "error" in line.lower()]
+                lines = [
+                    line
+                    for line in path.read_text(errors="replace").splitlines()
+                    if "error" in line.lower()
+                ]
                 if lines:
                     return f"{lines[-1][:300]} ({path})"
         return f"see {self.folder / 'log'}"
@@ -246,19 +289,25 @@ class PrivateRabbitmq:
         return process if _alive(process) and self._ours(process) else None
 
     def _ours(self, process: psutil.Process) -> bool:
-        # Ignore the start time: psutil derives it from the wall clock, and the clock may be adjusted while the broker runs.
+        # Ignore the start time: psutil derives it from the wall clock, and the clock may be
+        # adjusted while the broker runs.
         try:
             return process.environ().get("HOME") == str(self.folder / "home")
         except (psutil.NoSuchProcess, psutil.AccessDenied, OSError):
             return False
 
     def _end(self, how: signal.Signals) -> None:
-        """Stops the broker first and its helper processes second, because a running broker would restart epmd."""
+        """Stops the broker first and its helper processes second, because a running broker would
+        restart epmd."""
         broker = self._running("broker.pid")
         if broker is not None:
             _signal(broker, how)
             wait_for(lambda: not _alive(broker), STOP_TIMEOUT_S)
-        left = [p for p in psutil.process_iter(["name"]) if p.info["name"] in _PROGRAMS and self._ours(p)]
+        left = [
+            p
+            for p in psutil.process_iter(["name"])
+            if p.info["name"] in _PROGRAMS and self._ours(p)
+        ]
         for process in left:
             _signal(process, signal.SIGKILL)
         wait_for(lambda: not any(map(_alive, left)), KILL_TIMEOUT_S)
@@ -273,7 +322,8 @@ def _signal(process: psutil.Process, how: signal.Signals) -> None:
 
 
 def _alive(process: psutil.Process) -> bool:
-    """Whether the process is still running. A zombie counts as dead, because its parent may reap it late or never."""
+    """Whether the process is still running.
+    A zombie counts as dead, because its parent may reap it late or never."""
     try:
         return bool(process.is_running() and process.status() != psutil.STATUS_ZOMBIE)
     except psutil.NoSuchProcess:
@@ -282,7 +332,8 @@ def _alive(process: psutil.Process) -> bool:
 
 def _configuration(addresses: _Addresses, folder: Path) -> str:
     definitions = str(folder / "definitions.json")
-    if "#" in definitions or "$(" in definitions:  # these would begin a comment or a substitution, and 3.10 has no quoting
+    # These would begin a comment or a substitution, and 3.10 has no quoting.
+    if "#" in definitions or "$(" in definitions:
         definitions = "definitions.json"  # the broker runs in the folder
     return "\n".join(
         (
@@ -293,7 +344,8 @@ def _configuration(addresses: _Addresses, folder: Path) -> str:
             "log.file = broker.log",
             "log.file.level = info",
             "log.console = false",
-            # These limits suit a developer's machine. The defaults (50 MB free disk, 40 % of memory) suit a dedicated host.
+            # These limits suit a developer's machine. The defaults (50 MB free disk, 40 % of
+            # memory) suit a dedicated host.
             "vm_memory_high_watermark.relative = 0.2",
             "disk_free_limit.absolute = 50MB",
             "heartbeat = 6",
@@ -322,7 +374,8 @@ def _answers(port: int, question: bytes, answer_bytes: int) -> bool:
 
 
 def _bundled_epmd() -> str:
-    """Finds ``epmd`` beside the emulator, because some Erlang installations keep it off the path."""
+    """Finds ``epmd`` beside the emulator, because some Erlang installations keep it off the
+    path."""
     root = subprocess.run(
         ["erl", "-noinput", "-eval", "io:put_chars(code:root_dir()), halt()."],
         capture_output=True,

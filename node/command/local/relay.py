@@ -1,7 +1,9 @@
-"""A TCP proxy that simulates a long-distance link: it delays bytes, limits their rate, and can be cut.
+"""A TCP proxy that simulates a long-distance link: it delays bytes, limits their rate, and can be
+cut.
 
-A cut resets no connection. Data is delayed until the link is restored, as if TCP had retransmitted it. A socket filter drops
-connection attempts, so they get no answer. As on a real link, even a one-way cut prevents new connections.
+A cut resets no connection. Data is delayed until the link is restored, as if TCP had retransmitted
+it. A socket filter drops connection attempts, so they get no answer. As on a real link, even a
+one-way cut prevents new connections.
 
 Not simulated: packet loss, slow start, and TCP's growing pauses between retransmissions.
 """
@@ -21,7 +23,8 @@ PIECE_BYTES_MAX = 64 * 1024
 PIECE_S = 0.005
 """How long one chunk may occupy a slow link. Other connections have to wait meanwhile."""
 WINDOW_BYTES, WINDOW_PIECES = 4 * 1024**2, 1024
-"""Limits on the data in flight, per connection and direction. The byte limit matches Linux's largest default send buffer."""
+"""Limits on the data in flight, per connection and direction.
+The byte limit matches Linux's largest default send buffer."""
 CONNECTIONS_MAX = 1024
 CONNECT_TIMEOUT_S = 5.0
 
@@ -32,9 +35,12 @@ _DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)
 
 
 class Relay:
-    """A relay on one listening port. Requests travel in the ``there`` direction, and responses in the ``back`` direction."""
+    """A relay on one listening port.
+    Requests travel in the ``there`` direction, and responses in the ``back`` direction."""
 
-    def __init__(self, target: Callable[[], Address], there: "Direction", back: "Direction") -> None:
+    def __init__(
+        self, target: Callable[[], Address], there: "Direction", back: "Direction"
+    ) -> None:
         self._target = target
         self._there = there
         self._back = back
@@ -49,7 +55,9 @@ class Relay:
         """Returns the port. Raises ``OSError``."""
         self._listener = socket.create_server(address)
         self._filter()
-        self._server = await asyncio.start_server(self._accept, sock=self._listener, backlog=CONNECTIONS_MAX)
+        self._server = await asyncio.start_server(
+            self._accept, sock=self._listener, backlog=CONNECTIONS_MAX
+        )
         return int(self._listener.getsockname()[1])
 
     async def close(self) -> None:
@@ -79,7 +87,8 @@ class Relay:
 
     async def _serve(self, from_client: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
         _without_delay(client)
-        await asyncio.sleep(self._there.delay_s + self._back.delay_s)  # simulates the round trip of the TCP handshake
+        # Simulates the round trip of the TCP handshake.
+        await asyncio.sleep(self._there.delay_s + self._back.delay_s)
         await self._there.wait_open()
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
@@ -94,7 +103,8 @@ class Relay:
 
 
 class Direction:
-    """One direction of a link. All its connections share its bandwidth. ``delay_s`` and ``bits_per_s`` may be changed."""
+    """One direction of a link. All its connections share its bandwidth.
+    ``delay_s`` and ``bits_per_s`` may be changed."""
 
     def __init__(self, delay_s: float = 0.0, bits_per_s: int | None = None) -> None:
         self.delay_s = delay_s
@@ -122,7 +132,8 @@ class Direction:
             await self._open.wait()
 
     async def carry(self, source: asyncio.StreamReader, to: asyncio.StreamWriter) -> None:
-        """Forwards data until either side disconnects. Then closes ``to``, which also stops the opposite direction."""
+        """Forwards data until either side disconnects.
+        Then closes ``to``, which also stops the opposite direction."""
         window = _Window()
         sending = asyncio.create_task(self._send(source, window))
         try:
@@ -141,7 +152,9 @@ class Direction:
             while piece := await source.read(self._piece_bytes):
                 await self.wait_open()
                 begins_at = max(self._free_at, loop.time())
-                self._free_at = begins_at + (8 * len(piece) / self.bits_per_s if self.bits_per_s else 0.0)
+                self._free_at = begins_at + (
+                    8 * len(piece) / self.bits_per_s if self.bits_per_s else 0.0
+                )
                 await window.put(self._free_at + self.delay_s, piece)
                 await _sleep_until(begins_at)
         await window.put(loop.time() + self.delay_s, b"")
@@ -160,7 +173,8 @@ class Direction:
 
 
 class _Window:
-    """The chunks in flight on one connection, with their arrival times. It has one producer and one consumer."""
+    """The chunks in flight on one connection, with their arrival times.
+    It has one producer and one consumer."""
 
     def __init__(self) -> None:
         self._pieces: deque[tuple[float, bytes]] = deque()
@@ -194,16 +208,22 @@ async def _sleep_until(moment: float) -> None:
 
 
 def _without_delay(writer: asyncio.StreamWriter) -> None:
-    """Disables Nagle's algorithm. asyncio does so automatically only for the sockets that it creates."""
+    """Disables Nagle's algorithm. asyncio does so automatically only for the sockets that it
+    creates."""
     with suppress(OSError):
         writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
 def _drop_packets(of: socket.socket, dropping: bool) -> None:
-    """Turns packet dropping on or off. Without kernel socket filters, a cut link accepts connections, which then stall."""
+    """Turns packet dropping on or off.
+    Without kernel socket filters, a cut link accepts connections, which then stall."""
     program = ctypes.create_string_buffer(_DROP_ALL)
     with suppress(OSError):
         if dropping:
-            of.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
+            of.setsockopt(
+                socket.SOL_SOCKET,
+                _SO_ATTACH_FILTER,
+                struct.pack("HP", 1, ctypes.addressof(program)),
+            )
         else:
             of.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)

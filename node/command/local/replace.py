@@ -1,7 +1,9 @@
-"""``gitquorum node replace`` in a local cluster: restarts a lost node under the same name, with a new key and no data.
+"""``gitquorum node replace`` in a local cluster: restarts a lost node under the same name, with a
+new key and no data.
 
-The command needs no majority, because the keys in the ``members`` setting override the keys in the cluster's node list. It
-writes the new key to ``members`` on every node, and retires the old key. The node then rejoins as if it had lost its disk.
+The command needs no majority, because the keys in the ``members`` setting override the keys in the
+cluster's node list. It writes the new key to ``members`` on every node, and retires the old key.
+The node then rejoins as if it had lost its disk.
 
 The new ``node.toml`` is written last, so an interrupted run can be repeated.
 """
@@ -26,26 +28,37 @@ Member = dict[str, Any]
 MADE_BY = "gitquorum node replace"
 
 
-def replace_local(home: Home, names: Sequence[str], output: Output, confirm: Callable[[str], None]) -> None:
+def replace_local(
+    home: Home, names: Sequence[str], output: Output, confirm: Callable[[str], None]
+) -> None:
     confirm("The old keys stop working, and the other nodes restart. Continue?")
     with home.locked():
         cluster = home.load()
         lost = list(dict.fromkeys(map(cluster.node, names)))
         interrupted = not all((node.data / ".journal").exists() for node in lost)
-        kept = [node.id for node in lost if not (is_lost(node) or (interrupted and _is_replacement(node)))]
+        kept = [
+            node.id
+            for node in lost
+            if not (is_lost(node) or (interrupted and _is_replacement(node)))
+        ]
         if kept:
             raise CommandError(
-                f"{kept[0]} still has its settings or data; start it with: gitquorum start {kept[0]}", Exit.USAGE
+                f"{kept[0]} still has its settings or data; start it with: "
+                f"gitquorum start {kept[0]}",
+                Exit.USAGE,
             )
         others = [node for node in cluster.nodes if node.config.exists() and node not in lost]
         if not others:
             raise CommandError(
-                "cannot rejoin: no node with data is left; restore a backup into a new cluster (docs/run/recovery.md)"
+                "cannot rejoin: no node with data is left; "
+                "restore a backup into a new cluster (docs/run/recovery.md)"
             )
         up.check_ports([node for node in lost if not processes.running(node)])
         members = _members(cluster, others)
         for node in lost:
-            members[node.id] = _with_new_key(node, members.get(node.id, {"id": node.id, "public_keys": []}))
+            members[node.id] = _with_new_key(
+                node, members.get(node.id, {"id": node.id, "public_keys": []})
+            )
         shared_keys.complete(node.folder for node in (*others, *lost))
         for node in others:
             set_members(node.config, [_seen_from(cluster, node, members[each.id]) for each in lost])
@@ -59,8 +72,13 @@ def replace_local(home: Home, names: Sequence[str], output: Output, confirm: Cal
         brokers.configure(home, replace(cluster, nodes=tuple(lost)), cluster.broker)
         for node in lost:
             _start(node)
-    output.progress(f"started {', '.join(node.id for node in lost)} without data; follow the rejoin with: gitquorum doctor")
-    output.result({"replaced": [node.id for node in lost], "restarted": [node.id for node in running]})
+    output.progress(
+        f"started {', '.join(node.id for node in lost)} without data; follow the rejoin with: "
+        "gitquorum doctor"
+    )
+    output.result(
+        {"replaced": [node.id for node in lost], "restarted": [node.id for node in running]}
+    )
 
 
 def _is_replacement(node: ClusterNode) -> bool:
@@ -69,7 +87,8 @@ def _is_replacement(node: ClusterNode) -> bool:
 
 
 def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Member]:
-    """Merges the keys from all configuration files and the node list, because any of them may contain an outdated key."""
+    """Merges the keys from all configuration files and the node list, because any of them may
+    contain an outdated key."""
     listed = newest_list(others)
     entries = [each for node in others for each in read_toml(node.config)["members"]]
     entries += (
@@ -82,7 +101,11 @@ def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Membe
         retired = {key for each in own for key in each.get("retired_keys", ())}
         keys = {key for each in own for key in each["public_keys"]} - retired
         if keys:
-            members[name] = {"id": name, "public_keys": sorted(keys), "retired_keys": sorted(retired)}
+            members[name] = {
+                "id": name,
+                "public_keys": sorted(keys),
+                "retired_keys": sorted(retired),
+            }
     return dict(sorted(members.items()))
 
 
@@ -95,10 +118,15 @@ def _with_new_key(node: ClusterNode, member: Member) -> Member:
 
 
 def _seen_from(cluster: Cluster, node: ClusterNode, member: Member) -> Member:
-    return {"id": member["id"], "url": regions.url_from(cluster, node.region, cluster.node(member["id"]))} | member
+    return {
+        "id": member["id"],
+        "url": regions.url_from(cluster, node.region, cluster.node(member["id"])),
+    } | member
 
 
-def _configure(cluster: Cluster, node: ClusterNode, others: Sequence[ClusterNode], members: Sequence[Member]) -> None:
+def _configure(
+    cluster: Cluster, node: ClusterNode, others: Sequence[ClusterNode], members: Sequence[Member]
+) -> None:
     """Copies the settings from a surviving node, preferably one in the same region."""
     model = max(others, key=lambda each: each.region == node.region)
     settings = read_toml(model.config)
@@ -106,9 +134,18 @@ def _configure(cluster: Cluster, node: ClusterNode, others: Sequence[ClusterNode
         settings.pop(name, None)
     for name in settings.keys() & {"pre_receive", "hook_key", "ssh_host_keys"}:
         settings[name] = str(model.folder / settings[name])
-    ports = {"port": node.port, "ssh_port": node.port + SSH_ABOVE, "metrics_port": node.port + METRICS_ABOVE}
+    ports = {
+        "port": node.port,
+        "ssh_port": node.port + SSH_ABOVE,
+        "metrics_port": node.port + METRICS_ABOVE,
+    }
     settings |= {name: port for name, port in ports.items() if name in settings}
-    settings |= {"node_id": node.id, "data_dir": node.data.name, "private_key": node.key.name, "existing_cluster": True}
+    settings |= {
+        "node_id": node.id,
+        "data_dir": node.data.name,
+        "private_key": node.key.name,
+        "existing_cluster": True,
+    }
     settings["members"] = [_seen_from(cluster, node, each) for each in members]
     write_private_text(node.config, settings_toml(settings, MADE_BY))
 

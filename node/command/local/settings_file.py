@@ -31,14 +31,21 @@ def set_members(file: Path, members: Sequence[Mapping[str, Any]]) -> None:
     text = ""
     with suppress(tomllib.TOMLDecodeError):
         head, *tables = _TABLE.split(read_text(file))
-        kept = (each for each in tables if tomllib.loads(each).get("members", [{}])[0].get("id") not in names)
+        kept = (
+            each
+            for each in tables
+            if tomllib.loads(each).get("members", [{}])[0].get("id") not in names
+        )
         text = "".join((head, *kept)).rstrip("\n") + "\n" + _rendered({"members": members})
-    wanted = before | {"members": [*(each for each in before["members"] if each["id"] not in names), *members]}
+    wanted = before | {
+        "members": [*(each for each in before["members"] if each["id"] not in names), *members]
+    }
     _write(file, text, wanted, "write its members as [[members]] tables, and try again")
 
 
 def _without(head: str, name: str) -> str:
-    """Removes an assignment. It may span several lines, and ends with the first line that completes it."""
+    """Removes an assignment.
+    It may span several lines, and ends with the first line that completes it."""
     if found := re.search(rf"^[ \t]*{name}[ \t]*=", head, re.MULTILINE):
         lines = head[found.start() :].splitlines(keepends=True)
         for count in range(1, len(lines) + 1):

@@ -1,4 +1,5 @@
-"""Creates the keys shared by all nodes, so that any node can sign a webhook event and SSH clients see a single host."""
+"""Creates the keys shared by all nodes, so that any node can sign a webhook event and SSH clients
+see a single host."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -8,11 +9,13 @@ from node.crypto.host_keys import new_pair
 from node.storage.files import write_private_text
 
 FILES = {"hook.key": lambda: new_hook_key().decode() + "\n", "ssh.key": new_pair}
-"""Maps the default file names of ``Config.hook_key`` and ``Config.ssh_host_keys`` to functions that generate the keys."""
+"""Maps the default file names of ``Config.hook_key`` and ``Config.ssh_host_keys`` to functions that
+generate the keys."""
 
 
 def complete(folders: Iterable[Path]) -> list[Path]:
-    """Adds missing keys to each folder, and returns the new files. A key is generated only if no other folder has a copy."""
+    """Adds missing keys to each folder, and returns the new files.
+    A key is generated only if no other folder has a copy."""
     folders = [folder for folder in folders if folder.is_dir()]
     made = []
     for file, new in FILES.items():
@@ -21,7 +24,8 @@ def complete(folders: Iterable[Path]) -> list[Path]:
         key = (source and source.read_bytes()) or new()
         for path in paths:
             if not path.exists():
-                if source and successor_of(source).exists():  # during a key rotation, copy the new key too
+                # During a key rotation, copy the new key too.
+                if source and successor_of(source).exists():
                     write_private_text(successor_of(path), successor_of(source).read_bytes())
                     made.append(successor_of(path))
                 write_private_text(path, key)

@@ -1,7 +1,8 @@
-"""``gitquorum env``: prints the settings that a shell needs to use the cluster, for the shell to evaluate.
+"""``gitquorum env``: prints the settings that a shell needs to use the cluster, for the shell to
+evaluate.
 
-No secret is printed, because every child process and many CI logs can see the environment. Git finds the token in the cluster's
-folder (``git_credentials.py``).
+No secret is printed, because every child process and many CI logs can see the environment. Git
+finds the token in the cluster's folder (``git_credentials.py``).
 """
 
 import os
@@ -20,7 +21,9 @@ from node.command.options import From
 from node.command.output import Output
 
 
-def env(home: Home, program: Annotated[Path, From(lambda: Path(sys.argv[0]))], output: Output) -> dict[str, Any]:
+def env(
+    home: Home, program: Annotated[Path, From(lambda: Path(sys.argv[0]))], output: Output
+) -> dict[str, Any]:
     """Print shell settings for the local cluster: eval "$(gitquorum env)"."""
     cluster = home.load()
     if cluster.account and not account.has_token(home):  # the token is missing or revoked
@@ -38,12 +41,15 @@ def env(home: Home, program: Annotated[Path, From(lambda: Path(sys.argv[0]))], o
     if output.as_json:
         output.result(given)
     else:
-        sys.stdout.write("".join(f"export {name}={shlex.quote(value)}\n" for name, value in given.items()))
+        sys.stdout.write(
+            "".join(f"export {name}={shlex.quote(value)}\n" for name, value in given.items())
+        )
     return given
 
 
 def _folder_of(program: Path) -> Path:
-    """Returns the folder that contains ``gitquorum``, even if the program was started as ``python -m node``."""
+    """Returns the folder that contains ``gitquorum``, even if the program was started as
+    ``python -m node``."""
     if program.name != "gitquorum":
         return Path(sys.executable).parent
     found = program if program.parent != Path() else Path(shutil.which(program.name) or program)

@@ -1,6 +1,7 @@
 """Finds free loopback ports, and identifies the process that is listening on a busy port.
 
-A free port may be taken a moment later. In that case, the process that tries to listen on it reports the error.
+A free port may be taken a moment later. In that case, the process that tries to listen on it
+reports the error.
 """
 
 import socket
@@ -42,7 +43,12 @@ def holder(port: int) -> psutil.Process | None:
     except psutil.Error:
         return None
     for connection in connections:
-        if connection.status == psutil.CONN_LISTEN and connection.laddr and connection.laddr.port == port and connection.pid:
+        if (
+            connection.status == psutil.CONN_LISTEN
+            and connection.laddr
+            and connection.laddr.port == port
+            and connection.pid
+        ):
             try:
                 return psutil.Process(connection.pid)
             except psutil.NoSuchProcess:
@@ -54,18 +60,27 @@ def who_holds(port: int) -> str:
     """Describes the process that uses the port, and how to stop it."""
     process = holder(port)
     if process is None:
-        return f"port {port} is in use by a process of another user; find it with: sudo ss -ltnp 'sport = :{port}'"
+        return (
+            f"port {port} is in use by a process of another user; find it with: "
+            f"sudo ss -ltnp 'sport = :{port}'"
+        )
     try:
-        # Keep the description on one line, because the arguments may contain newlines and escape sequences.
-        words = "".join(each if each.isprintable() else " " for each in " ".join(process.cmdline())).split()
+        # Keep the description on one line, because the arguments may contain newlines and escape
+        # sequences.
+        words = "".join(
+            each if each.isprintable() else " " for each in " ".join(process.cmdline())
+        ).split()
         command = " ".join(words)[:120] or process.name()
     except psutil.Error:
         command = "?"
-    return f"port {port} is in use by pid {process.pid} ({command}); stop it with: kill {process.pid}"
+    return (
+        f"port {port} is in use by pid {process.pid} ({command}); stop it with: kill {process.pid}"
+    )
 
 
 def speaks_amqp(host: str, port: int, timeout_s: float = 1.0) -> bool:
-    """Whether an AMQP 0-9-1 broker answers at this address with Connection.Start (frame type 1, class 10, method 10)."""
+    """Whether an AMQP 0-9-1 broker answers at this address with Connection.Start (frame type 1,
+    class 10, method 10)."""
     try:
         with socket.create_connection((host, port), timeout=timeout_s) as peer:
             peer.settimeout(timeout_s)

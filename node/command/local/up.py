@@ -1,10 +1,13 @@
-"""Starts the local cluster and waits until every node can write. Sets up the files, a broker, the nodes and the first account.
+"""Starts the local cluster and waits until every node can write. Sets up the files, a broker, the
+nodes and the first account.
 
-The command is safe to run at any time. It starts only the missing parts, and never stops a process. The broker starts first, so
-that the nodes' first connection succeeds. The ports of *all* missing nodes are checked before any node starts, so that a port
-conflict cannot leave the cluster half started.
+The command is safe to run at any time. It starts only the missing parts, and never stops a process.
+The broker starts first, so that the nodes' first connection succeeds. The ports of *all* missing
+nodes are checked before any node starts, so that a port conflict cannot leave the cluster half
+started.
 
-If the cluster has regions, the link between them starts after the broker. The command also restores a link that was cut.
+If the cluster has regions, the link between them starts after the broker. The command also restores
+a link that was cut.
 """
 
 import shutil
@@ -24,7 +27,17 @@ from node.client.rest import NodeSilent, at_once, get
 from node.client.wording import counted
 from node.command.cluster.selfcheck import selfcheck as run_selfcheck
 from node.command.cluster.waiting import WRITE_PROBE, why_not_ready
-from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets
+from node.command.local import (
+    account,
+    brokers,
+    docker,
+    grow,
+    link,
+    processes,
+    regions,
+    shared_keys,
+    sockets,
+)
 from node.command.local.home import FOLDER, SSH_ABOVE, Cluster, ClusterNode, Home
 from node.command.local.init import NODES_MAX, PORT, check_numbers, init, port_offset
 from node.command.local.migration import prepare_migration
@@ -40,10 +53,12 @@ TIMEOUTS_MAX = 5
 """While the nodes make progress, as they do on slow disks, a wait may last this many timeouts."""
 POLL_S = 0.1
 NODES_AT_ONCE = 6
-"""Above this number of nodes, the timeout and the polling interval are scaled up, because all nodes share one machine."""
+"""Above this number of nodes, the timeout and the polling interval are scaled up, because all nodes
+share one machine."""
 FOUNDERS, FOUNDERS_MAX = 5, 15
-"""If a cluster has more than ``FOUNDERS_MAX`` nodes, it starts with ``FOUNDERS`` nodes and then grows. All founders vote on the
-first changes, so too many founders would overload a small machine."""
+"""If a cluster has more than ``FOUNDERS_MAX`` nodes, it starts with ``FOUNDERS`` nodes and then
+grows. All founders vote on the first changes, so too many founders would overload a small
+machine."""
 OTHER_PORTS = "gitquorum up --base-port 3101"
 
 
@@ -51,36 +66,59 @@ OTHER_PORTS = "gitquorum up --base-port 3101"
 class UpOptions:
     """The options from the command line. ``None`` means that an option was not given."""
 
-    nodes: Annotated[int | None, typer.Option(help="Number of nodes. An existing cluster grows to it. Default: 3.")] = None
-    base_port: Annotated[int | None, typer.Option(help="Port of node-1 of a new cluster. Default: 3001.")] = None
+    nodes: Annotated[
+        int | None,
+        typer.Option(help="Number of nodes. An existing cluster grows to it. Default: 3."),
+    ] = None
+    base_port: Annotated[
+        int | None, typer.Option(help="Port of node-1 of a new cluster. Default: 3001.")
+    ] = None
     broker: Annotated[
         str | None,
         typer.Option(
             envvar="GITQUORUM_BROKER",
             metavar="URL|auto|local|docker|direct",
-            help="local: a private rabbitmq-server. docker: a container. direct: no broker. auto: the first of these that "
-            "works. Or your own broker: amqp://user:password@host:port/vhost.",
+            help=(
+                "local: a private rabbitmq-server. docker: a container. direct: no broker. auto: "
+                "the first of these that works. Or your own broker: "
+                "amqp://user:password@host:port/vhost."
+            ),
         ),
     ] = None
-    image: Annotated[str, typer.Option(envvar="GITQUORUM_RABBITMQ_IMAGE", hidden=True)] = docker.IMAGE
+    image: Annotated[str, typer.Option(envvar="GITQUORUM_RABBITMQ_IMAGE", hidden=True)] = (
+        docker.IMAGE
+    )
     admin: Annotated[
-        str | None, typer.Option(help="Name of your account on a new cluster. Default: your user name.", metavar="NAME")
+        str | None,
+        typer.Option(
+            help="Name of your account on a new cluster. Default: your user name.", metavar="NAME"
+        ),
     ] = None
     access: Access = "tokens"
     regions: Annotated[
         str | None,
         typer.Option(
             metavar="NAME[:NODES],…",
-            help="Regions of a new cluster, such as us,eu or us:3,eu:1. The first is home. Default: 3 nodes there, and 2 in "
-            "each other region.",
+            help=(
+                "Regions of a new cluster, such as us,eu or us:3,eu:1. The first is home. Default: "
+                "3 nodes there, and 2 in each other region."
+            ),
         ),
     ] = None
     delay: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Round trip between the regions, such as 80ms. Default: 0.")
+        str | None,
+        typer.Option(
+            metavar="TIME", help="Round trip between the regions, such as 80ms. Default: 0."
+        ),
     ] = None
     bandwidth: Annotated[
         str | None,
-        typer.Option(metavar="RATE", help="Limit between the regions, in each direction, such as 100Mbit. Default: unlimited."),
+        typer.Option(
+            metavar="RATE",
+            help=(
+                "Limit between the regions, in each direction, such as 100Mbit. Default: unlimited."
+            ),
+        ),
     ] = None
 
 
@@ -88,25 +126,34 @@ def command(
     home: Home,
     options: Annotated[UpOptions, From(UpOptions)],
     output: Output,
-    selfcheck: Annotated[bool, typer.Option("--selfcheck", help="Run gitquorum selfcheck afterwards.")] = False,
+    selfcheck: Annotated[
+        bool, typer.Option("--selfcheck", help="Run gitquorum selfcheck afterwards.")
+    ] = False,
 ) -> None:
-    """Start the cluster, or the parts of it that are down. Returns when every node can accept writes."""
+    """Start the cluster, or the parts of it that are down.
+    Returns when every node can accept writes."""
     result = up(home, options, output)
     if selfcheck:
         result["selfcheck"] = run_selfcheck(home, output)
     output.result(result, next_steps(result, _program(home)))
 
 
-def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = READY_TIMEOUT_S) -> dict[str, Any]:
-    """Starts the parts of the cluster that are not running. Returns the data for the ``--json`` output.
+def up(
+    home: Home, options: UpOptions, output: Output, ready_timeout_s: float = READY_TIMEOUT_S
+) -> dict[str, Any]:
+    """Starts the parts of the cluster that are not running. Returns the data for the ``--json``
+    output.
 
     Raises:
-        CommandError: for example, a port is in use (the error names the process) or a node did not start (it quotes the log).
+        CommandError: for example, a port is in use (the error names the process) or a node did not
+            start (it quotes the log).
     """
     wanted = brokers.check_wanted(options.broker) if options.broker is not None else None
     counts = regions.parse_regions(options.regions) if options.regions is not None else {}
     round_trip_ms = regions.parse_delay(options.delay) if options.delay is not None else None
-    bits_per_s = regions.parse_bandwidth(options.bandwidth) if options.bandwidth is not None else None
+    bits_per_s = (
+        regions.parse_bandwidth(options.bandwidth) if options.bandwidth is not None else None
+    )
     _check_regions(home, options, counts)
     try:
         check_environment()
@@ -117,16 +164,25 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         cluster = _find_or_make(home, options, counts, output)
         if cluster.regions:
             link.configure(home, round_trip_ms, bits_per_s)
-        added = grow.new_nodes(home, cluster, options.nodes) if options.nodes and options.nodes > len(cluster.nodes) else []
+        added = (
+            grow.new_nodes(home, cluster, options.nodes)
+            if options.nodes and options.nodes > len(cluster.nodes)
+            else []
+        )
         check_ports(added)
         prepare_migration(cluster, output)
         started: list[str] = []
         if fresh or not _is_up(home, cluster, wanted, options.image):
-            cluster, started = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
-        cluster = account.first(home, cluster, options.admin)  # do this before the added nodes slow the machine down
+            cluster, started = _start_missing(
+                home, cluster, wanted, options.image, output, ready_timeout_s
+            )
+        # Do this before the added nodes slow the machine down.
+        cluster = account.first(home, cluster, options.admin)
         if added:
             cluster = grow.prepare(home, cluster, added, options.image)
-            cluster, more = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
+            cluster, more = _start_missing(
+                home, cluster, wanted, options.image, output, ready_timeout_s
+            )
             started += [name for name in more if name not in started]
         for_prometheus(home, cluster)
     if not started:
@@ -151,46 +207,74 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
 
 
 def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> None:
-    """Raises ``CommandError`` (USAGE) if the options contradict each other or the existing cluster."""
+    """Raises ``CommandError`` (USAGE) if the options contradict each other or the existing
+    cluster."""
     cluster = home.load() if home.exists else None
-    present = dict(Counter(node.region for node in cluster.nodes if node.region)) if cluster else counts
+    present = (
+        dict(Counter(node.region for node in cluster.nodes if node.region)) if cluster else counts
+    )
     if counts and list(counts.items()) != list(present.items()):
         has = ",".join(f"{region}:{count}" for region, count in present.items())
         raise CommandError(
-            f"the cluster in {home.folder} has {f'the regions {has}' if has else 'no regions'}, and --regions cannot change "
-            "that. Start it with: gitquorum up. To create a second cluster, add --directory FOLDER before up",
+            f"the cluster in {home.folder} has {f'the regions {has}' if has else 'no regions'}, "
+            "and --regions cannot change that. Start it with: gitquorum up. "
+            "To create a second cluster, add --directory FOLDER before up",
             Exit.USAGE,
         )
     if sum(counts.values()) > NODES_MAX:
-        raise CommandError(f"--regions: a local cluster can have at most {NODES_MAX} nodes", Exit.USAGE)
+        raise CommandError(
+            f"--regions: a local cluster can have at most {NODES_MAX} nodes", Exit.USAGE
+        )
     if not present and (options.delay or options.bandwidth):
-        raise CommandError("--delay and --bandwidth need a cluster with regions, such as --regions us,eu", Exit.USAGE)
+        raise CommandError(
+            "--delay and --bandwidth need a cluster with regions, such as --regions us,eu",
+            Exit.USAGE,
+        )
     if present and options.nodes not in (None, sum(present.values())):
-        raise CommandError("a cluster with regions cannot grow with --nodes; set its size with --regions us:3,eu:2", Exit.USAGE)
+        raise CommandError(
+            "a cluster with regions cannot grow with --nodes; "
+            "set its size with --regions us:3,eu:2",
+            Exit.USAGE,
+        )
     if present and options.broker:
         brokers.check_linkable(options.broker)
 
 
-def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output: Output) -> Cluster:
+def _find_or_make(
+    home: Home, options: UpOptions, counts: dict[str, int], output: Output
+) -> Cluster:
     if not home.exists:
         nodes = sum(counts.values()) or options.nodes or 3
         base_port = options.base_port or PORT
         check_numbers(nodes, base_port)
         numbers = range(1, nodes + 1)
-        check_ports([home.local_node(f"node-{number}", base_port + port_offset(number)) for number in numbers], OTHER_PORTS)
+        check_ports(
+            [
+                home.local_node(f"node-{number}", base_port + port_offset(number))
+                for number in numbers
+            ],
+            OTHER_PORTS,
+        )
         founders = FOUNDERS if not counts and nodes > FOUNDERS_MAX else nodes
-        cluster = init(home, nodes=founders, base_port=base_port, access=options.access, regions=counts)
-        output.progress(f"made {home.folder}: {founders} nodes, ports {base_port} to {cluster.nodes[-1].port}")
+        cluster = init(
+            home, nodes=founders, base_port=base_port, access=options.access, regions=counts
+        )
+        output.progress(
+            f"made {home.folder}: {founders} nodes, ports {base_port} to {cluster.nodes[-1].port}"
+        )
         if founders < nodes:
-            output.progress(f"{nodes - founders} more nodes will join them, which can take several minutes")
+            output.progress(
+                f"{nodes - founders} more nodes will join them, which can take several minutes"
+            )
         return cluster
     cluster = home.load()
     fewer = options.nodes is not None and options.nodes < len(cluster.nodes)
     if fewer or options.base_port not in (None, cluster.nodes[0].port):
         raise CommandError(
-            f"the cluster in {home.folder} has {counted(len(cluster.nodes), 'node')} with base port {cluster.nodes[0].port}; "
-            "its ports are fixed, and --nodes can only add nodes. Start it with: gitquorum up. To create a second cluster, add "
-            "--directory FOLDER before up. To shrink it, use gitquorum node drain and gitquorum node remove",
+            f"the cluster in {home.folder} has {counted(len(cluster.nodes), 'node')} with base "
+            f"port {cluster.nodes[0].port}; its ports are fixed, and --nodes can only add nodes. "
+            "Start it with: gitquorum up. To create a second cluster, add --directory FOLDER "
+            "before up. To shrink it, use gitquorum node drain and gitquorum node remove",
             Exit.USAGE,
         )
     return cluster
@@ -200,13 +284,14 @@ def _is_up(home: Home, cluster: Cluster, wanted: str | None, image: str) -> bool
     """Whether everything is running and ready.
 
     Raises:
-        CommandError: USAGE if the cluster is running with a different broker than the one requested.
+        CommandError: USAGE if the cluster is running with a different broker than the one
+            requested.
     """
     running = [processes.running(node) is not None for node in cluster.nodes]
     if any(running) and wanted not in (None, "auto", cluster.broker.wanted, cluster.broker.kind):
         raise CommandError(
-            f"the cluster runs with {cluster.broker.title}; to change its broker: gitquorum down, then "
-            f"gitquorum up --broker {wanted}",
+            f"the cluster runs with {cluster.broker.title}; to change its broker: gitquorum down, "
+            f"then gitquorum up --broker {wanted}",
             Exit.USAGE,
         )
     return (
@@ -219,14 +304,20 @@ def _is_up(home: Home, cluster: Cluster, wanted: str | None, image: str) -> bool
 
 
 def _start_missing(
-    home: Home, cluster: Cluster, wanted: str | None, image: str, output: Output, ready_timeout_s: float
+    home: Home,
+    cluster: Cluster,
+    wanted: str | None,
+    image: str,
+    output: Output,
+    ready_timeout_s: float,
 ) -> tuple[Cluster, list[str]]:
     """Starts the missing parts. Returns the updated cluster and the parts that were started."""
     started = []
     ready_timeout_s *= _slowdown(cluster.nodes)
     missing = [node for node in cluster.nodes if processes.running(node) is None]
     check_ports(missing)
-    shared_keys.complete(node.folder for node in cluster.nodes)  # a cluster from an older version may lack some keys
+    # A cluster from an older version may lack some keys.
+    shared_keys.complete(node.folder for node in cluster.nodes)
     broker = brokers.broker_of(home, cluster, image)
     if len(missing) < len(cluster.nodes):
         if not broker.running() and brokers.restart(broker, output):
@@ -255,13 +346,18 @@ def _start_missing(
             if founding:
                 _wait_listed(old, ready_timeout_s)
         grow.admit(home, cluster, new, old[0].url, output)
-    with output.waiting(f"starting {', '.join(node.id for node in missing) or 'nothing'}, waiting for a write quorum …"):
+    with output.waiting(
+        f"starting {', '.join(node.id for node in missing) or 'nothing'}, "
+        "waiting for a write quorum …"
+    ):
         wait_ready(cluster.nodes, ready_timeout_s)
         if founding and "replicas" in read_toml(cluster.nodes[0].config):
             _wait_listed(cluster.nodes, ready_timeout_s)
         if cluster.broker.kind != "direct" and broker.running():
             brokers.wait_connected(cluster, output)
-    output.progress(f"{len(cluster.nodes)} nodes ready to write after {time.monotonic() - began:.1f} s")
+    output.progress(
+        f"{len(cluster.nodes)} nodes ready to write after {time.monotonic() - began:.1f} s"
+    )
     return cluster, started
 
 
@@ -270,18 +366,25 @@ def _slowdown(nodes: tuple[ClusterNode, ...]) -> float:
 
 
 def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
-    """Waits until a new cluster has written its node list and its repository list. Writing them requires all nodes."""
+    """Waits until a new cluster has written its node list and its repository list.
+    Writing them requires all nodes."""
     node = nodes[0]
     began_at = time.monotonic()
     while _is_founding(node):
         waited_s = time.monotonic() - began_at
-        if waited_s >= timeout_s and (waited_s >= TIMEOUTS_MAX * timeout_s or not all(map(processes.running, nodes))):
-            raise CommandError(f"the nodes have not finished founding the cluster; see {node.log}", Exit.UNAVAILABLE)
+        if waited_s >= timeout_s and (
+            waited_s >= TIMEOUTS_MAX * timeout_s or not all(map(processes.running, nodes))
+        ):
+            raise CommandError(
+                f"the nodes have not finished founding the cluster; see {node.log}",
+                Exit.UNAVAILABLE,
+            )
         time.sleep(POLL_S * _slowdown(nodes))
 
 
 def _is_founding(node: ClusterNode) -> bool:
-    """Whether the new cluster is still writing its node and repository lists. Also true if the node is too busy to answer."""
+    """Whether the new cluster is still writing its node and repository lists.
+    Also true if the node is too busy to answer."""
     try:
         listed = get(node.url, "/-/nodes").body_as(ListedNodes)
     except NodeSilent:
@@ -292,9 +395,11 @@ def _is_founding(node: ClusterNode) -> bool:
 
 
 def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
-    """Raises ``CommandError`` if a port is in use. The error names the process. Call this before creating files or processes.
+    """Raises ``CommandError`` if a port is in use. The error names the process. Call this before
+    creating files or processes.
 
-    ``or_else`` tells the user how to choose other ports. Omit it if the cluster has repositories, as its ports are then fixed.
+    ``or_else`` tells the user how to choose other ports. Omit it if the cluster has repositories,
+    as its ports are then fixed.
     """
     for node in nodes:
         for port in _ports(node):
@@ -304,7 +409,8 @@ def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
 
 
 def _ports(node: ClusterNode) -> list[int]:
-    """Returns a node's ports, including any custom metrics and SSH ports. An invalid configuration is reported at startup."""
+    """Returns a node's ports, including any custom metrics and SSH ports.
+    An invalid configuration is reported at startup."""
     try:
         settings = read_toml(node.config)
         others = [settings.get("metrics_port"), settings.get("ssh_port")]
@@ -314,10 +420,12 @@ def _ports(node: ClusterNode) -> list[int]:
 
 
 def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WRITE_PROBE) -> None:
-    """Waits until all of ``nodes`` pass the probe. The timeout starts again when a node passes, or gives a new reason.
+    """Waits until all of ``nodes`` pass the probe. The timeout starts again when a node passes, or
+    gives a new reason.
 
     Raises:
-        CommandError: FAILED with the last log line of a node that exited; UNAVAILABLE if it takes too long.
+        CommandError: FAILED with the last log line of a node that exited; UNAVAILABLE if it takes
+            too long.
     """
     began_at = news_at = time.monotonic()
     waiting = {node.id: node for node in nodes}
@@ -325,7 +433,9 @@ def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WR
     reasons: dict[str, str] = {}
     while waiting:
         asked = list(waiting.values())
-        for node, reason in zip(asked, at_once(lambda node: why_not_ready(node, probe), asked), strict=True):
+        for node, reason in zip(
+            asked, at_once(lambda node: why_not_ready(node, probe), asked), strict=True
+        ):
             if (node.id, reason) not in seen:
                 seen.add((node.id, reason))
                 news_at = time.monotonic()
@@ -335,9 +445,14 @@ def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WR
             reasons[node.id] = reason
             if processes.running(node) is None:
                 raise CommandError(f"{node.id} exited: {_log_tail(node)} (log: {node.log})")
-        if waiting and (now := time.monotonic()) >= min(news_at + timeout_s, began_at + TIMEOUTS_MAX * timeout_s):
+        if waiting and (now := time.monotonic()) >= min(
+            news_at + timeout_s, began_at + TIMEOUTS_MAX * timeout_s
+        ):
             told = "; ".join(f"{name}: {reasons[name]}" for name in waiting)
-            raise CommandError(f"not ready after {now - began_at:.0f} s: {told}; see: gitquorum status", Exit.UNAVAILABLE)
+            raise CommandError(
+                f"not ready after {now - began_at:.0f} s: {told}; see: gitquorum status",
+                Exit.UNAVAILABLE,
+            )
         if waiting:
             time.sleep(POLL_S * _slowdown(nodes))
 
@@ -350,7 +465,11 @@ def _log_tail(node: ClusterNode) -> str:
 def _program(home: Home) -> str:
     """Returns the program name as the user typed it, so that suggested commands work."""
     called = Path(sys.argv[0])
-    program = "gitquorum" if called.name != "gitquorum" or shutil.which("gitquorum") == str(called) else sys.argv[0]
+    program = (
+        "gitquorum"
+        if called.name != "gitquorum" or shutil.which("gitquorum") == str(called)
+        else sys.argv[0]
+    )
     return program if home.folder == Path(FOLDER).absolute() else f"{program} -C {home.folder}"
 
 
@@ -365,14 +484,30 @@ def next_steps(result: dict[str, Any], program: str) -> str:
         *([f"  {program} key add FILE.pub  for git over SSH"] if result["account"] else []),
         f"  {program} open              the web UI, in your browser",
         f"  {program} status            nodes, broker, and versions of repositories",
-        f"  {program} kill {last}       pushes continue without it; restart it with: {program} start {last}",
-        *([f"  {program} link cut          separate the regions; undo it with: {program} link restore"] * ("link" in result)),
+        (
+            f"  {program} kill {last}       pushes continue without it; restart it with: "
+            f"{program} start {last}"
+        ),
+        *(
+            [
+                (
+                    f"  {program} link cut          separate the regions; undo it with: "
+                    f"{program} link restore"
+                )
+            ]
+            * ("link" in result)
+        ),
         f"  {program} down              stop everything; keeps the repositories",
         f"  {urls[0]}/openapi.json        the REST API",
     ]
     management = result["broker"]["management_url"]
     if management:
-        lines.append(f"  {management}        RabbitMQ; user {OPERATOR}, password in {result['broker']['passwords']}")
+        lines.append(
+            f"  {management}        RabbitMQ; user {OPERATOR}, "
+            f"password in {result['broker']['passwords']}"
+        )
     if name := result["account"]:
-        lines.append(f'your admin account is {name}; to sign in from this shell: eval "$({program} env)"')
+        lines.append(
+            f'your admin account is {name}; to sign in from this shell: eval "$({program} env)"'
+        )
     return "\n".join(lines)

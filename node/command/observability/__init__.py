@@ -1,1 +1,2 @@
-"""Generates the files for a cluster's monitoring programs: Prometheus, Alertmanager, Grafana and Filebeat."""
+"""Generates the files for a cluster's monitoring programs: Prometheus, Alertmanager, Grafana and
+Filebeat."""

@@ -1,7 +1,7 @@
 """Copies the monitoring configuration files shipped with this package into the operator's folder.
 
-The operator may edit the copies, so none is overwritten. The one exception is an unedited ``alertmanager.yml``, to which a
-receiver can be added later.
+The operator may edit the copies, so none is overwritten. The one exception is an unedited
+``alertmanager.yml``, to which a receiver can be added later.
 """
 
 from collections.abc import Mapping
@@ -28,7 +28,8 @@ class Folder:
 
     path: Path
     shared: bool = False
-    """Whether the files are world-readable, which containers require. On the host, their parent folder is private."""
+    """Whether the files are world-readable, which containers require.
+    On the host, their parent folder is private."""
     made: list[Path] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
@@ -37,11 +38,15 @@ class Folder:
             self._write(name, text)
 
     def copy(self, sources: Mapping[str, str]) -> None:
-        """Copies shipped files. ``sources`` maps target names to shipped names. Reports existing copies that differ."""
+        """Copies shipped files. ``sources`` maps target names to shipped names.
+        Reports existing copies that differ."""
         for name, source in sources.items():
             self.add(name, shipped(source))
             if read_text(self.path / name) != shipped(source):
-                self.notes.append(f"kept {self.path / name}, which differs from this version's; to get that, remove the file")
+                self.notes.append(
+                    f"kept {self.path / name}, which differs from this version's; to get that, "
+                    "remove the file"
+                )
 
     def add_alertmanager(self, name: str, receiver: Receiver | None) -> None:
         path = self._checked(name)
@@ -51,9 +56,15 @@ class Folder:
         if there in (None, plain) and there != wanted:
             self._write(name, wanted)
         elif receiver and there != wanted:
-            self.notes.append(f"kept {path} and ignored --alert-to; edit the file, or remove it and run this again")
+            self.notes.append(
+                f"kept {path} and ignored --alert-to; edit the file, "
+                "or remove it and run this again"
+            )
         if not names_a_receiver(read_text(path)):
-            self.notes.append(f"{NOBODY}: run this again with --alert-to URL, or with --alert-to ADDRESS --smtp HOST:PORT")
+            self.notes.append(
+                f"{NOBODY}: run this again with --alert-to URL, "
+                "or with --alert-to ADDRESS --smtp HOST:PORT"
+            )
 
     def _write(self, name: str, text: str) -> None:
         path = self.path / name
@@ -65,8 +76,12 @@ class Folder:
         self.made.append(path)
 
     def _checked(self, name: str) -> Path:
-        """Returns the file's path. Refuses symbolic links, as root would overwrite the target and make it world-readable."""
+        """Returns the file's path.
+        Refuses symbolic links, as root would overwrite the target and make it world-readable."""
         for part in (Path(name), Path(f"{name}.new"), *Path(name).parents):
             if (self.path / part).is_symlink():
-                raise CommandError(f"{self.path / part} is a symbolic link; replace it with a regular file or folder")
+                raise CommandError(
+                    f"{self.path / part} is a symbolic link; "
+                    "replace it with a regular file or folder"
+                )
         return self.path / name

@@ -14,7 +14,8 @@ NO_FOLDER = Path("/nonexistent")
 
 
 class RemoteHome(Home):
-    """Replaces the cluster's folder on a machine that has none. It fetches the member list from a node (admins only)."""
+    """Replaces the cluster's folder on a machine that has none.
+    It fetches the member list from a node (admins only)."""
 
     def __init__(self, url: str, wallet: CredentialStore) -> None:
         super().__init__(NO_FOLDER)

@@ -1,7 +1,7 @@
 """``gitquorum login``, ``whoami`` and ``logout``.
 
-A login is saved only if every node accepts the token. A logout works offline, and does not revoke the token, because the user
-may have no other token.
+A login is saved only if every node accepts the token. A logout works offline, and does not revoke
+the token, because the user may have no other token.
 """
 
 import getpass
@@ -32,33 +32,51 @@ from node.common.text.files import decode, read_limited
 
 
 def _preferred_folder(context: typer.Context) -> Path | None:
-    """Returns the cluster folder if commands in this directory would use that folder instead of a saved login."""
+    """Returns the cluster folder if commands in this directory would use that folder instead of a
+    saved login."""
     yields = isinstance(home_of(context), MachineNode) and not context.obj.home_is_named
     return None if context.obj.uses_login or yields else home_of(context).folder
 
 
 def login(
-    given: Annotated[list[str], typer.Argument(help="URL of a node. Name several nodes for failover.", metavar="URL...")],
+    given: Annotated[
+        list[str],
+        typer.Argument(help="URL of a node. Name several nodes for failover.", metavar="URL..."),
+    ],
     ca_file: Annotated[
-        Path | None, typer.Option(help="Certificate of a private CA to trust for this cluster.", exists=True, dir_okay=False)
+        Path | None,
+        typer.Option(
+            help="Certificate of a private CA to trust for this cluster.",
+            exists=True,
+            dir_okay=False,
+        ),
     ],
     output: Output,
     *,
     ca_fingerprint: Annotated[
         str | None,
-        typer.Option(metavar="sha256:HEX", help="Fetch the cluster's own CA, and trust it if it has this fingerprint."),
+        typer.Option(
+            metavar="sha256:HEX",
+            help="Fetch the cluster's own CA, and trust it if it has this fingerprint.",
+        ),
     ] = None,
-    plaintext: Annotated[bool, typer.Option("--plaintext", help="Allow an http:// URL on another machine.")] = False,
+    plaintext: Annotated[
+        bool, typer.Option("--plaintext", help="Allow an http:// URL on another machine.")
+    ] = False,
     folder: Annotated[Path | None, From(_preferred_folder)] = None,
 ) -> None:
     """Sign in to a cluster, for both gitquorum and git.
 
-    Prompts for a token, or reads it from standard input or GITQUORUM_TOKEN. Saves it in ~/.config/gitquorum.
+    Prompts for a token, or reads it from standard input or GITQUORUM_TOKEN. Saves it in
+    ~/.config/gitquorum.
     """
     urls = tuple(dict.fromkeys(map(_server, given)))
     for url in urls:
         if url.startswith("http:") and not is_loopback(url) and not plaintext:
-            raise CommandError(f"{url} is not encrypted; use https://, or add --plaintext on a private network", Exit.USAGE)
+            raise CommandError(
+                f"{url} is not encrypted; use https://, or add --plaintext on a private network",
+                Exit.USAGE,
+            )
     if ca_file and ca_fingerprint is not None:
         raise CommandError("--ca-file and --ca-fingerprint cannot be used together", Exit.USAGE)
     with _ca_file(urls[0], ca_file, ca_fingerprint) as file, trust.trusting(file):
@@ -67,10 +85,18 @@ def login(
             answer = request(url, "GET", "/livez", unknown=True)
             if answer.body != Alive(status="alive"):
                 raise not_a_node(url, answer)
-        is_open = request(urls[0], "GET", "/whoami", unknown=True).body_as(WhoAmI).get("access") == "open"
+        is_open = (
+            request(urls[0], "GET", "/whoami", unknown=True).body_as(WhoAmI).get("access") == "open"
+        )
         token = "" if is_open else _read_token(urls[0])
         for url in urls:
-            answer = request(url, "GET", "/whoami", headers={"Authorization": f"Bearer {token}"} if token else {}, unknown=True)
+            answer = request(
+                url,
+                "GET",
+                "/whoami",
+                headers={"Authorization": f"Bearer {token}"} if token else {},
+                unknown=True,
+            )
             if answer.status == 401:
                 raise CommandError(f"{url} rejected the token: {answer.reason}")
             who = answer.require(f"cannot sign in to {url}", WhoAmI)
@@ -78,16 +104,27 @@ def login(
     lines = [f"signed in to {', '.join(urls)} as {_describe(who)}"]
     problem = store.configure_git()
     if problem:
-        output.warning(f"git is not signed in: {problem}; add {store.folder() / 'gitconfig'} to git's include.path")
+        output.warning(
+            f"git is not signed in: {problem}; "
+            f"add {store.folder() / 'gitconfig'} to git's include.path"
+        )
     else:
         lines.append(f"git is signed in too: git clone {urls[0]}/OWNER/REPO.git")
     output.result({"url": urls[0], **who, "git": not problem}, "\n".join(lines))
     if folder:
-        output.warning(f"the cluster folder {folder} takes precedence here; override it with GITQUORUM_NODE")
+        output.warning(
+            f"the cluster folder {folder} takes precedence here; override it with GITQUORUM_NODE"
+        )
 
 
-def _ca_file(url: str, given: Path | None, fingerprint: str | None) -> AbstractContextManager[Path | None]:
-    return nullcontext(given or trust.ca_file(url)) if fingerprint is None else fetched_ca(url, fingerprint)
+def _ca_file(
+    url: str, given: Path | None, fingerprint: str | None
+) -> AbstractContextManager[Path | None]:
+    return (
+        nullcontext(given or trust.ca_file(url))
+        if fingerprint is None
+        else fetched_ca(url, fingerprint)
+    )
 
 
 def whoami(url: NodeUrl, output: Output) -> None:
@@ -107,19 +144,27 @@ def whoami(url: NodeUrl, output: Output) -> None:
 
 
 def logout(
-    url: Annotated[str | None, typer.Argument(help="Default: the most recent login.", metavar="[URL]")], output: Output
+    url: Annotated[
+        str | None, typer.Argument(help="Default: the most recent login.", metavar="[URL]")
+    ],
+    output: Output,
 ) -> None:
     """Remove a saved login from this machine. Does not revoke the token."""
     found = store.find(url and _server(url))
     if found is None:
         others = ", ".join(each.urls[0] for each in store.logins())
         if others:
-            raise CommandError(f"no saved login for that URL; you are signed in to {others}", Exit.NOT_FOUND)
+            raise CommandError(
+                f"no saved login for that URL; you are signed in to {others}", Exit.NOT_FOUND
+            )
         output.result({"url": None}, "not signed in")
         return
     store.remove(found)
     store.configure_git()  # a failure is harmless, because the credential is already gone
-    output.result({"url": found.urls[0]}, f"signed out of {found.urls[0]}; the token stays valid until it is revoked")
+    output.result(
+        {"url": found.urls[0]},
+        f"signed out of {found.urls[0]}; the token stays valid until it is revoked",
+    )
     if following := store.find():
         output.progress(f"commands now use {following.urls[0]}")
     if os.environ.get(TOKEN_VARIABLE):
@@ -134,13 +179,18 @@ def _server(text: str) -> str:
 
 def _read_token(url: str) -> str:
     if not sys.stdin.isatty():
-        text = decode(read_limited(sys.stdin.buffer, "standard input"), "standard input", errors="replace")
+        text = decode(
+            read_limited(sys.stdin.buffer, "standard input"), "standard input", errors="replace"
+        )
     else:
         text = os.environ.get(TOKEN_VARIABLE) or getpass.getpass(f"Token for {url}: ")
     token = clean_token(text or os.environ.get(TOKEN_VARIABLE, ""), "the input")
     if token:
         return token
-    raise CommandError("no token given; an admin can create one with: gitquorum token create laptop --user NAME", Exit.USAGE)
+    raise CommandError(
+        "no token given; an admin can create one with: gitquorum token create laptop --user NAME",
+        Exit.USAGE,
+    )
 
 
 def _describe(who: WhoAmI) -> str:
@@ -154,29 +204,37 @@ def _describe(who: WhoAmI) -> str:
 
 @contextmanager
 def fetched_ca(url: str, given: str) -> Iterator[Path]:
-    """Yields a temporary file with the CA's certificates. No credential is sent. Raises ``CommandError`` and ``NodeSilent``."""
+    """Yields a temporary file with the CA's certificates. No credential is sent.
+    Raises ``CommandError`` and ``NodeSilent``."""
     digits = given.lower().removeprefix("sha256:").replace(":", "")
     if not re.fullmatch("[0-9a-f]{64}", digits) or not url.startswith("https:"):
-        raise CommandError("--ca-fingerprint needs an https:// URL, and sha256: with all 64 digits after it", Exit.USAGE)
+        raise CommandError(
+            "--ca-fingerprint needs an https:// URL, and sha256: with all 64 digits after it",
+            Exit.USAGE,
+        )
     pinned = _authorities(url, verify=False).get(f"sha256:{digits}")
     if pinned is None:
         raise CommandError(
-            f"the CA of {url} has another fingerprint, so no token was sent; gitquorum setup on a node prints the right one"
+            f"the CA of {url} has another fingerprint, so no token was sent; "
+            "gitquorum setup on a node prints the right one"
         )
     with TemporaryDirectory() as folder:
         file = Path(folder, "ca.pem")
         file.write_text(pinned)
-        with trust.trusting(file):  # during a rotation, the verified node also vouches for the second CA
+        # During a rotation, the verified node also vouches for the second CA.
+        with trust.trusting(file):
             file.write_text("".join(_authorities(url, verify=True).values()) or pinned)
         yield file
 
 
 def _authorities(url: str, *, verify: bool) -> dict[str, str]:
-    """Returns the certificates by fingerprint. Each is encoded again, so that it holds nothing but what was hashed."""
+    """Returns the certificates by fingerprint.
+    Each is encoded again, so that it holds nothing but what was hashed."""
     answer = request(url, "GET", "/-/ca", unknown=True, verify=verify)
     with suppress(KeyError, TypeError, ValueError, AttributeError):
         certificates = [
-            ssl.DER_cert_to_PEM_cert(ssl.PEM_cert_to_DER_cert(each)) for each in answer.body_as(Authorities)["certificates"]
+            ssl.DER_cert_to_PEM_cert(ssl.PEM_cert_to_DER_cert(each))
+            for each in answer.body_as(Authorities)["certificates"]
         ]
         if certificates:
             return {trust.fingerprint_of(each): each for each in certificates}

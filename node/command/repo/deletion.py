@@ -1,4 +1,5 @@
-"""``gitquorum repo delete``: states what it removes, asks for confirmation, and says who can undo it."""
+"""``gitquorum repo delete``: states what it removes, asks for confirmation, and says who can undo
+it."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -28,19 +29,26 @@ def delete(
     output: Output,
     confirm: Annotated[Question, always_ask("delete")],
     *,
-    permanent: Annotated[bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")] = False,
+    permanent: Annotated[
+        bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")
+    ] = False,
     dry_run: DryRun = False,
 ) -> Deleted | None:
-    """Delete a repository, into the trash if the cluster has one, where its wiki follows. Asks for confirmation."""
+    """Delete a repository, into the trash if the cluster has one, where its wiki follows.
+    Asks for confirmation."""
     repository = repository_name(name)
     path = path_of(repository)
     found = get(url, path).require(name, Repository)
     present = found.get("repo_id", name)
     if present.lower() != repository.key:
-        raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND
+        )
     query = "?permanent=true" if permanent else ""
     failed = f"{name} was not deleted"
-    preview = preview_in(get(url, f"{path}/deletion-preview{query}"), failed, DeletionPreview, required=dry_run)
+    preview = preview_in(
+        get(url, f"{path}/deletion-preview{query}"), failed, DeletionPreview, required=dry_run
+    )
     statement = list(_statement(name, found, preview, permanent=permanent))
     if preview and dry_run:
         sizes = {key: found.get(key) for key in ("size", "large_files", "large_files_size")}
@@ -49,7 +57,11 @@ def delete(
     announce(statement, output)
     if not confirm(f"Delete {name} (version {found.get('version')}) on every node?"):
         raise CommandError(failed)
-    body = settled(write(url, "DELETE", path + query, check_with=f"gitquorum repo show {name}"), failed, Deleted)
+    body = settled(
+        write(url, "DELETE", path + query, check_with=f"gitquorum repo show {name}"),
+        failed,
+        Deleted,
+    )
     lines = [f"deleted {name}: {stored_on(body)}"]
     if until := body.get("expires_at"):
         lines.append(f"it is in the trash until {until[:10]}; {_how_to_undo(url, name, until)}")
@@ -58,20 +70,31 @@ def delete(
     return body
 
 
-def _statement(name: str, found: Repository, preview: DeletionPreview | None, *, permanent: bool) -> Iterator[str]:
+def _statement(
+    name: str, found: Repository, preview: DeletionPreview | None, *, permanent: bool
+) -> Iterator[str]:
     if preview and preview["trash_days"]:
-        yield f"This moves {name} to the trash, and erases it after {counted(preview['trash_days'], 'day')}, with:"
+        yield (
+            f"This moves {name} to the trash, "
+            f"and erases it after {counted(preview['trash_days'], 'day')}, with:"
+        )
     elif preview or permanent:
         yield f"This permanently deletes {name}, with:"
     else:
-        yield f"This deletes {name}, permanently unless the cluster has a trash, where its wiki follows. That includes:"
+        yield (
+            f"This deletes {name}, permanently unless the cluster has a trash, "
+            "where its wiki follows. That includes:"
+        )
     if preview:
         branches = counted(preview["branches"], "branch", "branches")
         yield f"  {branches}, {counted(preview['tags'], 'tag')}, any other refs, and all commits"
     else:
         yield "  all refs and commits"
     if count := found.get("large_files"):
-        yield f"  {counted(count, 'large file')} ({size_text(found['large_files_size'])}), {KINDS_OF_FILES}"
+        yield (
+            f"  {counted(count, 'large file')} ({size_text(found['large_files_size'])}), "
+            f"{KINDS_OF_FILES}"
+        )
     yield from ALSO_DELETED
     if preview and preview["deletes_wiki"]:
         yield f"  the wiki {preview['wiki']}"
@@ -80,11 +103,16 @@ def _statement(name: str, found: Repository, preview: DeletionPreview | None, *,
 
 
 def _how_to_undo(url: str, name: str, until: str) -> str:
-    """The trash lists only what the caller may undelete. The caller's token may have been deleted with the repository."""
+    """The trash lists only what the caller may undelete.
+    The caller's token may have been deleted with the repository."""
     repository = repository_name(name)
     namesakes = []
     with suppress(CommandError, NodeSilent):
-        namesakes = [each for each in trashed(url, repository.owner_id) if each["repo_id"].lower() == repository.key]
+        namesakes = [
+            each
+            for each in trashed(url, repository.owner_id)
+            if each["repo_id"].lower() == repository.key
+        ]
     own = [each["id"] for each in namesakes if each["expires_at"] == until]
     if not own:
         return f"an admin of {repository.owner} can undelete it"

@@ -11,7 +11,12 @@ from node.command.output import Output, table
 from node.command.previews import show_dry_run
 from node.importing import Move, OwnerOutcome
 
-_COMPARED = {"refs": "equal refs", "large_files": "large files", "releases": "releases", "release_files": "release files"}
+_COMPARED = {
+    "refs": "equal refs",
+    "large_files": "large files",
+    "releases": "releases",
+    "release_files": "release files",
+}
 
 
 def as_json(outcome: OwnerOutcome) -> dict[str, Any]:
@@ -31,7 +36,9 @@ def as_json(outcome: OwnerOutcome) -> dict[str, Any]:
 
 def as_text(moves: Sequence[Move], result: Mapping[str, Any]) -> Group:
     rows = [(move.name, move.result, *(_equal(move, what) for what in _COMPARED)) for move in moves]
-    lines = [f"{move.name}: {line}" for move in moves for line in (move.problem, *move.notes) if line]
+    lines = [
+        f"{move.name}: {line}" for move in moves for line in (move.problem, *move.notes) if line
+    ]
     left = [_left(kind, **total) for kind, total in result["left_behind"].items()]
     if left:
         lines.append(f"left at the source: {', '.join(left)}")

@@ -20,9 +20,17 @@ NOT_COPIED = ["releases", "topics", "wiki", "issues", "pull_requests"]
 
 def import_(
     url: NodeUrl,
-    source: Annotated[str, typer.Argument(help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL")],
+    source: Annotated[
+        str,
+        typer.Argument(
+            help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL"
+        ),
+    ],
     name: Annotated[
-        str | None, typer.Argument(help="owner/name. With --all, only an owner, which is optional.", metavar="OWNER/REPO")
+        str | None,
+        typer.Argument(
+            help="owner/name. With --all, only an owner, which is optional.", metavar="OWNER/REPO"
+        ),
     ],
     output: Output,
     *,
@@ -30,40 +38,68 @@ def import_(
         bool,
         typer.Option(
             "--all",
-            help="Import every repository of an owner on GitHub, Gitea or GitLab. Set GITQUORUM_SOURCE_TOKEN for private ones.",
+            help=(
+                "Import every repository of an owner on GitHub, Gitea or GitLab. "
+                "Set GITQUORUM_SOURCE_TOKEN for private ones."
+            ),
         ),
     ] = False,
     jobs: Annotated[
-        int | None, typer.Option(min=1, max=16, help=f"With --all: how many imports run at once. Default: {JOBS}.")
+        int | None,
+        typer.Option(
+            min=1, max=16, help=f"With --all: how many imports run at once. Default: {JOBS}."
+        ),
     ] = None,
     exclude: Annotated[
         list[str] | None,
-        typer.Option(metavar="PATTERN", help="With --all: leave out these repositories, such as 'old-*'. Repeatable."),
+        typer.Option(
+            metavar="PATTERN",
+            help="With --all: leave out these repositories, such as 'old-*'. Repeatable.",
+        ),
     ] = None,
     update: Annotated[
-        bool, typer.Option("--update", help="Bring an imported repository up to date. What was changed here stays.")
+        bool,
+        typer.Option(
+            "--update", help="Bring an imported repository up to date. What was changed here stays."
+        ),
     ] = False,
     prune: Annotated[
-        bool, typer.Option("--prune", help="With --update: overwrite changes made here, and delete what the source lacks.")
+        bool,
+        typer.Option(
+            "--prune",
+            help="With --update: overwrite changes made here, and delete what the source lacks.",
+        ),
     ] = False,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="With --prune: only show what would be deleted or overwritten.")
+        bool,
+        typer.Option(
+            "--dry-run", help="With --prune: only show what would be deleted or overwritten."
+        ),
     ] = False,
     allow_unrelated: Annotated[
         bool,
-        typer.Option("--allow-unrelated-histories", help="Continue or update a repository that came from another source."),
+        typer.Option(
+            "--allow-unrelated-histories",
+            help="Continue or update a repository that came from another source.",
+        ),
     ] = False,
     skip_invalid_refs: Annotated[
-        bool, typer.Option("--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8.")
+        bool,
+        typer.Option(
+            "--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8."
+        ),
     ] = False,
-    missing_files: Annotated[bool, typer.Option("--missing-files", help="Skip files that the source has lost.")] = False,
+    missing_files: Annotated[
+        bool, typer.Option("--missing-files", help="Skip files that the source has lost.")
+    ] = False,
     client_url: ClientUrl = "",
 ) -> dict[str, Any]:
-    """Copy a repository from another Git server: branches, tags, notes, default branch and large files.
+    """Copy a repository from another Git server: branches, tags, notes, default branch and large
+    files.
 
     Only --all also copies releases, topics and wikis.
-    It needs space for the whole repository in TMPDIR, or with --update in ~/.cache/gitquorum/imports.
-    If the command is interrupted, run it again.
+    It needs space for the whole repository in TMPDIR, or with --update in
+    ~/.cache/gitquorum/imports. If the command is interrupted, run it again.
     """
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
@@ -71,10 +107,16 @@ def import_(
         raise CommandError("--dry-run needs --update --prune", Exit.USAGE)
     if allow_unrelated and all_:
         raise CommandError(
-            "--allow-unrelated-histories cannot be used with --all; import that repository on its own", Exit.USAGE
+            "--allow-unrelated-histories cannot be used with --all; "
+            "import that repository on its own",
+            Exit.USAGE,
         )
     if not all_ and (name is None or jobs is not None):
-        problem = "--jobs needs --all" if name else "name the new repository as OWNER/REPO, or add --all for an owner's URL"
+        problem = (
+            "--jobs needs --all"
+            if name
+            else "name the new repository as OWNER/REPO, or add --all for an owner's URL"
+        )
         raise CommandError(problem, Exit.USAGE)
     if exclude and not all_:
         raise CommandError("--exclude needs --all", Exit.USAGE)
@@ -103,9 +145,15 @@ def import_(
     if dry_run:
         return show_losses({name: pruned_refs(url, job, output)}, output)
     report = import_repository(url, job, output)
-    advice = [f"clone it with: git clone {clone_url(client_url or url, name)}"] if report.created else []
+    advice = (
+        [f"clone it with: git clone {clone_url(client_url or url, name)}"] if report.created else []
+    )
     if report.created and not os.path.exists(source):
-        advice.insert(0, "only Git data was copied; --all with the owner's URL also copies releases, topics and wikis")
+        advice.insert(
+            0,
+            "only Git data was copied; --all with the owner's URL also copies releases, "
+            "topics and wikis",
+        )
     result = report.as_json() | {"not_copied": NOT_COPIED}
     output.result(result, "\n".join([report.summary(), *listed(report.left_out), *advice]))
     for warning in report.warnings:

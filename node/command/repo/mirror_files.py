@@ -32,9 +32,15 @@ NEVER_UPLOADED = Lack("the cluster does not have it", uploaded=False)
 
 
 def download_all(
-    url: str, name: str, headers: Mapping[str, str], wanted: Sequence[Pointer], storage: Path, output: Output
+    url: str,
+    name: str,
+    headers: Mapping[str, str],
+    wanted: Sequence[Pointer],
+    storage: Path,
+    output: Output,
 ) -> dict[str, Lack]:
-    """Downloads the available files, and returns an error for each missing file. Raises ``CommandError``, ``NodeSilent``."""
+    """Downloads the available files, and returns an error for each missing file.
+    Raises ``CommandError``, ``NodeSilent``."""
     lacking = {}
     progress = Progress(output, PROGRESS_S)
     with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
@@ -49,25 +55,47 @@ def download_all(
     return lacking
 
 
-def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, Lack], output: Output, *, accepted: bool) -> None:
-    """Prints the result. Raises ``CommandError`` if an uploaded file could not be downloaded and ``accepted`` is false."""
-    lines = ["it lacks these large files:", *(f"  {file}: {lack.reason}" for file, lack in lacking.items())] if lacking else []
+def report(
+    result: Mapping[str, Any],
+    summary: str,
+    lacking: Mapping[str, Lack],
+    output: Output,
+    *,
+    accepted: bool,
+) -> None:
+    """Prints the result. Raises ``CommandError`` if an uploaded file could not be downloaded and
+    ``accepted`` is false."""
+    lines = (
+        [
+            "it lacks these large files:",
+            *(f"  {file}: {lack.reason}" for file, lack in lacking.items()),
+        ]
+        if lacking
+        else []
+    )
     output.result({**result, "missing_files": list(lacking)}, "\n".join([summary, *lines]))
     if not accepted and (failed := sum(lack.uploaded for lack in lacking.values())):
         raise CommandError(
-            f"{result['folder']} is complete except for {counted(failed, 'large file')} that no node could send; "
-            "to accept that, add --missing-files"
+            f"{result['folder']} is complete except for {counted(failed, 'large file')} that no "
+            "node could send; to accept that, add --missing-files"
         )
 
 
-def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer, storage: Path) -> Lack | None:
+def _download(
+    url: str, name: str, headers: Mapping[str, str], pointer: Pointer, storage: Path
+) -> Lack | None:
     """Downloads one large file. Returns ``None`` on success."""
     path = f"/{name}.git/info/lfs/objects/{pointer.sha256}"
     repeats = Repeats()
     while True:
-        with closing(Connection(url, SILENCE_S)) as connection, connection.request("GET", path, headers) as response:
+        with (
+            closing(Connection(url, SILENCE_S)) as connection,
+            connection.request("GET", path, headers) as response,
+        ):
             if response.status == 200:
-                return _save(iter(lambda: response.read(BLOCK_BYTES), b""), pointer.file_in(storage))
+                return _save(
+                    iter(lambda: response.read(BLOCK_BYTES), b""), pointer.file_in(storage)
+                )
             answer = response.answer()
         if answer.status != 429 or not repeats.again(answer.reason, answer.retry_after_s or 0):
             break
@@ -77,7 +105,8 @@ def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer,
 
 
 def _save(blocks: Iterable[bytes], file: Path) -> Lack | None:
-    """Verifies the file before renaming it into place, so that an interrupted download never counts as saved."""
+    """Verifies the file before renaming it into place, so that an interrupted download never counts
+    as saved."""
     file.parent.mkdir(parents=True, exist_ok=True)
     partial = file.with_suffix(".partial")
     digest = hashlib.sha256()

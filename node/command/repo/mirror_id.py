@@ -1,6 +1,8 @@
-"""``gitquorum repo mirror --id``: copies a repository into a new bare repository, even if it is no longer live.
+"""``gitquorum repo mirror --id``: copies a repository into a new bare repository, even if it is no
+longer live.
 
-Git can fetch only live repositories, by name. So this command reads a verified snapshot, as a backup does. It is admin-only.
+Git can fetch only live repositories, by name. So this command reads a verified snapshot, as a
+backup does. It is admin-only.
 """
 
 import shutil
@@ -20,18 +22,31 @@ from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
 
 
-def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *, local: bool, missing_files: bool) -> None:
-    """Raises ``CommandError``. If a large file is missing, the result is printed before the error is raised."""
+def mirror_id(
+    url: str,
+    repository: str,
+    folder: Path | None,
+    output: Output,
+    *,
+    local: bool,
+    missing_files: bool,
+) -> None:
+    """Raises ``CommandError``.
+    If a large file is missing, the result is printed before the error is raised."""
     name = repository_name(repository)
     target = folder or Path(f"{name.name}.git")
     if target.exists():
-        raise CommandError(f"{target} exists, and --id cannot update a mirror: choose a new folder", Exit.USAGE)
+        raise CommandError(
+            f"{target} exists, and --id cannot update a mirror: choose a new folder", Exit.USAGE
+        )
     source = Source(url, local=local, with_list=True)
     with closing(source), tempfile.TemporaryDirectory() as path, writing(Path(path)) as files:
         found = source.snapshot(name.key)
         if found is None:
             where = "this node has no copy of" if local else "there is no"
-            raise CommandError(f"{where} {repository}; see: gitquorum repo where --id {repository}", Exit.NOT_FOUND)
+            raise CommandError(
+                f"{where} {repository}; see: gitquorum repo where --id {repository}", Exit.NOT_FOUND
+            )
         register = found[0]
         output.progress(f"saving version {register.position.version} of {repository}")
         _save_objects(source, register, files, target)
@@ -47,21 +62,30 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
     report(result, summary, lacking, output, accepted=missing_files)
     command = unfinished_command(register)
     if command:
-        raise CommandError(f"{target} is incomplete, because '{command}' has not finished writing {repository}")
+        raise CommandError(
+            f"{target} is incomplete, because '{command}' has not finished writing {repository}"
+        )
 
 
 def _save_objects(source: Source, register: Register, files: Folder, target: Path) -> None:
     for pack in register.needs(0).packs:
         if not source.copy(register.repository, pack, files):
-            raise CommandError(f"{pack.name} was replaced during the download, or is damaged: try again, or use another --node")
+            raise CommandError(
+                f"{pack.name} was replaced during the download, or is damaged: try again, "
+                "or use another --node"
+            )
     try:
         with objects_of(files, register) as objects:
             objects.git(
-                "update-ref", "--stdin", lines=(f"create {ref} {register.refs[ref].oid}" for ref in visible(register.refs))
+                "update-ref",
+                "--stdin",
+                lines=(f"create {ref} {register.refs[ref].oid}" for ref in visible(register.refs)),
             )
             objects.git("symbolic-ref", "HEAD", register.head)
             objects.git("clone", "--quiet", "--mirror", "--no-local", ".", str(target.absolute()))
-            objects.git(f"--git-dir={target.absolute()}", "config", "--remove-section", "remote.origin")
+            objects.git(
+                f"--git-dir={target.absolute()}", "config", "--remove-section", "remote.origin"
+            )
     except Damaged as error:
         raise CommandError(f"the download is damaged: {error}") from error
 

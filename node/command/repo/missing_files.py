@@ -1,4 +1,5 @@
-"""``gitquorum lfs missing``: lists the large files that were never uploaded. ``--accept`` stops them from being reported."""
+"""``gitquorum lfs missing``: lists the large files that were never uploaded.
+``--accept`` stops them from being reported."""
 
 import time
 from typing import Annotated
@@ -24,15 +25,24 @@ PAGE = 1000
 def missing(
     url: NodeUrl,
     output: Output,
-    name: Annotated[str | None, typer.Argument(help="Default: all that you may read.", metavar="[OWNER/NAME]")] = None,
+    name: Annotated[
+        str | None, typer.Argument(help="Default: all that you may read.", metavar="[OWNER/NAME]")
+    ] = None,
     *,
     accept: Annotated[
-        bool, typer.Option("--accept", help="Accept their loss, so that they are no longer reported. Requires the admin role.")
+        bool,
+        typer.Option(
+            "--accept",
+            help="Accept their loss, so that they are no longer reported. Requires the admin role.",
+        ),
     ] = False,
 ) -> None:
-    """List the large files that commits point to, but that were never uploaded. Exits with 1 if there are any."""
+    """List the large files that commits point to, but that were never uploaded.
+    Exits with 1 if there are any."""
     if name is None and accept:
-        raise CommandError("--accept needs a repository: gitquorum lfs missing OWNER/NAME --accept", Exit.USAGE)
+        raise CommandError(
+            "--accept needs a repository: gitquorum lfs missing OWNER/NAME --accept", Exit.USAGE
+        )
     if name is None:
         _show_all(url, output)
     elif accept:
@@ -55,8 +65,9 @@ def _show(url: str, name: str, output: Output) -> None:
     if files:
         raise CommandError(
             f"{name} lacks {counted(len(files), 'large file')}: {UPLOAD_ADVICE}\n"
-            f"to see their paths, run in a clone: git lfs ls-files --all --long\n"
-            f"if they are lost for good, its admin can run: gitquorum lfs missing {repository_name(name)} --accept"
+            "to see their paths, run in a clone: git lfs ls-files --all --long\n"
+            "if they are lost for good, its admin can run: "
+            f"gitquorum lfs missing {repository_name(name)} --accept"
         )
 
 
@@ -78,11 +89,19 @@ def _show_all(url: str, output: Output) -> None:
         output.warning(failure)
     rows = [(each["repo_id"], each["count"], each["accepted"]) for each in lacking]
     nothing = f"no large file is missing in {counted(searched, 'repository', 'repositories')}"
-    output.result(list(map(_summary, lacking)), table(("repository", "missing", "accepted as lost"), rows) if rows else nothing)
+    output.result(
+        list(map(_summary, lacking)),
+        table(("repository", "missing", "accepted as lost"), rows) if rows else nothing,
+    )
     if any(each["count"] for each in lacking):
-        raise CommandError("large files are missing; to list them: gitquorum lfs missing OWNER/NAME")
+        raise CommandError(
+            "large files are missing; to list them: gitquorum lfs missing OWNER/NAME"
+        )
     if failures:
-        raise CommandError(f"{counted(len(failures), 'repository', 'repositories')} could not be searched", Exit.UNAVAILABLE)
+        raise CommandError(
+            f"{counted(len(failures), 'repository', 'repositories')} could not be searched",
+            Exit.UNAVAILABLE,
+        )
 
 
 def _accept(url: str, name: str, output: Output) -> None:
@@ -95,19 +114,29 @@ def _accept(url: str, name: str, output: Output) -> None:
         raise CommandError(found["obstacle"])
     patch = {found["repo_id"].lower(): {"lost_files": found["lost_files"]}}
     change(url, patch, "the loss was not accepted", check_with=f"gitquorum lfs missing {name}")
-    told = f"accepted the loss of {counted(found['count'], 'large file')} in {name}; an upload is still possible"
-    output.result(_summary(found) | {"count": 0, "accepted": found["count"] + found["accepted"]}, told)
+    told = (
+        f"accepted the loss of {counted(found['count'], 'large file')} in {name}; "
+        "an upload is still possible"
+    )
+    output.result(
+        _summary(found) | {"count": 0, "accepted": found["count"] + found["accepted"]}, told
+    )
 
 
 def _searched(url: str, name: str, query: str = "limit=1") -> MissingFilePage:
-    """Repeats the request until the node has searched the whole repository. Raises ``CommandError`` and ``NodeSilent``."""
+    """Repeats the request until the node has searched the whole repository.
+    Raises ``CommandError`` and ``NodeSilent``."""
     deadline_at = time.monotonic() + SEARCH_S
     while time.monotonic() < deadline_at:
-        answer = get(url, f"{path_of(repository_name(name))}/missing-files?{query}").require(name, MissingFilePage)
+        answer = get(url, f"{path_of(repository_name(name))}/missing-files?{query}").require(
+            name, MissingFilePage
+        )
         if answer["complete"]:
             return answer
         time.sleep(PAUSE_S)
-    raise CommandError(f"the search of {name} has not finished; try again, or ask an operator", Exit.UNAVAILABLE)
+    raise CommandError(
+        f"the search of {name} has not finished; try again, or ask an operator", Exit.UNAVAILABLE
+    )
 
 
 def _summary(found: MissingFilePage) -> dict[str, object]:

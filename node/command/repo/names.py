@@ -8,7 +8,13 @@ import typer
 from node.answers.names import Named, Trashed, TrashPage, TrashSettings
 from node.client.errors import CommandError, Exit
 from node.client.progress import announce
-from node.client.repositories import clone_url, pages_of_owner, path_of, present_name, repository_name
+from node.client.repositories import (
+    clone_url,
+    pages_of_owner,
+    path_of,
+    present_name,
+    repository_name,
+)
 from node.client.rest import get_pages
 from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
@@ -22,35 +28,61 @@ LIST_COMMAND = "gitquorum repo trash"
 PAGE = 1000
 SHOWN_MAX = 10
 WRITE_S = 60.0
-"""This timeout is long because a cluster's first rename or similar write also builds the whole repository list."""
+"""This timeout is long because a cluster's first rename or similar write also builds the whole
+repository list."""
 ALSO_DELETED = (
     "  its releases, commit statuses and locks",
     "  its settings, grants, tokens, deploy keys, CI jobs and webhooks",
 )
-KINDS_OF_FILES = "including release assets and any files that other repositories keep here through lfs.url"
+KINDS_OF_FILES = (
+    "including release assets and any files that other repositories keep here through lfs.url"
+)
 
 
 def rename(
     url: NodeUrl,
     name: RepoName,
-    new: Annotated[str, typer.Argument(help="The new name. Another owner makes it a transfer.", metavar="OWNER/NEW")],
+    new: Annotated[
+        str,
+        typer.Argument(
+            help="The new name. Another owner makes it a transfer.", metavar="OWNER/NEW"
+        ),
+    ],
     output: Output,
     *,
     keep_access: Annotated[
-        bool, typer.Option("--keep-access", help="Keep grants, tokens, deploy keys and CI jobs in a transfer.")
+        bool,
+        typer.Option(
+            "--keep-access", help="Keep grants, tokens, deploy keys and CI jobs in a transfer."
+        ),
     ] = False,
     client_url: ClientUrl = "",
 ) -> None:
-    """Rename a repository, or transfer it. The old name keeps working until another repository takes it."""
+    """Rename a repository, or transfer it.
+    The old name keeps working until another repository takes it."""
     old = repository_name(name)
     wanted = repository_name(new)
     asked = {"to": new, "keep_access": keep_access}
     last = repository_name(present_name(url, name))
-    answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)
+    answer = write(
+        url,
+        "POST",
+        f"{path_of(old)}/rename",
+        asked,
+        check_with=f"gitquorum repo show {new}",
+        timeout_s=WRITE_S,
+    )
     body = settled(answer, f"{name} was not renamed", Named)
-    lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(client_url or url, new)}"]
+    lines = [
+        f"renamed {name} to {new}",
+        f"update clones with: git remote set-url origin {clone_url(client_url or url, new)}",
+    ]
     if last.owner_id != wanted.owner_id and not keep_access:
-        lines.insert(1, "any grants, tokens, deploy keys and CI jobs were removed, because the owner has changed")
+        lines.insert(
+            1,
+            "any grants, tokens, deploy keys and CI jobs were removed, "
+            "because the owner has changed",
+        )
     lines[-1:-1] = _changes(body)
     output.result(body, "\n".join(lines) if body["changed"] else f"it is named {new} already")
     show_notes(body, output)
@@ -64,17 +96,30 @@ def trash(
     url: NodeUrl,
     output: Output,
     days: Annotated[
-        int | None, typer.Option(min=0, max=3650, help="Set how long later deletions are kept. 0 turns the trash off.")
+        int | None,
+        typer.Option(
+            min=0, max=3650, help="Set how long later deletions are kept. 0 turns the trash off."
+        ),
     ] = None,
 ) -> None:
     """List the deleted repositories that you may undelete."""
     if days is not None:
-        answer = write(url, "PATCH", TRASH, {"days": days}, check_with=LIST_COMMAND, timeout_s=WRITE_S)
-        output.result(settled(answer, "the trash was not configured", TrashSettings), f"from now on, {_policy(days)}")
+        answer = write(
+            url, "PATCH", TRASH, {"days": days}, check_with=LIST_COMMAND, timeout_s=WRITE_S
+        )
+        output.result(
+            settled(answer, "the trash was not configured", TrashSettings),
+            f"from now on, {_policy(days)}",
+        )
         return
     if output.as_json:
         found = list(_trash_pages(url))
-        output.result({"days": found[-1]["days"], "repositories": [each for page in found for each in page["repositories"]]})
+        output.result(
+            {
+                "days": found[-1]["days"],
+                "repositories": [each for page in found for each in page["repositories"]],
+            }
+        )
         return
     is_empty = True
     for page in _trash_pages(url):
@@ -93,7 +138,9 @@ def undelete(
     name: RepoName,
     output: Output,
     *,
-    new: Annotated[str | None, typer.Option("--as", metavar="OWNER/NEW", help="Give it another name.")] = None,
+    new: Annotated[
+        str | None, typer.Option("--as", metavar="OWNER/NEW", help="Give it another name.")
+    ] = None,
     by_id: ById = False,
 ) -> None:
     """Bring a repository back from the trash, with its settings."""
@@ -107,7 +154,10 @@ def undelete(
         timeout_s=WRITE_S,
     )
     if answer.status == 409 and new is None:
-        raise CommandError(f"{name} was not undeleted: its name is in use; choose another name with --as OWNER/NAME")
+        raise CommandError(
+            f"{name} was not undeleted: its name is in use; "
+            "choose another name with --as OWNER/NAME"
+        )
     body = settled(answer, f"{name} was not undeleted", Named)
     output.result(body, "\n".join([f"undeleted {body['repo_id']}", *_changes(body)]))
     show_notes(body, output)
@@ -135,9 +185,14 @@ def purge(
         show_dry_run(found, statement, output)
         return
     announce(statement, output)
-    if not confirm(f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This cannot be undone."):
+    if not confirm(
+        f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This "
+        "cannot be undone."
+    ):
         raise CommandError(f"{name} was not erased")
-    answer = write(url, "DELETE", f"{TRASH}/{found['id']}", check_with=LIST_COMMAND, timeout_s=WRITE_S)
+    answer = write(
+        url, "DELETE", f"{TRASH}/{found['id']}", check_with=LIST_COMMAND, timeout_s=WRITE_S
+    )
     body = settled(answer, f"{name} was not erased", Named)
     output.result(body, f"erased {found['repo_id']}")
     show_notes(body, output)
@@ -146,26 +201,49 @@ def purge(
 def _find(url: str, name: str, *, by_id: bool) -> Trashed:
     key = repository_name(name).key
     owner, _, short = key.partition("/")
-    owner = "" if by_id else owner  # an ID names the original owner, who may have transferred the repository
+    # An ID names the original owner, who may have transferred the repository.
+    owner = "" if by_id else owner
     listed = trashed(url, owner)  # the owner may have another name by now
-    found = [each for each in listed if (each["id"] == key if by_id else each["repo_id"].lower().endswith(f"/{short}"))]
-    if not found and not by_id and (renamed := [each for each in trashed(url) if each["id"] == key]):
-        raise CommandError(f"{name} was renamed to {renamed[0]['repo_id']} and then deleted: use that name", Exit.NOT_FOUND)
+    found = [
+        each
+        for each in listed
+        if (each["id"] == key if by_id else each["repo_id"].lower().endswith(f"/{short}"))
+    ]
+    if (
+        not found
+        and not by_id
+        and (renamed := [each for each in trashed(url) if each["id"] == key])
+    ):
+        raise CommandError(
+            f"{name} was renamed to {renamed[0]['repo_id']} and then deleted: use that name",
+            Exit.NOT_FOUND,
+        )
     if not found:
         raise CommandError(
-            f"{name} is not in the trash, or you are not an admin of its owner; see: {LIST_COMMAND}", Exit.NOT_FOUND
+            f"{name} is not in the trash, or you are not an admin of its owner; see: "
+            f"{LIST_COMMAND}",
+            Exit.NOT_FOUND,
         )
     if len(found) > 1:
-        choices = ", ".join(f"--id {each['id']} (deleted on {_minute(each['deleted_at'])} UTC)" for each in found[:SHOWN_MAX])
+        choices = ", ".join(
+            f"--id {each['id']} (deleted on {_minute(each['deleted_at'])} UTC)"
+            for each in found[:SHOWN_MAX]
+        )
         raise CommandError(
-            f"{len(found)} deleted repositories were named {name}: select one with {choices}; see: {LIST_COMMAND}", Exit.USAGE
+            f"{len(found)} deleted repositories were named {name}: select one with {choices}; "
+            f"see: {LIST_COMMAND}",
+            Exit.USAGE,
         )
     return found[0]
 
 
 def trashed(url: str, owner: str = "") -> Iterator[Trashed]:
     for page, prefix in pages_of_owner(url, TRASH, "the trash cannot be listed", TrashPage, owner):
-        yield from (each for each in page.get("repositories", ()) if each["repo_id"].lower().startswith(prefix))
+        yield from (
+            each
+            for each in page.get("repositories", ())
+            if each["repo_id"].lower().startswith(prefix)
+        )
 
 
 def _trash_pages(url: str) -> Iterator[TrashPage]:
@@ -173,11 +251,21 @@ def _trash_pages(url: str) -> Iterator[TrashPage]:
 
 
 def _trash_row(each: Trashed) -> tuple[str, ...]:
-    return each["repo_id"], each["id"], _minute(each["deleted_at"]), each["deleted_by"], _minute(each["expires_at"])
+    return (
+        each["repo_id"],
+        each["id"],
+        _minute(each["deleted_at"]),
+        each["deleted_by"],
+        _minute(each["expires_at"]),
+    )
 
 
 def _policy(days: int) -> str:
-    return f"deleted repositories are kept for {counted(days, 'day')}" if days else "deletion is permanent"
+    return (
+        f"deleted repositories are kept for {counted(days, 'day')}"
+        if days
+        else "deletion is permanent"
+    )
 
 
 def _minute(time: str) -> str:

@@ -19,37 +19,61 @@ from node.command.options import NodeUrl, RepoName
 from node.command.output import Output, table
 
 WAIT_S, POLL_S = 30.0, 0.2
-"""How long the command waits for the outpost, and how often it polls. A timeout does not cancel the operation."""
+"""How long the command waits for the outpost, and how often it polls.
+A timeout does not cancel the operation."""
 WRITE_S = 60.0
 
 _LATER_PAGES = "?limit=1000&cursor="
 _AT_HOME = ("-c", "http.extraHeader=X-Gitquorum-Consistency: linearizable")
 
 
-def check_options(outpost: str | None, no_outpost: str | None, *, tuned: bool, accept_loss: bool, others: bool) -> None:
+def check_options(
+    outpost: str | None, no_outpost: str | None, *, tuned: bool, accept_loss: bool, others: bool
+) -> None:
     if tuned and outpost is None:
         raise CommandError("--writes and --policy need --outpost REGION", Exit.USAGE)
     if accept_loss and no_outpost is None:
         raise CommandError("--accept-loss needs --no-outpost REGION", Exit.USAGE)
     if (outpost is not None) + (no_outpost is not None) + others > 1:
-        raise CommandError("change one outpost at a time, and use a separate command for other settings", Exit.USAGE)
+        raise CommandError(
+            "change one outpost at a time, and use a separate command for other settings",
+            Exit.USAGE,
+        )
     if "" in (outpost, no_outpost):
-        raise CommandError("specify the outpost's region; a cluster admin can run: gitquorum node list", Exit.USAGE)
+        raise CommandError(
+            "specify the outpost's region; a cluster admin can run: gitquorum node list", Exit.USAGE
+        )
 
 
-def configure(url: str, name: str, region: str, output: Output, *, writes: str | None, policy: str | None) -> None:
+def configure(
+    url: str, name: str, region: str, output: Output, *, writes: str | None, policy: str | None
+) -> None:
     asked = {key: value for key, value in (("writes", writes), ("policy", policy)) if value}
     answer = write(
-        url, "PUT", f"{_path(name)}/{quote(region, safe='')}", asked, check_with=_show_command(name), timeout_s=WRITE_S
+        url,
+        "PUT",
+        f"{_path(name)}/{quote(region, safe='')}",
+        asked,
+        check_with=_show_command(name),
+        timeout_s=WRITE_S,
     )
     body = settled(answer, f"the outposts of {name} were not changed", OutpostPage)
-    found = _wait(url, name, region, body, lambda found: found is None or found["state"] != "starting")
+    found = _wait(
+        url, name, region, body, lambda found: found is None or found["state"] != "starting"
+    )
     if found is None:
         raise CommandError(f"{name}@{region} was removed while this command was running")
-    when = "all pushes of its region" if found["writes"] == "always" else "pushes while its region is cut off"
+    when = (
+        "all pushes of its region"
+        if found["writes"] == "always"
+        else "pushes while its region is cut off"
+    )
     lines = [f"{name}@{region} accepts {when}; conflicts: {found['policy']}"]
     if found["state"] == "starting":
-        lines.append(f"it is still copying from home, and accepts no pushes until it has finished; see: {_show_command(name)}")
+        lines.append(
+            "it is still copying from home, and accepts no pushes until it has finished; see: "
+            f"{_show_command(name)}"
+        )
     output.result(found, "\n".join(lines))
 
 
@@ -62,7 +86,10 @@ def remove(url: str, name: str, region: str, output: Output, *, accept_loss: boo
     )
     found = _wait(url, name, region, body, lambda found: found is None)
     if found:
-        text = f"{name}@{region} is removed once its pushes are home ({_state(found)}); see: {_show_command(name)}"
+        text = (
+            f"{name}@{region} is removed once its pushes are home ({_state(found)}); see: "
+            f"{_show_command(name)}"
+        )
     else:
         text = f"removed {name}@{region}" + ("" if accept_loss else "; all its pushes are home")
     output.result({"repo_id": name, "region": region, "removed": found is None}, text)
@@ -75,29 +102,48 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
 
 
 def survey(reports: Mapping[str, Health], count_max: int) -> list[OutpostInfo]:
-    """Lists outposts for ``status``. Queries one node per region, because a partitioned region knows only its own outposts."""
+    """Lists outposts for ``status``.
+    Queries one node per region, because a partitioned region knows only its own outposts."""
     urls = {region: url for url, health in reports.items() if (region := health.get("region"))}
     found: dict[str, OutpostInfo] = {}
     for region, url in urls.items():
         with suppress(NodeSilent):
             answer = get(url, f"/-/outposts?limit={max(1, min(count_max, 1000))}")
             known = answer.body_as(OutpostPage)["outposts"] if answer.ok else ()
-            found |= {each["id"]: each for each in known if each["region"] == region or each["id"] not in found}
+            found |= {
+                each["id"]: each
+                for each in known
+                if each["region"] == region or each["id"] not in found
+            }
     return [found[key] for key in sorted(found)]
 
 
 def table_of(outposts: Sequence[OutpostInfo]) -> Table:
-    rows = [(f"{each['repo_id']}@{each['region']}", each["writes"], each["policy"], _state(each)) for each in outposts]
+    rows = [
+        (f"{each['repo_id']}@{each['region']}", each["writes"], each["policy"], _state(each))
+        for each in outposts
+    ]
     return table(("outpost", "writes", "policy", "state"), rows)
 
 
 def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
-    """List the ref values overridden in conflicts between home and an outpost, and show the commands to merge them."""
+    """List the ref values overridden in conflicts between home and an outpost, and show the
+    commands to merge them."""
     path = f"{path_of(repository_name(name))}/conflicts"
     failed = f"the conflicts of {name} cannot be listed"
-    found = [each for page in get_pages(url, path, failed, ConflictPage, _LATER_PAGES) for each in page["conflicts"]]
-    lines = [line for each in found for line in (each["name"], *(f"  {command}" for command in _commands(each)))]
-    heading = f"{name} has {counted(len(found), 'conflict')}. To merge one, check out its branch and run:"
+    found = [
+        each
+        for page in get_pages(url, path, failed, ConflictPage, _LATER_PAGES)
+        for each in page["conflicts"]
+    ]
+    lines = [
+        line
+        for each in found
+        for line in (each["name"], *(f"  {command}" for command in _commands(each)))
+    ]
+    heading = (
+        f"{name} has {counted(len(found), 'conflict')}. To merge one, check out its branch and run:"
+    )
     output.result(
         {"conflicts": [{**each, "commands": _commands(each)} for each in found]},
         "\n".join((heading, *lines)) if found else f"{name} has no conflicts",
@@ -105,13 +151,15 @@ def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
 
 
 def _commands(conflict: Conflict) -> list[str]:
-    """Returns git commands that resolve a conflict. Only branches are merged. The clone may come from home or the outpost."""
+    """Returns git commands that resolve a conflict. Only branches are merged.
+    The clone may come from home or the outpost."""
     git = ("git", *_AT_HOME) if conflict["held"] else ("git",)
     kept = conflict["name"]
     ref = conflict["ref"] or ""
     if not ref.startswith("refs/heads/"):
         return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]
-    if not conflict.get("ref_exists", True):  # pulling a deleted branch would fail, and the push would recreate it from HEAD
+    # Pulling a deleted branch would fail, and the push would recreate it from HEAD.
+    if not conflict.get("ref_exists", True):
         create = (*git, "push", "--atomic", "origin", f"{conflict['oid']}:{ref}", f":{kept}")
         return [join((*git, "fetch", "origin", kept)), join(create)]
     pull = (*git, "pull", "--no-rebase", "--no-edit", "origin", ref, kept)
@@ -123,7 +171,10 @@ def _state(outpost: OutpostInfo) -> str:
     if not outpost["reachable"]:
         return ", ".join((*facts, "not reachable from this node"))
     if outpost["unsent_refs"]:
-        facts.append(f"{counted(outpost['unsent_refs'], 'ref')} not home, the oldest for {outpost['unsent_seconds']:.0f} s")
+        facts.append(
+            f"{counted(outpost['unsent_refs'], 'ref')} not home, "
+            f"the oldest for {outpost['unsent_seconds']:.0f} s"
+        )
     if outpost["conflicts"]:
         facts.append(counted(outpost["conflicts"], "conflict"))
     return ", ".join(filter(None, (*facts, outpost["problem"]))) or "all pushes are home"
@@ -134,14 +185,21 @@ def _wait(
 ) -> OutpostInfo | None:
     until = time.monotonic() + WAIT_S
     outposts = body["outposts"]
-    while not done(found := next((each for each in outposts if each["region"] == region), None)) and time.monotonic() < until:
+    while (
+        not done(found := next((each for each in outposts if each["region"] == region), None))
+        and time.monotonic() < until
+    ):
         time.sleep(POLL_S)
         outposts = listed(url, _path(name), f"the change is recorded, but {name} cannot be read")
     return found
 
 
 def listed(url: str, path: str, failed: str) -> list[OutpostInfo]:
-    return [each for page in get_pages(url, path, failed, OutpostPage, _LATER_PAGES) for each in page["outposts"]]
+    return [
+        each
+        for page in get_pages(url, path, failed, OutpostPage, _LATER_PAGES)
+        for each in page["outposts"]
+    ]
 
 
 def _path(name: str) -> str:

@@ -10,7 +10,15 @@ from rich.console import Group
 from node.answers.outcomes import CommittedChange, Created
 from node.answers.repositories import Listed, MissingFilePage, Replicas, Repository, RepositoryPage
 from node.client.errors import CommandError, Exit
-from node.client.repositories import clone_url, each_listed, format_field, next_page, parsed_name, path_of, repository_name
+from node.client.repositories import (
+    clone_url,
+    each_listed,
+    format_field,
+    next_page,
+    parsed_name,
+    path_of,
+    repository_name,
+)
 from node.client.rest import get
 from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
@@ -22,7 +30,8 @@ from node.protocol.model.object_format import ObjectFormat
 PAGE = 100
 LIST_MAX = 10_000
 UPLOAD_ADVICE = (
-    "in a clone that has them, run git lfs push --all with this server's URL (with a .lfsconfig: docs/use/migrate.md)"
+    "in a clone that has them, run git lfs push --all with this server's URL (with a .lfsconfig: "
+    "docs/use/migrate.md)"
 )
 FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""
@@ -33,43 +42,75 @@ def create(
     name: RepoName,
     output: Output,
     home: Annotated[
-        str | None, typer.Option(metavar="REGION", help="The region whose nodes vote on it. Default: the cluster's.")
+        str | None,
+        typer.Option(
+            metavar="REGION", help="The region whose nodes vote on it. Default: the cluster's."
+        ),
     ] = None,
     object_format: Annotated[
-        ObjectFormat | None, typer.Option(help="The hash function that names its objects. Default: that of the first push.")
+        ObjectFormat | None,
+        typer.Option(
+            help="The hash function that names its objects. Default: that of the first push."
+        ),
     ] = None,
     *,
     client_url: ClientUrl = "",
 ) -> Created:
     """Create an empty repository on a quorum of nodes."""
     repository = repository_name(name)
-    asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home}) | format_field(object_format)
+    asked = (
+        {"repo_id": str(repository)}
+        | ({} if home is None else {"home": home})
+        | format_field(object_format)
+    )
     answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo show {name}")
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created", Created)
     show_notes(body, output)
-    output.result(body, f"created {name}: {stored_on(body)}\nclone it with: git clone {clone_url(client_url or url, name)}")
+    output.result(
+        body,
+        f"created {name}: {stored_on(body)}\nclone it with: "
+        f"git clone {clone_url(client_url or url, name)}",
+    )
     return body
 
 
 def fork(
     url: NodeUrl,
-    parent: Annotated[str, typer.Argument(help="The repository to copy. Requires write access.", metavar="OWNER/PARENT")],
+    parent: Annotated[
+        str,
+        typer.Argument(
+            help="The repository to copy. Requires write access.", metavar="OWNER/PARENT"
+        ),
+    ],
     name: RepoName,
     output: Output,
 ) -> None:
-    """Copy a repository within the cluster, with its large files. The copy uses no extra disk space.
+    """Copy a repository within the cluster, with its large files. The copy uses no extra disk
+    space.
 
-    It is private, and has no grants, tokens, keys, locks or hooks. If the command is interrupted, run it again.
+    It is private, and has no grants, tokens, keys, locks or hooks. If the command is interrupted,
+    run it again.
     """
     asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
-    answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
+    answer = write(
+        url,
+        "POST",
+        "/repos",
+        asked,
+        check_with=f"gitquorum repo fork {parent} {name}",
+        timeout_s=FORK_S,
+    )
     if answer.status == 409:
-        raise CommandError(f"{name} exists already and was not changed: choose a new name for the fork")
+        raise CommandError(
+            f"{name} exists already and was not changed: choose a new name for the fork"
+        )
     if answer.status == 404 and get(url, path_of(repository_name(parent))).ok:
         raise CommandError(
-            f"{name} is outside your namespace: use your account name as the owner, or ask an admin", Exit.NOT_FOUND
+            f"{name} is outside your namespace: use your account name as the owner, "
+            "or ask an admin",
+            Exit.NOT_FOUND,
         )
     if answer.status == 404:
         raise CommandError(f"{parent} was not found; see: gitquorum repo list", Exit.NOT_FOUND)
@@ -78,7 +119,11 @@ def fork(
     got = body["parent"]
     assert got is not None, "a fork has a parent"
     counts = [counted(got["branches"], "branch", "branches")]
-    counts += (counted(count, noun) for count, noun in ((got["tags"], "tag"), (got["large_files"], "large file")) if count)
+    counts += (
+        counted(count, noun)
+        for count, noun in ((got["tags"], "tag"), (got["large_files"], "large file"))
+        if count
+    )
     told = f"{', '.join(counts)}, {counted(got['copied_bytes'], 'byte')} copied"
     output.result(body, f"created {name} from version {got['version']} of {parent}: {told}")
 
@@ -87,10 +132,20 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     """Show a repository and the state of each replica."""
     repository = repository_name(name)
     found = get(url, path_of(repository)).require(name, Repository)
-    replicas = get(url, path_of(repository) + "/replicas", local=True).body_as(Replicas).get("replicas", [])
+    replicas = (
+        get(url, path_of(repository) + "/replicas", local=True)
+        .body_as(Replicas)
+        .get("replicas", [])
+    )
     body = {**found, "replicas": replicas}
     rows = [
-        (each.get("node_id"), each.get("state"), each.get("version"), each.get("applied"), each.get("digest"))
+        (
+            each.get("node_id"),
+            each.get("state"),
+            each.get("version"),
+            each.get("applied"),
+            each.get("digest"),
+        )
         for each in replicas
     ]
     plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
@@ -99,37 +154,54 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
         missing = answer.body_as(MissingFilePage)
         count = missing["count"]
         complete = missing["complete"]
-        body |= {"large_files_missing": count if complete else None, "large_files_lost": missing["accepted"]}
+        body |= {
+            "large_files_missing": count if complete else None,
+            "large_files_lost": missing["accepted"],
+        }
         if count or not complete:
             plain["large_files_missing"] = (
-                f"{count if complete else 'not counted yet'}; see: gitquorum lfs missing {repository}"
+                f"{count if complete else 'not counted yet'}; see: "
+                f"gitquorum lfs missing {repository}"
             )
         if missing["accepted"]:
             plain["large_files_lost"] = missing["accepted"]
-    output.result(body, Group(facts(plain), table(("node", "state", "version", "applied", "digest"), rows)))
+    output.result(
+        body, Group(facts(plain), table(("node", "state", "version", "applied", "digest"), rows))
+    )
 
 
 def show_list(
     url: NodeUrl,
     output: Output,
-    owner: Annotated[str | None, typer.Option(metavar="NAME", help="Only the repositories of this owner.")] = None,
-    after: Annotated[str | None, typer.Option(metavar="OWNER/REPO", help="Continue the list after this name.")] = None,
+    owner: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Only the repositories of this owner.")
+    ] = None,
+    after: Annotated[
+        str | None, typer.Option(metavar="OWNER/REPO", help="Continue the list after this name.")
+    ] = None,
 ) -> None:
     """List the repositories that you may read."""
     owner = "" if owner is None else parsed_name(lambda typed: check_owner(typed.lower()), owner)
     if owner or after is not None:
-        cursor = "" if after is None else urlsafe_b64encode(repository_name(after).key.encode()).decode().rstrip("=")
+        cursor = (
+            ""
+            if after is None
+            else urlsafe_b64encode(repository_name(after).key.encode()).decode().rstrip("=")
+        )
         found = list(islice(each_listed(url, owner, cursor), LIST_MAX + 1))
         found, more = found[:LIST_MAX], len(found) > LIST_MAX
     else:
         found, more = list_repos(url, LIST_MAX)
     output.result(found, table(("repository", "version", "head"), [_row(repo) for repo in found]))
     if more:
-        output.warning(f"only the first {LIST_MAX} are shown; to continue, add: --after {found[-1]['repo_id']}")
+        output.warning(
+            f"only the first {LIST_MAX} are shown; to continue, add: --after {found[-1]['repo_id']}"
+        )
 
 
 def list_repos(url: str, count_max: int) -> tuple[list[Listed], bool]:
-    """Returns the repositories, and whether there are more than ``count_max``. Follows ``Link: rel="next"``.
+    """Returns the repositories, and whether there are more than ``count_max``. Follows
+    ``Link: rel="next"``.
 
     Raises:
         NodeSilent: the node stopped answering.
@@ -139,15 +211,21 @@ def list_repos(url: str, count_max: int) -> tuple[list[Listed], bool]:
     path: str | None = f"/repos?limit={min(PAGE, count_max)}"
     while path is not None and len(found) < count_max:
         answer = get(url, path)
-        found += answer.require("repositories cannot be listed", RepositoryPage).get("repositories", [])
-        following = next_page(answer.link)  # use only the query: behind a proxy, the path would repeat the prefix in ``url``
+        found += answer.require("repositories cannot be listed", RepositoryPage).get(
+            "repositories", []
+        )
+        # Use only the query: behind a proxy, the path would repeat the prefix in ``url``.
+        following = next_page(answer.link)
         path = following and f"/repos?{following.partition('?')[2]}"
     return found[:count_max], path is not None or len(found) > count_max
 
 
 def stored_on(body: CommittedChange) -> str:
     nodes = f" on {', '.join(body['committed_on'])}" if "committed_on" in body else ""
-    return f"version {body.get('version')}{nodes} (quorum {body.get('quorum')}), transaction {body.get('transaction_id')}"
+    return (
+        f"version {body.get('version')}{nodes} (quorum {body.get('quorum')}), "
+        f"transaction {body.get('transaction_id')}"
+    )
 
 
 def _row(repo: Listed) -> tuple[object, ...]:

@@ -13,7 +13,8 @@ from node.command.output import Output
 from node.common.text.printable import printable
 
 SEARCH_S = 40.0
-"""The search timeout. It must exceed the node's own timeouts for getting a worker and for running git."""
+"""The search timeout.
+It must exceed the node's own timeouts for getting a worker and for running git."""
 
 
 def search(
@@ -23,18 +24,37 @@ def search(
     output: Output,
     rev: Annotated[str, typer.Option(help="A branch, tag or commit.")] = "HEAD",
     path: Annotated[str, typer.Option(help="Search only this file or directory.")] = "",
-    regex: Annotated[bool, typer.Option("--regex", "-E", help="TEXT is a POSIX extended regular expression.")] = False,
-    ignore_case: Annotated[bool, typer.Option("--ignore-case", "-i", help="Match upper and lower case alike.")] = False,
+    regex: Annotated[
+        bool, typer.Option("--regex", "-E", help="TEXT is a POSIX extended regular expression.")
+    ] = False,
+    ignore_case: Annotated[
+        bool, typer.Option("--ignore-case", "-i", help="Match upper and lower case alike.")
+    ] = False,
     limit: Annotated[int, typer.Option(min=1, max=1000, help="Number of lines to show.")] = 100,
 ) -> None:
     """Find lines in a repository's text files, like git grep, without a clone."""
-    options = {"q": text, "rev": rev, "path": path, "regex": regex, "ignore_case": ignore_case, "limit": limit}
+    options = {
+        "q": text,
+        "rev": rev,
+        "path": path,
+        "regex": regex,
+        "ignore_case": ignore_case,
+        "limit": limit,
+    }
     query = urlencode(options, errors="surrogateescape")
-    answer = request(url, "GET", f"{path_of(repository_name(name))}/search?{query}", timeout_s=SEARCH_S)
+    answer = request(
+        url, "GET", f"{path_of(repository_name(name))}/search?{query}", timeout_s=SEARCH_S
+    )
     found = answer.require(f"{name} was not searched", SearchResult)
-    lines = [printable(f"{each['path']}:{each['line']}:{each['text'].expandtabs(4)}") for each in found["matches"]]
+    lines = [
+        printable(f"{each['path']}:{each['line']}:{each['text'].expandtabs(4)}")
+        for each in found["matches"]
+    ]
     output.result(found, "\n".join(lines) or None)
     if not found["complete"]:
-        output.warning("there may be more matches: raise --limit, narrow the search with --path, or use git grep in a clone")
+        output.warning(
+            "there may be more matches: raise --limit, narrow the search with --path, "
+            "or use git grep in a clone"
+        )
     elif not lines:
         output.progress("no matches")

@@ -1,4 +1,5 @@
-"""``gitquorum repo sweep``: starts garbage collection and waits for it. The nodes continue if the command is interrupted."""
+"""``gitquorum repo sweep``: starts garbage collection and waits for it.
+The nodes continue if the command is interrupted."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -21,7 +22,8 @@ from node.command.output import Output
 from node.command.previews import DryRun, preview_in, show_dry_run, size_text
 
 POLL_S, POLL_S_MAX = 0.5, 15.0
-"""The polling interval grows from the first value to the second, because the node logs every poll."""
+"""The polling interval grows from the first value to the second, because the node logs every
+poll."""
 LARGE_BYTES = 20 * 10**6
 PREVIEW_S = 3600.0
 START_S = 600.0
@@ -32,9 +34,12 @@ _UNREACHABLE = "of unreachable commits and deleted release assets"
 _ORPHANED = "without a pointer here (orphans), which other repositories may use through lfs.url"
 
 AFTER_NOW = (
-    "In a minute, check it: in an empty repository, git fetch URL OLD_COMMIT must fail with 'not our ref'.\n"
-    "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); the others when they are back.\n"
-    "Clones and backups still have what was removed, and a clone can push it again. If it was a password, change it."
+    "In a minute, check it: in an empty repository, git fetch URL OLD_COMMIT must fail with 'not "
+    "our ref'.\n"
+    "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); "
+    "the others when they are back.\n"
+    "Clones and backups still have what was removed, and a clone can push it again. "
+    "If it was a password, change it."
 )
 
 
@@ -46,28 +51,46 @@ def sweep(
     confirm: Annotated[Question, always_ask("sweep")],
     *,
     now: Annotated[
-        bool, typer.Option("--now", help="Remove all unreachable objects now, such as a leaked secret. Asks for confirmation.")
+        bool,
+        typer.Option(
+            "--now",
+            help=(
+                "Remove all unreachable objects now, such as a leaked secret. "
+                "Asks for confirmation."
+            ),
+        ),
     ] = False,
     delete_orphans: Annotated[
         bool | None,
         typer.Option(
             "--delete-orphans/--keep-orphans",
-            help="Whether to delete the large files to which the repository has no pointer, such as those of a refused push. "
-            "Other repositories may use them through lfs.url. Default: only with --now.",
+            help=(
+                "Whether to delete the large files to which the repository has no pointer, "
+                "such as those of a refused push. Other repositories may use them through lfs.url. "
+                "Default: only with --now."
+            ),
         ),
     ] = None,
     dry_run: DryRun = False,
     wait_s: Annotated[
-        float, typer.Option("--wait", min=0, help="Seconds to wait for completion. It then continues in the background.")
+        float,
+        typer.Option(
+            "--wait",
+            min=0,
+            help="Seconds to wait for completion. It then continues in the background.",
+        ),
     ] = 3600,
 ) -> None:
-    """Delete the objects that have been unreachable for 14 days, with their large files. Does not block pushes."""
+    """Delete the objects that have been unreachable for 14 days, with their large files.
+    Does not block pushes."""
     path = f"{path_of(repository_name(name))}/sweep"
     failed = f"{name} was not swept"
     before = get(url, path).require(failed, SweepState)
     is_old_node = "large_files" not in before  # up to 0.6.0, every sweep deletes orphans
     if is_old_node and delete_orphans is not None:
-        raise CommandError("this node is too old for --delete-orphans and --keep-orphans: upgrade it", Exit.USAGE)
+        raise CommandError(
+            "this node is too old for --delete-orphans and --keep-orphans: upgrade it", Exit.USAGE
+        )
     orphans = (now or is_old_node) if delete_orphans is None else delete_orphans
 
     preview = None
@@ -85,36 +108,59 @@ def sweep(
 
     asked = {"now": now} if delete_orphans is None else {"now": now, "delete_orphans": orphans}
     check_with = f"gitquorum audit --repo {name} as an operator, or just repeat the sweep"
-    marked = settled(write(url, "POST", path, asked, check_with=check_with, timeout_s=START_S), failed, Marked)
+    marked = settled(
+        write(url, "POST", path, asked, check_with=check_with, timeout_s=START_S), failed, Marked
+    )
     size = before["size"]
-    lately = f"everything that was reachable within sweep_days (since version {marked['keeps_from']})"
+    lately = (
+        f"everything that was reachable within sweep_days (since version {marked['keeps_from']})"
+    )
     kept = "only what branches and tags reach now" if now else lately
-    slow = f"; nodes pack and check all of its {size_text(size)}, which takes minutes" if size >= LARGE_BYTES else ""
+    slow = (
+        f"; nodes pack and check all of its {size_text(size)}, which takes minutes"
+        if size >= LARGE_BYTES
+        else ""
+    )
 
     def progress(done_bytes: int) -> None:
         output.progress(f"{name}: {size_text(done_bytes)} of {size_text(size)} swept")
 
     with output.waiting(f"sweeping {name}; it keeps {kept}{slow} …"):
         after = _ended(url, path, name, wait_s, progress)
-    result = {**marked, "running": after is None, "size_before": size, "size": after and after["size"]}
+    result = {
+        **marked,
+        "running": after is None,
+        "size_before": size,
+        "size": after and after["size"],
+    }
     if after is None:
         output.result(result, f"the sweep of {name} is still running")
         if wait_s:
             advice = "an operator can look for 'not swept' in the nodes' logs"
-            raise CommandError(f"the sweep has not finished within {wait_s:g} s; {advice}", Exit.UNKNOWN)
+            raise CommandError(
+                f"the sweep has not finished within {wait_s:g} s; {advice}", Exit.UNKNOWN
+            )
         return
     said = f"swept {name}: {size_text(size)} before, {size_text(after['size'])} now"
     deleted = after.get("large_files_deleted")
     if deleted:
         said += f"; deleted {counted(deleted, 'large file')}"
-    output.result({**result, "large_files_deleted": deleted}, f"{said}\n{AFTER_NOW}" if now else said)
+    output.result(
+        {**result, "large_files_deleted": deleted}, f"{said}\n{AFTER_NOW}" if now else said
+    )
     if preview:
         _check_deleted(preview, deleted, orphans=orphans)
 
 
-def _statement(state: SweepState, name: str, preview: SweepPreview | None, *, now: bool, orphans: bool) -> Iterator[str]:
+def _statement(
+    state: SweepState, name: str, preview: SweepPreview | None, *, now: bool, orphans: bool
+) -> Iterator[str]:
     yield f"This permanently deletes from {name}:"
-    objects = "the Git objects that are unreachable now" if now else "the Git objects that have been unreachable for sweep_days"
+    objects = (
+        "the Git objects that are unreachable now"
+        if now
+        else "the Git objects that have been unreachable for sweep_days"
+    )
     yield f"  {objects} (about {size_text(preview['objects_size'])})" if preview else f"  {objects}"
     if preview:
         yield from _files(preview["large_files"], _UNREACHABLE)
@@ -129,9 +175,14 @@ def _statement(state: SweepState, name: str, preview: SweepPreview | None, *, no
         yield "If the cluster has a broker, it also empties the queue gitquorum.inspect."
 
 
-def _kept_files(state: SweepState, preview: SweepPreview, *, now: bool, orphans: bool) -> Iterator[str]:
+def _kept_files(
+    state: SweepState, preview: SweepPreview, *, now: bool, orphans: bool
+) -> Iterator[str]:
     if orphans and not now:
-        yield "It keeps the files that were uploaded within sweep_days. To delete those orphans too, add --now."
+        yield (
+            "It keeps the files that were uploaded within sweep_days. To delete those orphans too, "
+            "add --now."
+        )
     found = preview["orphans"]
     if not found["count"]:
         return
@@ -153,16 +204,24 @@ def _files(files: LargeFileSet, which: str) -> Iterator[str]:
 
 
 def _check_deleted(preview: SweepPreview, deleted: int | None, *, orphans: bool) -> None:
-    """Raises ``CommandError`` unless the sweep is known to have deleted as many large files as the command has announced."""
+    """Raises ``CommandError`` unless the sweep is known to have deleted as many large files as the
+    command has announced."""
     announced = preview["large_files"]["count"]
     if orphans:
         announced += preview["orphans"]["count"]
     if (deleted or 0) < announced:
-        problem = "some of the listed large files may remain, for example because pushes arrived during the sweep"
-        raise CommandError(f"{problem}; to see what is left, repeat the command with --dry-run", Exit.UNKNOWN)
+        problem = (
+            "some of the listed large files may remain, "
+            "for example because pushes arrived during the sweep"
+        )
+        raise CommandError(
+            f"{problem}; to see what is left, repeat the command with --dry-run", Exit.UNKNOWN
+        )
 
 
-def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[int], None]) -> SweepState | None:
+def _ended(
+    url: str, path: str, name: str, wait_s: float, progress: Callable[[int], None]
+) -> SweepState | None:
     began_at = time.monotonic()
     shown_bytes = 0
     while (spent_s := time.monotonic() - began_at) < wait_s:
@@ -172,7 +231,10 @@ def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[in
             state = answer.body_as(SweepState)
             if answer.ok and not state["running"]:
                 return state
-            if answer.ok and (done_bytes := state.get("done_bytes", 0)) >= shown_bytes + LARGE_BYTES:
+            if (
+                answer.ok
+                and (done_bytes := state.get("done_bytes", 0)) >= shown_bytes + LARGE_BYTES
+            ):
                 shown_bytes = done_bytes
                 progress(shown_bytes)
             if not answer.ok and answer.status < 429:

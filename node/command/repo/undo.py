@@ -18,20 +18,28 @@ from node.command.options import Confirm, NodeUrl, RepoName
 from node.command.output import Output, table
 
 RESTORE_TIMEOUT_S = 600.0
-"""The timeout is long because, during a garbage collection, the node has to repack the restored objects."""
+"""The timeout is long because, during a garbage collection, the node has to repack the restored
+objects."""
 
 
 def reflog(
     url: NodeUrl,
     name: RepoName,
     output: Output,
-    ref: Annotated[str, typer.Argument(help="A branch, tag or full ref name. Default: all.", show_default=False)] = "",
-    limit: Annotated[int, typer.Option(min=1, max=1_000_000, help="Number of updates to show.")] = 50,
+    ref: Annotated[
+        str,
+        typer.Argument(help="A branch, tag or full ref name. Default: all.", show_default=False),
+    ] = "",
+    limit: Annotated[
+        int, typer.Option(min=1, max=1_000_000, help="Number of updates to show.")
+    ] = 50,
 ) -> list[RefChange]:
     """Show who created, moved and deleted refs, newest first."""
     found = list(islice(_entries(url, name, ref), limit + 1))
     entries = found[:limit]
-    listing = table(("version", "time (UTC)", "ref", "old", "new", "by"), [_row(entry) for entry in entries])
+    listing = table(
+        ("version", "time (UTC)", "ref", "old", "new", "by"), [_row(entry) for entry in entries]
+    )
     output.result(entries, listing if entries else f"{name} has no updates of {ref or 'any ref'}")
     if len(found) > limit:
         output.progress("there are older updates; raise --limit to see them")
@@ -47,18 +55,32 @@ def restore_ref(
     confirm: Confirm,
     *,
     before: Annotated[
-        int | None, typer.Option(min=1, metavar="VERSION", help="The version in repo reflog to undo. Default: the last.")
+        int | None,
+        typer.Option(
+            min=1, metavar="VERSION", help="The version in repo reflog to undo. Default: the last."
+        ),
     ] = None,
-    as_: Annotated[str, typer.Option("--as", metavar="NAME", help="Create this ref instead, and leave REF unchanged.")] = "",
+    as_: Annotated[
+        str,
+        typer.Option(
+            "--as", metavar="NAME", help="Create this ref instead, and leave REF unchanged."
+        ),
+    ] = "",
 ) -> Mapping[str, object]:
-    """Restore a deleted or overwritten branch or tag. The same protection rules apply as for a push."""
+    """Restore a deleted or overwritten branch or tag.
+    The same protection rules apply as for a push."""
     latest = _latest(url, name, ref)
     ref = latest["ref"]
     check_with = f"gitquorum repo reflog {name} {quote(latest['ref'])}"
-    entry = next((each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]), None)
+    entry = next(
+        (each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]),
+        None,
+    )
     if entry is None or entry["old"] is None or before not in (None, entry["version"]):
         when = f"in version {before}" if before else "since it was created"
-        raise CommandError(f"{ref} was not moved or deleted {when}; see: {check_with}", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{ref} was not moved or deleted {when}; see: {check_with}", Exit.NOT_FOUND
+        )
     current = latest["new"]
     wanted = entry["old"]
     if as_:
@@ -73,23 +95,38 @@ def restore_ref(
     path = f"{path_of(repository_name(name))}/restore-ref"
     body = {"ref": ref, "to": wanted, "expected": current}
     result = settled(
-        write(url, "POST", path, body, check_with=check_with, timeout_s=RESTORE_TIMEOUT_S), "nothing was restored", RefRestored
+        write(url, "POST", path, body, check_with=check_with, timeout_s=RESTORE_TIMEOUT_S),
+        "nothing was restored",
+        RefRestored,
     )
     message = f"restored {ref} to {wanted[:10]}, the value before version {entry['version']}"
     if current:
-        message += f"\nto undo this: gitquorum repo restore-ref {name} {quote(ref)} --before {result['version']}"
+        message += (
+            f"\nto undo this: gitquorum repo restore-ref {name} {quote(ref)} --before "
+            f"{result['version']}"
+        )
     output.result(result, message)
     return result
 
 
 def _latest(url: str, name: str, ref: str) -> RefChange:
-    """Returns the ref's latest update. ``ref`` may be a short name, but it must match exactly one ref in the history."""
-    names = [ref] if ref.startswith("refs/") else [f"refs/heads/{ref}", f"refs/tags/{ref}", *[f"refs/{ref}"] * ("/" in ref)]
+    """Returns the ref's latest update.
+    ``ref`` may be a short name, but it must match exactly one ref in the history."""
+    names = (
+        [ref]
+        if ref.startswith("refs/")
+        else [f"refs/heads/{ref}", f"refs/tags/{ref}", *[f"refs/{ref}"] * ("/" in ref)]
+    )
     found = [entry for each in names for entry in islice(_entries(url, name, each), 1)]
     if not found:
-        raise CommandError(f"{name} has never had a ref {ref}; see: gitquorum repo reflog {name}", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{name} has never had a ref {ref}; see: gitquorum repo reflog {name}", Exit.NOT_FOUND
+        )
     if len(found) > 1:
-        raise CommandError(f"{ref} is ambiguous; specify {' or '.join(entry['ref'] for entry in found)}", Exit.USAGE)
+        raise CommandError(
+            f"{ref} is ambiguous; specify {' or '.join(entry['ref'] for entry in found)}",
+            Exit.USAGE,
+        )
     return found[0]
 
 
@@ -106,4 +143,11 @@ def _entries(url: str, name: str, ref: str, until: int | None = None) -> Iterato
 
 def _row(entry: RefChange) -> tuple[object, ...]:
     at = datetime.fromtimestamp(entry["at_ms"] / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S")
-    return entry["version"], at, entry["ref"], (entry["old"] or "")[:10], (entry["new"] or "deleted")[:10], entry["actor"]
+    return (
+        entry["version"],
+        at,
+        entry["ref"],
+        (entry["old"] or "")[:10],
+        (entry["new"] or "deleted")[:10],
+        entry["actor"],
+    )

@@ -1,1 +1,2 @@
-"""``gitquorum ca rotate``, ``hook rotate`` and ``ssh rotate``: replace a shared key, while the cluster runs."""
+"""``gitquorum ca rotate``, ``hook rotate`` and ``ssh rotate``: replace a shared key, while the
+cluster runs."""

@@ -1,8 +1,10 @@
-"""Finds all copies of the shared keys: in folders on this machine, and on the nodes of other machines.
+"""Finds all copies of the shared keys: in folders on this machine, and on the nodes of other
+machines.
 
-Local folders are read and written directly, which works even if their node is down. Remote nodes are queried
-(``crypto/key_exchange.py``). A local node supplies their names and public keys, after confirming them with a majority. A stored
-member list is never used to send secrets, because it may still include a removed machine.
+Local folders are read and written directly, which works even if their node is down. Remote nodes
+are queried (``crypto/key_exchange.py``). A local node supplies their names and public keys, after
+confirming them with a majority. A stored member list is never used to send secrets, because it may
+still include a removed machine.
 """
 
 from base64 import b64decode
@@ -64,8 +66,14 @@ def survey(home: Home) -> Survey:
         return Survey([_here(home.folder.name, files)], layout="helm")
     folders = home.node_folders
     if not folders:
-        raise NoCluster(home.folder, "run this on a node's machine, or in the folder that init --compose or --helm made")
-    return Survey([_here(each.name, KeyFiles.of(Config.from_file(each / "node.toml"))) for each in folders], layout="compose")
+        raise NoCluster(
+            home.folder,
+            "run this on a node's machine, or in the folder that init --compose or --helm made",
+        )
+    return Survey(
+        [_here(each.name, KeyFiles.of(Config.from_file(each / "node.toml"))) for each in folders],
+        layout="compose",
+    )
 
 
 def _of_nodes(home: Home) -> Survey:
@@ -74,7 +82,10 @@ def _of_nodes(home: Home) -> Survey:
     members = _stored_members(places, configs)
     configs = {place: config for place, config in configs.items() if place.id in members}
     if not configs:
-        raise CommandError(f"{home.folder} contains no current cluster member: run this command on another node's machine")
+        raise CommandError(
+            f"{home.folder} contains no current cluster member: "
+            "run this command on another node's machine"
+        )
     here = {place.id: _here(place.id, KeyFiles.of(config)) for place, config in configs.items()}
     urls = [place.url for place in configs]
     reason = ""
@@ -87,19 +98,30 @@ def _of_nodes(home: Home) -> Survey:
         except KeyRefused as refused:
             reason = f"not queried, because {place.id} cannot confirm who is a member: {refused}"
             continue
-        if own.key_file != state_of(config.private_key):  # a copied folder (e.g. for staging) must not change production keys
-            reason = f"not changed, because this folder is only a copy of the folder used by {place.id}"
+        # A copied folder (e.g. for staging) must not change production keys.
+        if own.key_file != state_of(config.private_key):
+            reason = (
+                f"not changed, because this folder is only a copy of the folder used by {place.id}"
+            )
             return Survey(list(here.values()), dict.fromkeys(sorted(members), reason), urls)
         others = {node: address for node, address in own.members.items() if node not in here}
-        found: dict[str, Holder | str] = {node: holder for node, holder in here.items() if node in own.members}
+        found: dict[str, Holder | str] = {
+            node: holder for node, holder in here.items() if node in own.members
+        }
         found |= zip(others, at_once(caller.holder, list(others.items())), strict=True)
         silent = {node: each for node, each in found.items() if isinstance(each, str)}
         return Survey([each for each in found.values() if isinstance(each, Holder)], silent, urls)
     return Survey(list(here.values()), dict.fromkeys(sorted(members - here.keys()), reason), urls)
 
 
-def _stored_members(places: Sequence[ClusterNode], configs: Mapping[ClusterNode, Config]) -> set[str]:
-    lists = [known for config in configs.values() if (known := load_nodes(config.data_dir, config.private_key))]
+def _stored_members(
+    places: Sequence[ClusterNode], configs: Mapping[ClusterNode, Config]
+) -> set[str]:
+    lists = [
+        known
+        for config in configs.values()
+        if (known := load_nodes(config.data_dir, config.private_key))
+    ]
     members = {place.id for place in places}
     newest = max(lists, key=lambda each: each.version, default=None)
     if newest:
@@ -119,7 +141,8 @@ class _Caller:
     key: Ed25519PrivateKey
 
     def holder(self, member: tuple[str, Address]) -> Holder | str:
-        """Queries a member for its keys. Returns a ``Holder``, or an error message if the query fails."""
+        """Queries a member for its keys.
+        Returns a ``Holder``, or an error message if the query fails."""
         try:
             answer = self.send(*member)
         except KeyRefused as refused:
@@ -131,7 +154,9 @@ class _Caller:
         once = Ed25519PrivateKey.generate()
         question = KeyRequest(self.node, node, public_text(once), change).signed(self.key.sign)
         try:
-            answer = request(address.url, "POST", PATH, body=msgspec.to_builtins(question), verify=False)
+            answer = request(
+                address.url, "POST", PATH, body=msgspec.to_builtins(question), verify=False
+            )
         except NodeSilent as error:
             raise KeyRefused(str(error)) from error
         if answer.status in (404, 405):

@@ -1,6 +1,7 @@
 """Derives the progress of a key rotation from each node's current keys.
 
-Each node goes from (old) to (old, new) to (new). Keys that do not fit this sequence are a conflict: an operator must choose.
+Each node goes from (old) to (old, new) to (new). Keys that do not fit this sequence are a conflict:
+an operator must choose.
 """
 
 from collections.abc import Iterable
@@ -22,11 +23,14 @@ class KeyState:
 
     @classmethod
     def of(cls, kind: Kind, holders: Iterable[Holder]) -> "KeyState":
-        return cls(kind, {each.name: each.holdings[kind] for each in holders if kind in each.holdings})
+        return cls(
+            kind, {each.name: each.holdings[kind] for each in holders if kind in each.holdings}
+        )
 
     @property
     def keys(self) -> tuple[SharedKey, ...]:
-        """Returns the old and new keys during a rotation, or else the current key. The result is meaningless in a conflict."""
+        """Returns the old and new keys during a rotation, or else the current key.
+        The result is meaningless in a conflict."""
         return max((each.keys for each in self.holdings.values()), key=len, default=())
 
     @property
@@ -36,16 +40,27 @@ class KeyState:
     @property
     def conflict(self) -> bool:
         known = tuple(key.fingerprint for key in self.keys)
-        return any(each.fingerprints not in ((), known[:1], known, known[1:]) for each in self.holdings.values())
+        return any(
+            each.fingerprints not in ((), known[:1], known, known[1:])
+            for each in self.holdings.values()
+        )
 
     @property
     def lacking(self) -> list[str]:
-        return [node for node, each in self.holdings.items() if self.keys[-1].fingerprint not in each.fingerprints]
+        return [
+            node
+            for node, each in self.holdings.items()
+            if self.keys[-1].fingerprint not in each.fingerprints
+        ]
 
     @property
     def finished(self) -> list[str]:
         """The nodes that have only the newest key."""
-        return [node for node, each in self.holdings.items() if each.fingerprints == (self.keys[-1].fingerprint,)]
+        return [
+            node
+            for node, each in self.holdings.items()
+            if each.fingerprints == (self.keys[-1].fingerprint,)
+        ]
 
     @property
     def groups(self) -> dict[tuple[str, ...], list[str]]:
@@ -57,4 +72,7 @@ class KeyState:
 
     @property
     def differences(self) -> str:
-        return "; ".join(f"{', '.join(nodes)}: {' and '.join(keys) or 'none'}" for keys, nodes in self.groups.items())
+        return "; ".join(
+            f"{', '.join(nodes)}: {' and '.join(keys) or 'none'}"
+            for keys, nodes in self.groups.items()
+        )

@@ -1,7 +1,7 @@
 """The steps of a rotation, which are the same for every kind of key.
 
-Each step reads the nodes' keys, and writes only what is missing. So it can be interrupted at any point, and run again on any
-node's machine.
+Each step reads the nodes' keys, and writes only what is missing. So it can be interrupted at any
+point, and run again on any node's machine.
 """
 
 import time
@@ -26,16 +26,29 @@ from node.crypto.tls import POLL_S
 Keys = tuple[SharedKey, ...]
 
 _NO_CA = (
-    "no node serves a certificate from the cluster's own CA, so there is nothing to rotate. If the certificates come from "
-    "your own CA, revoke that of the removed machine there (docs/run/keys.md, Your own CA)"
+    "no node serves a certificate from the cluster's own CA, so there is nothing to rotate. "
+    "If the certificates come from your own CA, "
+    "revoke that of the removed machine there (docs/run/keys.md, Your own CA)"
 )
-_HELM = "the pods are unchanged: apply the Secret again, and restart them (docs/run/keys.md, Read-only key folders)"
+_HELM = (
+    "the pods are unchanged: apply the Secret again, and restart them (docs/run/keys.md, "
+    "Read-only key folders)"
+)
 
-Finish = Annotated[bool, typer.Option("--finish", help="Drop the old key, once all clients have the new one.")]
-Now = Annotated[
-    bool, typer.Option("--now", help="Replace the key without an overlap. Clients fail until they have the new one.")
+Finish = Annotated[
+    bool, typer.Option("--finish", help="Drop the old key, once all clients have the new one.")
 ]
-CopyFrom = Annotated[str | None, typer.Option(metavar="NODE", help="Copy this node's keys to all nodes, and make no new key.")]
+Now = Annotated[
+    bool,
+    typer.Option(
+        "--now",
+        help="Replace the key without an overlap. Clients fail until they have the new one.",
+    ),
+]
+CopyFrom = Annotated[
+    str | None,
+    typer.Option(metavar="NODE", help="Copy this node's keys to all nodes, and make no new key."),
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +65,9 @@ class Step:
 
     def run(self, kind: Kind, finish_question: str) -> None:
         if self.finish + self.now + (self.copy_from is not None) > 1:
-            raise CommandError("--finish, --now and --copy-from cannot be used together", Exit.USAGE)
+            raise CommandError(
+                "--finish, --now and --copy-from cannot be used together", Exit.USAGE
+            )
         if self.finish:
             self.confirm(finish_question)
             Rotation(kind, self.home, self.output).finish()
@@ -66,7 +81,8 @@ class Step:
 
 
 def rotate_ca(step: Annotated[Step, From(Step)]) -> None:
-    """Generate a new CA. ca.pem lists both CAs until you run --finish. That step gives every node a new certificate.
+    """Generate a new CA. ca.pem lists both CAs until you run --finish. That step gives every node a
+    new certificate.
 
     Run it on a node's machine. It is safe to run again.
     """
@@ -74,19 +90,26 @@ def rotate_ca(step: Annotated[Step, From(Step)]) -> None:
 
 
 def rotate_hook(step: Annotated[Step, From(Step)]) -> None:
-    """Generate a new webhook key, and print each hook's new secret. Events are signed with both keys until --finish.
+    """Generate a new webhook key, and print each hook's new secret. Events are signed with both
+    keys until --finish.
 
     Run it on a node's machine. It is safe to run again.
     """
-    step.run("hook", "Delete the old webhook key? Receivers that lack their new secret will refuse events.")
+    step.run(
+        "hook",
+        "Delete the old webhook key? Receivers that lack their new secret will refuse events.",
+    )
 
 
 def rotate_ssh(step: Annotated[Step, From(Step)]) -> None:
-    """Generate new host keys. Nodes announce both the old and the new keys until you run --finish, about 30 days later.
+    """Generate new host keys. Nodes announce both the old and the new keys until you run --finish,
+    about 30 days later.
 
     Run it on a node's machine. It is safe to run again.
     """
-    step.run("ssh", "Delete the old host keys? Clients that lack the new ones will refuse to connect.")
+    step.run(
+        "ssh", "Delete the old host keys? Clients that lack the new ones will refuse to connect."
+    )
 
 
 class Rotation:
@@ -107,9 +130,14 @@ class Rotation:
                 raise CommandError(f"{node} cannot take part in a key rotation: {holding.obstacle}")
 
     def begin(self) -> None:
-        """Gives every node the new key in addition to the old key. Resumes a rotation that is already in progress."""
+        """Gives every node the new key in addition to the old key.
+        Resumes a rotation that is already in progress."""
         progress = self._checked()
-        keys = progress.keys if progress.rotating else (*progress.keys, new_key(self._kind, progress.keys))
+        keys = (
+            progress.keys
+            if progress.rotating
+            else (*progress.keys, new_key(self._kind, progress.keys))
+        )
         nodes = progress.lacking if progress.rotating else list(progress.holdings)
         done = f"the new {self._title} ({keys[-1].fingerprint}) is valid beside the old one"
         self._apply(keys, nodes, done, again=self._command)
@@ -120,29 +148,39 @@ class Rotation:
         again = f"{self._command} --finish"
         if self._survey.silent:
             raise CommandError(
-                f"cannot drop the old {self._title}: some nodes may lack the new one.\n{_listed(self._survey.silent)}\n"
+                f"cannot drop the old {self._title}: some nodes may lack the new one.\n"
+                f"{_listed(self._survey.silent)}\n"
                 f"Bring back or remove each of these nodes, then run: {again}",
                 Exit.UNAVAILABLE,
             )
         if not progress.rotating:
             raise CommandError(f"no rotation is in progress; to start one: {self._command}")
         if progress.lacking:
-            raise CommandError(f"the new {self._title} is missing on {', '.join(progress.lacking)}; run: {self._command}")
+            raise CommandError(
+                f"the new {self._title} is missing on {', '.join(progress.lacking)}; run: "
+                f"{self._command}"
+            )
         nodes = [node for node in progress.holdings if node not in progress.finished]
-        if self._kind == "ca":  # local commands rely on ca.pem, so it must list the old CA until all nodes have switched
+        # Local commands rely on ca.pem, so it must list the old CA until all nodes have switched.
+        if self._kind == "ca":
             self._require_done(self._write(progress.keys, nodes, switch=True), again)
             time.sleep(POLL_S)
         self._apply(progress.keys[1:], nodes, f"the old {self._title} is dropped", again)
 
     def replace(self, confirm: Callable[[str], bool]) -> None:
-        """Replaces the key on every node immediately, with no period in which both the old and the new key are valid."""
+        """Replaces the key on every node immediately, with no period in which both the old and the
+        new key are valid."""
         has_one = any(each.keys or each.damage for each in self._progress.holdings.values())
-        if has_one and not confirm(f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}"):
+        if has_one and not confirm(
+            f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}"
+        ):
             raise CommandError(f"the {self._title} is unchanged")
         present = (key for each in self._progress.holdings.values() for key in each.keys)
         key = new_key(self._kind, present)
         again = self._copy_command(self._holders[0].name)
-        self._apply((key,), self._progress.holdings, f"the {self._title} is new ({key.fingerprint})", again)
+        self._apply(
+            (key,), self._progress.holdings, f"the {self._title} is new ({key.fingerprint})", again
+        )
 
     def copy_from(self, name: str) -> None:
         """Copies the keys of the node ``name`` to every node."""
@@ -152,24 +190,40 @@ class Rotation:
         if source in silent:
             raise CommandError(f"{source}: {silent[source]}", Exit.UNAVAILABLE)
         if source not in holdings:
-            raise CommandError(f"no node {name!r} has the {self._title}; there are: {', '.join(holdings)}", Exit.NOT_FOUND)
+            raise CommandError(
+                f"no node {name!r} has the {self._title}; there are: {', '.join(holdings)}",
+                Exit.NOT_FOUND,
+            )
         right = holdings[source]
         if not right.keys:
-            raise CommandError(right.damage or f"{source} has no {self._title}: choose another node")
+            raise CommandError(
+                right.damage or f"{source} has no {self._title}: choose another node"
+            )
         nodes = [node for node, each in holdings.items() if each.fingerprints != right.fingerprints]
-        self._apply(right.keys, nodes, f"the {self._title} of {source} is copied", self._copy_command(source))
+        self._apply(
+            right.keys,
+            nodes,
+            f"the {self._title} of {source} is copied",
+            self._copy_command(source),
+        )
 
     def _checked(self) -> KeyState:
         progress = self._progress
         copy = f"{self._command} --copy-from NODE"
         damaged = {node: each.damage for node, each in progress.holdings.items() if each.damage}
         if damaged:
-            raise CommandError(f"a key file cannot be used.\n{_listed(damaged)}\nRepair it, or overwrite it with: {copy}")
+            raise CommandError(
+                f"a key file cannot be used.\n{_listed(damaged)}\nRepair it, or overwrite it with: "
+                f"{copy}"
+            )
         if not progress.keys:
-            raise CommandError(f"no node has the {self._title}; to generate one, run: {self._command} --now")
+            raise CommandError(
+                f"no node has the {self._title}; to generate one, run: {self._command} --now"
+            )
         if progress.conflict:
             raise CommandError(
-                f"the nodes disagree about the {self._title} ({progress.differences}); to choose one node's key, run: {copy}"
+                f"the nodes disagree about the {self._title} ({progress.differences}); "
+                f"to choose one node's key, run: {copy}"
             )
         return progress
 
@@ -177,11 +231,16 @@ class Rotation:
         return f"{self._command} --copy-from {quote(source)}"
 
     def _apply(self, keys: Keys, nodes: Collection[str], done: str, again: str) -> None:
-        """Writes the keys. It lists the affected hooks and clients first, because requests briefly fail after a CA change."""
+        """Writes the keys. It lists the affected hooks and clients first, because requests briefly
+        fail after a CA change."""
         files = [each.files.path(self._kind) for each in self._holders if each.files]
         fields, lines = followers.describe(self._kind, keys, self._survey, files)
         failed = {**self._survey.silent, **self._write(keys, nodes)}
-        result = {"written": list(map(str, files)), "copy_to": list(failed), "keys": [key.fingerprint for key in keys]}
+        result = {
+            "written": list(map(str, files)),
+            "copy_to": list(failed),
+            "keys": [key.fingerprint for key in keys],
+        }
         lines = [f"{done}, except on {', '.join(failed)}" if failed else done, *lines]
         lines += [_HELM] * (self._survey.layout == "helm")
         lines += [f"when they have the new one, run: {self._command} --finish"] * (len(keys) > 1)
@@ -189,11 +248,14 @@ class Rotation:
         self._require_done(failed, again)
 
     def _write(self, keys: Keys, nodes: Collection[str], *, switch: bool = False) -> dict[str, str]:
-        """Returns the remote nodes where the write failed, with the reasons. A failure on this machine ends the command."""
+        """Returns the remote nodes where the write failed, with the reasons.
+        A failure on this machine ends the command."""
         failed = {}
         for holder in (each for each in self._holders if each.name in nodes):
             try:
-                holder.write(KeyChange(self._kind, holder.holdings[self._kind].fingerprints, keys, switch))
+                holder.write(
+                    KeyChange(self._kind, holder.holdings[self._kind].fingerprints, keys, switch)
+                )
             except KeyRefused as refused:
                 if holder.files:
                     raise CommandError(f"{holder.name}: {refused}") from refused
@@ -203,7 +265,9 @@ class Rotation:
     def _require_done(self, failed: Mapping[str, str], again: str) -> None:
         if failed:
             raise CommandError(
-                f"some nodes could not be updated.\n{_listed(failed)}\nFix these problems, then run: {again}", Exit.UNAVAILABLE
+                f"some nodes could not be updated.\n{_listed(failed)}\nFix these problems, "
+                f"then run: {again}",
+                Exit.UNAVAILABLE,
             )
 
 

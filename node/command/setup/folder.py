@@ -1,7 +1,9 @@
-"""Writes the node's folder, and decides whether a run may continue what it finds there. Callers act as the folder's owner.
+"""Writes the node's folder, and decides whether a run may continue what it finds there. Callers act
+as the folder's owner.
 
-``setup.json`` is written first, and marks the folder as made by ``setup``. ``node.toml`` is written last. Until then no node
-has run, so another run starts over, with any arguments. From then on, the arguments are fixed, and no file is replaced.
+``setup.json`` is written first, and marks the folder as made by ``setup``. ``node.toml`` is written
+last. Until then no node has run, so another run starts over, with any arguments. From then on, the
+arguments are fixed, and no file is replaced.
 """
 
 import os
@@ -34,7 +36,16 @@ RECORD = "setup.json"
 MADE_BY = "gitquorum setup"
 REPLICAS = 3
 _WRITTEN = {
-    *(RECORD, "key.pem", "node.toml", machines.UNIT_FILE, BROKER_CA, "broker-user.json", "hook.key.next", *shared_keys.FILES),
+    *(
+        RECORD,
+        "key.pem",
+        "node.toml",
+        machines.UNIT_FILE,
+        BROKER_CA,
+        "broker-user.json",
+        "hook.key.next",
+        *shared_keys.FILES,
+    ),
     *(authority.CA, authority.CA_KEY, authority.CERTIFICATE, authority.KEY),
 }
 """The files that a run may write before ``node.toml`` is complete."""
@@ -47,16 +58,19 @@ class Record:
 
     arguments: dict[str, str]
     finished: bool = False
-    """Whether a run has printed its result, which on the first machine includes the admin's token."""
+    """Whether a run has printed its result, which on the first machine includes the admin's
+    token."""
     others: dict[str, str] = field(default_factory=dict)
     """With ``--restore``: the URL of each other node of the lost cluster."""
 
 
 def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
-    """Returns the record of the run that has written ``node.toml``, or ``None`` if the folder is free for a new node.
+    """Returns the record of the run that has written ``node.toml``, or ``None`` if the folder is
+    free for a new node.
 
     Raises:
-        CommandError: FAILED if the folder holds anything else; USAGE if the plan contradicts the earlier run.
+        CommandError: FAILED if the folder holds anything else; USAGE if the plan contradicts the
+            earlier run.
     """
     record = _read_record(folder)
     if record is not None and (folder / "node.toml").exists():
@@ -66,7 +80,10 @@ def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
     found = [name for name in _contents(folder) if name.removesuffix(".new") not in own]
     if found:
         raise CommandError(
-            f"{folder} may hold a node, so nothing was changed. It contains {some(found)}. Check it with: gitquorum doctor. "
+            (
+                f"{folder} may hold a node, so nothing was changed. It contains {some(found)}. "
+                "Check it with: gitquorum doctor. "
+            )
             + _start_over(folder)
         )
     if plan is None:
@@ -75,7 +92,10 @@ def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
 
 
 def _start_over(folder: Path) -> str:
-    return f"To put this node aside, with its {repositories_in(folder)}, and set up a new one, add --force"
+    return (
+        f"To put this node aside, with its {repositories_in(folder)}, and set up a new one, "
+        "add --force"
+    )
 
 
 def is_free(folder: Path) -> bool:
@@ -92,7 +112,8 @@ def earlier_run(folder: Path, plan: Plan) -> Record | None:
 
 
 def _contents(folder: Path) -> list[str]:
-    """Lists the folder, without what was put aside. Empty volumes may be mounted on it and on ``data``."""
+    """Lists the folder, without what was put aside.
+    Empty volumes may be mounted on it and on ``data``."""
     names = set(os.listdir(folder)) - _OF_NO_NODE if folder.exists() else set()
     data = folder / "data"
     if data.is_dir() and not data.is_symlink() and set(os.listdir(data)) <= _OF_NO_NODE:
@@ -105,14 +126,21 @@ def _check_same(folder: Path, record: Record, plan: Plan | None) -> None:
         return
     other = [name for name, value in plan.arguments.items() if record.arguments.get(name) != value]
     settings = read_toml(folder / "node.toml")
-    if isinstance(plan, Founding) and _password(plan.broker) not in ("", _password(settings.get("amqp_url", ""))):
+    if isinstance(plan, Founding) and _password(plan.broker) not in (
+        "",
+        _password(settings.get("amqp_url", "")),
+    ):
         other.append("--broker")
     if other:
         earlier = " ".join(f"{name} {value}" for name, value in record.arguments.items() if value)
         how = "another invitation" if "--join" in record.arguments else earlier
         raise CommandError(
-            f"this machine is already {settings.get('node_id')}, set up with {how}; {other[0]} differs, so nothing changed. "
-            f"To continue as before, run: gitquorum setup. For other settings, edit {folder}/node.toml. " + _start_over(folder),
+            (
+                f"this machine is already {settings.get('node_id')}, set up with {how}; "
+                f"{other[0]} differs, so nothing changed. To continue as before, run: "
+                f"gitquorum setup. For other settings, edit {folder}/node.toml. "
+            )
+            + _start_over(folder),
             Exit.USAGE,
         )
 
@@ -122,16 +150,26 @@ def _password(broker: str) -> str:
 
 
 def is_invited_again(folder: Path, record: Record, plan: Joining) -> bool:
-    """Whether this is a new invitation for the same node, whose join has never finished and was then canceled."""
+    """Whether this is a new invitation for the same node, whose join has never finished and was
+    then canceled."""
     place = ClusterNode(plan.node_id, 0, folder)
-    waits = "--join" in record.arguments and not record.finished and record.arguments != plan.arguments
-    return waits and join.is_invited(place, plan.invitation) and plan.url in ("", own_node(folder).url)
+    waits = (
+        "--join" in record.arguments and not record.finished and record.arguments != plan.arguments
+    )
+    return (
+        waits and join.is_invited(place, plan.invitation) and plan.url in ("", own_node(folder).url)
+    )
 
 
 def configure(folder: Path, plan: Plan, output: Output) -> Record:
-    """Writes all files of a new node. The key of an interrupted join is kept, because the cluster may already know it."""
+    """Writes all files of a new node.
+    The key of an interrupted join is kept, because the cluster may already know it."""
     record = _new_record(plan)
-    kept = {RECORD, "key.pem"} if isinstance(plan, Joining) and _read_record(folder) == record else {RECORD}
+    kept = (
+        {RECORD, "key.pem"}
+        if isinstance(plan, Joining) and _read_record(folder) == record
+        else {RECORD}
+    )
     for name in _contents(folder):
         if name not in kept and name.removesuffix(".new") in _WRITTEN:
             (folder / name).unlink()
@@ -147,14 +185,24 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
     if plan.broker_ca:
         write_private_text(folder / BROKER_CA, plan.broker_ca)
     if plan.shared:
-        saved = {name: value for name, value in plan.shared.settings.items() if name != "existing_cluster"}
+        saved = {
+            name: value
+            for name, value in plan.shared.settings.items()
+            if name != "existing_cluster"
+        }
         own = {
             "cluster": plan.cluster,
             "replicas": REPLICAS,
             "members": [member.model_dump(mode="json", exclude_defaults=True)],
         }
         tls = {"tls_certificate": authority.CERTIFICATE, "tls_key": authority.KEY}
-        join.configure(ClusterNode(plan.node_id, 0, folder), plan.url, saved | _settings(plan) | own | tls, output, MADE_BY)
+        join.configure(
+            ClusterNode(plan.node_id, 0, folder),
+            plan.url,
+            saved | _settings(plan) | own | tls,
+            output,
+            MADE_BY,
+        )
     else:
         machines.write_node(folder, member, [member], plan.cluster, _settings(plan), MADE_BY)
     fsync(folder)
@@ -165,7 +213,10 @@ def _new_record(plan: Plan) -> Record:
     if isinstance(plan, Joining):
         return Record(plan.arguments)
     members = plan.shared.settings["members"] if plan.shared else ()
-    return Record(plan.arguments, others={each["id"]: each["url"] for each in members if each["id"] != plan.node_id})
+    return Record(
+        plan.arguments,
+        others={each["id"]: each["url"] for each in members if each["id"] != plan.node_id},
+    )
 
 
 def redeem(folder: Path, plan: Joining, output: Output) -> Record:
@@ -191,16 +242,25 @@ def own_node(folder: Path) -> ClusterNode:
         me = next(each for each in settings["members"] if each["id"] == settings["node_id"])
         return ClusterNode(me["id"], 0, folder, checked_url(me["url"]))
     except (KeyError, TypeError, StopIteration) as error:
-        raise CommandError(f"{folder}/node.toml does not list this node in members; correct the file") from error
+        raise CommandError(
+            f"{folder}/node.toml does not list this node in members; correct the file"
+        ) from error
 
 
 def check_complete(folder: Path) -> None:
     """Raises ``CommandError`` if the node needs a file that the cluster could not provide."""
     settings = read_toml(folder / "node.toml")
-    needed = (folder / settings[name] for name in ("tls_certificate", "tls_key", "pre_receive") if name in settings)
+    needed = (
+        folder / settings[name]
+        for name in ("tls_certificate", "tls_key", "pre_receive")
+        if name in settings
+    )
     missing = [str(path) for path in needed if not os.access(path, os.R_OK)]
     if missing:
-        raise CommandError(f"provide {' and '.join(missing)}, readable for the user gitquorum, and then run: gitquorum setup")
+        raise CommandError(
+            f"provide {' and '.join(missing)}, readable for the user gitquorum, and then run: "
+            "gitquorum setup"
+        )
 
 
 def mark_finished(folder: Path, record: Record) -> None:
@@ -215,7 +275,8 @@ def _read_record(folder: Path) -> Record | None:
         return None
     except msgspec.DecodeError as error:
         raise CommandError(
-            f"{folder / RECORD} is damaged. The node does not need it; check it with: gitquorum doctor"
+            f"{folder / RECORD} is damaged. The node does not need it; check it with: "
+            "gitquorum doctor"
         ) from error
 
 

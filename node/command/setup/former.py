@@ -1,7 +1,8 @@
-"""``setup --force``: puts the node that a machine already has aside, so that another can be set up. Nothing is deleted.
+"""``setup --force``: puts the node that a machine already has aside, so that another can be set up.
+Nothing is deleted.
 
-Its data moves to ``data/.former/TIME``, as in a reset, and its keys and settings to ``.former/TIME``. Callers act as the
-folder's owner.
+Its data moves to ``data/.former/TIME``, as in a reset, and its keys and settings to
+``.former/TIME``. Callers act as the folder's owner.
 """
 
 import stat
@@ -22,20 +23,33 @@ _STAYS = ("data", FORMER, "lost+found")
 
 def repositories_in(folder: Path) -> str:
     """Describes the repositories in a node's folder."""
-    names = sorted(f"{each.parent.name}/{each.stem}" for each in folder.glob("data/[!.]*/*.git") if each.parent.name != SYSTEM)
+    names = sorted(
+        f"{each.parent.name}/{each.stem}"
+        for each in folder.glob("data/[!.]*/*.git")
+        if each.parent.name != SYSTEM
+    )
     aside = [name for name in (FORMER, RESCUED) if any(folder.glob(f"data/{name}/*"))]
-    described = counted(len(names), "repository", "repositories") + (f" ({some(names)})" if names else "")
+    described = counted(len(names), "repository", "repositories") + (
+        f" ({some(names)})" if names else ""
+    )
     return described + (f" and those in {' and '.join(aside)}" if aside else "")
 
 
 def standings(home: Home, *, trust_list: bool = False) -> tuple[str, list[str]]:
-    """Returns the standing of the machine's node, if it answers, and the other members that count it as one of them. If no
-    other node answers, ``trust_list`` goes by the node's own list instead."""
+    """Returns the standing of the machine's node, if it answers, and the other members that count
+    it as one of them. If no other node answers, ``trust_list`` goes by the node's own list
+    instead."""
     with suppress(CommandError):
         me = next((node.id for node in home.load().nodes if node.folder == home.folder), "")
         reports = {state["id"]: state["health"] or {} for state in node_statuses(home)}
-        members = {node: report for node, report in reports.items() if report.get("standing") == "member"}
-        peers = [node for node, report in members.items() if any(peer["node_id"] == me for peer in report["peers"])]
+        members = {
+            node: report for node, report in reports.items() if report.get("standing") == "member"
+        }
+        peers = [
+            node
+            for node, report in members.items()
+            if any(peer["node_id"] == me for peer in report["peers"])
+        ]
         if trust_list and me and not any(report for node, report in reports.items() if node != me):
             peers = [node for node in reports if node != me]
         return str(reports.get(me, {}).get("standing", "")), peers
@@ -49,14 +63,20 @@ def settings_of(folder: Path) -> Path | None:
 
 
 def put_aside(folder: Path) -> Path:
-    """Returns the new place of the data. All files are copied before any is removed, so a complete set always exists."""
+    """Returns the new place of the data.
+    All files are copied before any is removed, so a complete set always exists."""
     data = request_reset(folder / "data", may_found=True)
     kept = folder / FORMER / data.name
-    files = sorted((each for each in folder.iterdir() if each.name not in _STAYS), key=lambda each: each.name == "node.toml")
+    files = sorted(
+        (each for each in folder.iterdir() if each.name not in _STAYS),
+        key=lambda each: each.name == "node.toml",
+    )
     kept.mkdir(mode=0o700, parents=True, exist_ok=True)
     for file in files:
         if file.is_file() and not file.is_symlink():
-            write_private_text(kept / file.name, file.read_bytes(), stat.S_IMODE(file.stat().st_mode))
+            write_private_text(
+                kept / file.name, file.read_bytes(), stat.S_IMODE(file.stat().st_mode)
+            )
         else:
             file.rename(kept / file.name)
     for each in (kept, kept.parent):

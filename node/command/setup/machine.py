@@ -1,4 +1,5 @@
-"""What the commands that change a machine's node share: finding that node, showing their steps first, and restarting it."""
+"""What the commands that change a machine's node share: finding that node, showing their steps
+first, and restarting it."""
 
 from collections.abc import Callable, Sequence
 from typing import Annotated
@@ -21,9 +22,15 @@ def _machine(context: typer.Context) -> MachineNode:
     service.check_root()
     home = MachineNode()
     if context.obj.home_is_named and not isinstance(context.obj.home, MachineNode):
-        raise CommandError(f"this command always uses {home.folder}: omit --directory, and unset GITQUORUM_HOME", Exit.USAGE)
+        raise CommandError(
+            f"this command always uses {home.folder}: omit --directory, and unset GITQUORUM_HOME",
+            Exit.USAGE,
+        )
     if not home.config.is_file():
-        raise CommandError(f"this machine has no node in {home.folder}; make one with: gitquorum setup", Exit.NOT_FOUND)
+        raise CommandError(
+            f"this machine has no node in {home.folder}; make one with: gitquorum setup",
+            Exit.NOT_FOUND,
+        )
     context.with_resource(service.alone())
     with as_owner_of(home.folder):
         use_folder(context, home, named=True)
@@ -33,11 +40,16 @@ def _machine(context: typer.Context) -> MachineNode:
 Machine = Annotated[MachineNode, From(_machine)]
 
 
-def show_first(steps: Sequence[str], output: Output, confirm: Callable[[str], None], *, dry_run: bool) -> bool:
+def show_first(
+    steps: Sequence[str], output: Output, confirm: Callable[[str], None], *, dry_run: bool
+) -> bool:
     """Shows the steps, asks on a terminal, and returns whether to take them."""
     lines = [f"  {step}" for step in steps]
     if dry_run:
-        output.result({"steps": steps}, "\n".join(("Nothing was changed. Without --dry-run, this would:", *lines)))
+        output.result(
+            {"steps": steps},
+            "\n".join(("Nothing was changed. Without --dry-run, this would:", *lines)),
+        )
         return False
     output.progress("\n".join(("This will:", *lines)))
     confirm("Continue?")
@@ -48,11 +60,15 @@ def check_others_ready(home: MachineNode) -> None:
     """Raises ``CommandError`` if a restart of the machine's node could stop all pushes."""
     with as_owner_of(home.folder):
         me = folder.own_node(home.folder).id
-        down = [f"{each['id']} ({each['reason']})" for each in node_statuses(home) if each["id"] != me and not each["ready"]]
+        down = [
+            f"{each['id']} ({each['reason']})"
+            for each in node_statuses(home)
+            if each["id"] != me and not each["ready"]
+        ]
     if down:
         raise CommandError(
-            f"nothing was changed, because restarting {me} could stop all pushes while another node is down: "
-            f"{'; '.join(down)}. Try again when it is back, or add --force",
+            f"nothing was changed, because restarting {me} could stop all pushes while another "
+            f"node is down: {'; '.join(down)}. Try again when it is back, or add --force",
             Exit.UNAVAILABLE,
         )
 

@@ -1,4 +1,5 @@
-"""The names at which clients reach a machine's node: the cluster's common URL, and a certificate from another CA."""
+"""The names at which clients reach a machine's node: the cluster's common URL, and a certificate
+from another CA."""
 
 import time
 from datetime import UTC, datetime
@@ -29,19 +30,24 @@ from node.storage.files import fsync, write_private_text
 CHAIN, PRIVATE_KEY = "fullchain.pem", "privkey.pem"
 """The names that certbot uses."""
 
-Force = Annotated[bool, typer.Option("--force", help="Restart the node even while another one is down.")]
+Force = Annotated[
+    bool, typer.Option("--force", help="Restart the node even while another one is down.")
+]
 
 
 def set_public_url(
     home: Machine,
-    url: Annotated[str, typer.Argument(help="The URL for clients, such as https://git.example.org.")],
+    url: Annotated[
+        str, typer.Argument(help="The URL for clients, such as https://git.example.org.")
+    ],
     output: Output,
     confirm: Confirm,
     *,
     force: Force = False,
     dry_run: DryRun = False,
 ) -> None:
-    """Give the cluster one name for clients. Run it as root, on one machine after another. It restarts the node."""
+    """Give the cluster one name for clients. Run it as root, on one machine after another.
+    It restarts the node."""
     url = checked_url(url)
     parts = urlsplit(url)
     if parts.scheme != "https":
@@ -53,9 +59,16 @@ def set_public_url(
         config = Config(**before.model_dump() | values)
         own_ca = authority.in_use(home.folder)
         covered = _covers(config.tls_certificate, host)
-    steps = [f"use {url} instead of {before.client_url} in links, clone URLs and sign-ins; the node's own name keeps working"]
+    steps = [
+        (
+            f"use {url} instead of {before.client_url} in links, clone URLs and sign-ins; "
+            "the node's own name keeps working"
+        )
+    ]
     steps += [f"issue a certificate that covers {host}"] * (own_ca and not covered)
-    steps += [f"need {url} as a redirect URL at each issuer"] * any(each.client_id for each in config.issuers)
+    steps += [f"need {url} as a redirect URL at each issuer"] * any(
+        each.client_id for each in config.issuers
+    )
     if not (force or dry_run):
         check_others_ready(home)
     if not show_first([*steps, "restart the node"], output, confirm, dry_run=dry_run):
@@ -66,8 +79,12 @@ def set_public_url(
         set_values(home.config, values)
     restart(home, output)
     if not (own_ca or covered):
-        output.warning(f"the node's certificate lacks {host}; unless a proxy ends TLS, get one that covers it")
-    output.result({"public_url": url}, f"{config.me} serves {url}; repeat this on the other machines")
+        output.warning(
+            f"the node's certificate lacks {host}; unless a proxy ends TLS, get one that covers it"
+        )
+    output.result(
+        {"public_url": url}, f"{config.me} serves {url}; repeat this on the other machines"
+    )
 
 
 def install_certificate(
@@ -75,7 +92,9 @@ def install_certificate(
     source: Annotated[
         Path,
         typer.Argument(
-            envvar="RENEWED_LINEAGE", metavar="FOLDER", help=f"The folder with {CHAIN} and {PRIVATE_KEY}, as certbot makes it."
+            envvar="RENEWED_LINEAGE",
+            metavar="FOLDER",
+            help=f"The folder with {CHAIN} and {PRIVATE_KEY}, as certbot makes it.",
         ),
     ],
     output: Output,
@@ -84,17 +103,30 @@ def install_certificate(
     force: Force = False,
     dry_run: DryRun = False,
 ) -> None:
-    """Give this machine's node a certificate from another CA. Run it as root, or as certbot's --deploy-hook."""
+    """Give this machine's node a certificate from another CA. Run it as root, or as certbot's
+    --deploy-hook."""
     with as_owner_of(home.folder):
         config = Config.from_file(home.config)
         own_ca = authority.in_use(home.folder)
     own_url = config.urls[config.me]
     ends_at = _checked(source, urlsplit(own_url).hostname or "")
-    files = {authority.KEY: (source / PRIVATE_KEY).read_bytes(), authority.CERTIFICATE: (source / CHAIN).read_bytes()}
+    files = {
+        authority.KEY: (source / PRIVATE_KEY).read_bytes(),
+        authority.CERTIFICATE: (source / CHAIN).read_bytes(),
+    }
     paths = {"tls_key": authority.KEY, "tls_certificate": authority.CERTIFICATE}
-    moves = any(getattr(config, setting) != home.folder.resolve() / name for setting, name in paths.items())
-    steps = [f"serve the certificate in {source}, which ends on {ends_at:%Y-%m-%d}, and which the node does not renew"]
-    steps += [f"lock out the clients that trust only {authority.CA}, until they sign in again without it"] * own_ca
+    moves = any(
+        getattr(config, setting) != home.folder.resolve() / name for setting, name in paths.items()
+    )
+    steps = [
+        (
+            f"serve the certificate in {source}, which ends on {ends_at:%Y-%m-%d}, "
+            "and which the node does not renew"
+        )
+    ]
+    steps += [
+        f"lock out the clients that trust only {authority.CA}, until they sign in again without it"
+    ] * own_ca
     steps += [
         f"fail the clients of {host}, which it lacks"
         for host in authority.hosts_of(config)
@@ -114,7 +146,10 @@ def install_certificate(
     if moves:
         restart(home, output)
     _warn_unless_trusted(own_url, output)
-    output.result({"expires": f"{ends_at:%Y-%m-%d}"}, f"{config.me} has the new certificate, valid until {ends_at:%Y-%m-%d}")
+    output.result(
+        {"expires": f"{ends_at:%Y-%m-%d}"},
+        f"{config.me} has the new certificate, valid until {ends_at:%Y-%m-%d}",
+    )
 
 
 def _checked(source: Path, own_host: str) -> datetime:
@@ -127,13 +162,20 @@ def _checked(source: Path, own_host: str) -> datetime:
     if found and found.refused:
         raise CommandError(f"nothing was changed: {found.detail}", Exit.USAGE)
     if not _covers(source / CHAIN, own_host):
-        raise CommandError(f"nothing was changed: {source / CHAIN} does not cover {own_host}, the node's own name", Exit.USAGE)
+        raise CommandError(
+            f"nothing was changed: {source / CHAIN} does not cover {own_host}, the node's own name",
+            Exit.USAGE,
+        )
     return validity.ends_at
 
 
 def _covers(file: Path | None, host: str) -> bool:
     try:
-        names = {str(each.value).lower() for each in names_in(read_certificates(file)[0])} if file else set()
+        names = (
+            {str(each.value).lower() for each in names_in(read_certificates(file)[0])}
+            if file
+            else set()
+        )
     except (ValueError, x509.ExtensionNotFound):
         return False
     return not names.isdisjoint((canonical_host(host), f"*.{host.partition('.')[2]}"))
@@ -145,5 +187,8 @@ def _warn_unless_trusted(url: str, output: Output) -> None:
         get(url, "/livez")
     except NodeSilent as error:
         if error.tls_failed:
-            advice = "on each machine, put the CA into /usr/local/share/ca-certificates/, and run: update-ca-certificates"
+            advice = (
+                "on each machine, put the CA into /usr/local/share/ca-certificates/, and run: "
+                "update-ca-certificates"
+            )
             output.warning(f"this machine's commands do not trust the new certificate; {advice}")

@@ -30,35 +30,66 @@ FOUNDER = NodeId("node-1")
 SSH_PORT = 3021
 PASSWORD_VARIABLE = "GITQUORUM_BROKER_PASSWORD"
 PASSWORD_LENGTH_MAX = 1024
-USAGE = "on the first machine, use --url URL --admin NAME; on the others, use --join with what gitquorum node add printed"
+USAGE = (
+    "on the first machine, use --url URL --admin NAME; on the others, "
+    "use --join with what gitquorum node add printed"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class SetupOptions:
-    url: Annotated[str | None, typer.Option(help="On the first machine: its URL, such as https://git1.example.org.")] = None
-    admin: Annotated[str | None, typer.Option(metavar="NAME", help="With --url: the first account, a cluster admin.")] = None
+    url: Annotated[
+        str | None,
+        typer.Option(help="On the first machine: its URL, such as https://git1.example.org."),
+    ] = None
+    admin: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="With --url: the first account, a cluster admin."),
+    ] = None
     join: Annotated[
-        str | None, typer.Option(metavar="INVITATION", help="On the other machines: what node add printed, or - for stdin.")
+        str | None,
+        typer.Option(
+            metavar="INVITATION",
+            help="On the other machines: what node add printed, or - for stdin.",
+        ),
     ] = None
     broker: Annotated[
         str | None,
         typer.Option(
             metavar="URL",
-            help="With --url: vote through RabbitMQ, at amqps://USER@HOST/VHOST. The password is read from stdin, or "
-            f"from {PASSWORD_VARIABLE}.",
+            help=(
+                "With --url: vote through RabbitMQ, at amqps://USER@HOST/VHOST. "
+                f"The password is read from stdin, or from {PASSWORD_VARIABLE}."
+            ),
         ),
     ] = None
     broker_ca: Annotated[
-        Path | None, typer.Option(help="The broker's private CA, or its self-signed certificate.", exists=True, dir_okay=False)
+        Path | None,
+        typer.Option(
+            help="The broker's private CA, or its self-signed certificate.",
+            exists=True,
+            dir_okay=False,
+        ),
     ] = None
-    ssh: Annotated[bool, typer.Option("--ssh", help=f"With --url: enable git over SSH, on port {SSH_PORT}.")] = False
-    ssh_port: Annotated[int | None, typer.Option(min=1, max=65_535, help="Like --ssh, on another port.")] = None
-    cluster: Annotated[str | None, typer.Option(help="With --url: the name of the cluster. Default: gitquorum.")] = None
+    ssh: Annotated[
+        bool, typer.Option("--ssh", help=f"With --url: enable git over SSH, on port {SSH_PORT}.")
+    ] = False
+    ssh_port: Annotated[
+        int | None, typer.Option(min=1, max=65_535, help="Like --ssh, on another port.")
+    ] = None
+    cluster: Annotated[
+        str | None, typer.Option(help="With --url: the name of the cluster. Default: gitquorum.")
+    ] = None
     restore: Annotated[
         Path | None,
-        typer.Option(metavar="FOLDER", help="After all data is lost: found the cluster again, from the last backup there."),
+        typer.Option(
+            metavar="FOLDER",
+            help="After all data is lost: found the cluster again, from the last backup there.",
+        ),
     ] = None
-    number: Annotated[int | None, typer.Option(min=1, metavar="N", help="With --restore: an earlier backup.")] = None
+    number: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="With --restore: an earlier backup.")
+    ] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,13 +117,20 @@ class Founding:
             "--cluster": self.cluster,
             "--ssh-port": str(self.ssh_port or ""),
             "--broker": ",".join(_with_password(each, None) for each in split(self.broker) if each),
-            "--broker-ca": f"sha256:{sha256(self.broker_ca).hexdigest()[:16]}" if self.broker_ca else "",
-        } | ({"--restore": str(self.backup), "--number": str(self.number or "")} if self.backup else {})
+            "--broker-ca": f"sha256:{sha256(self.broker_ca).hexdigest()[:16]}"
+            if self.broker_ca
+            else "",
+        } | (
+            {"--restore": str(self.backup), "--number": str(self.number or "")}
+            if self.backup
+            else {}
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class Joining:
-    """The plan for a further machine. If a release before 0.5.0 made the invitation, the URL is not known in advance."""
+    """The plan for a further machine.
+    If a release before 0.5.0 made the invitation, the URL is not known in advance."""
 
     invitation: InvitationText
 
@@ -117,25 +155,34 @@ Plan = Founding | Joining
 
 
 def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
-    """Returns ``None`` if there are no options, which continues an earlier run. ``shared`` is for ``--restore``. Raises
-    ``CommandError`` (USAGE)."""
+    """Returns ``None`` if there are no options, which continues an earlier run. ``shared`` is for
+    ``--restore``. Raises ``CommandError`` (USAGE)."""
     if given == SetupOptions():
         return None
     if given.join is not None:
         if given != SetupOptions(join=given.join):
-            raise CommandError("--join takes no other settings: the node learns them from the cluster", Exit.USAGE)
+            raise CommandError(
+                "--join takes no other settings: the node learns them from the cluster", Exit.USAGE
+            )
         return Joining(read_invitation(given.join))
     if given.url is None or not (given.admin is not None or given.restore):
-        raise CommandError("--restore needs this machine's --url" if given.restore else USAGE, Exit.USAGE)
+        raise CommandError(
+            "--restore needs this machine's --url" if given.restore else USAGE, Exit.USAGE
+        )
     if given.number and not given.restore:
         raise CommandError("--number needs --restore", Exit.USAGE)
     url = node_url(given.url)
     parts = urlsplit(url)
     if parts.scheme != "https" or parts.path or "@" in given.url:
-        raise CommandError("--url must be an https URL without a user or path, such as https://git1.example.org", Exit.USAGE)
+        raise CommandError(
+            "--url must be an https URL without a user or path, such as https://git1.example.org",
+            Exit.USAGE,
+        )
     admin = "" if given.admin is None else owner_name(given.admin)
     if admin in RESERVED:
-        raise CommandError(f"the name {admin} is reserved; choose another one for --admin", Exit.USAGE)
+        raise CommandError(
+            f"the name {admin} is reserved; choose another one for --admin", Exit.USAGE
+        )
     saved = shared.settings if shared else {}
     cluster = saved.get("cluster", "gitquorum") if given.cluster is None else given.cluster
     check_name(cluster)
@@ -143,17 +190,25 @@ def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
     if ssh_port == (parts.port or 443):
         raise CommandError("SSH needs a port of its own; choose one with --ssh-port", Exit.USAGE)
     members = saved.get("members", ())
-    name = next((each["id"] for each in members if node_url(each["url"]) == url), members[0]["id"] if members else FOUNDER)
+    name = next(
+        (each["id"] for each in members if node_url(each["url"]) == url),
+        members[0]["id"] if members else FOUNDER,
+    )
     broker = (_broker(given.broker, url), _broker_ca(given))
     backup = given.restore and given.restore.resolve()
-    return Founding(checked_url(url), admin, cluster, ssh_port, *broker, name, backup, given.number, shared)
+    return Founding(
+        checked_url(url), admin, cluster, ssh_port, *broker, name, backup, given.number, shared
+    )
 
 
 def checked_url(url: str) -> str:
-    """Refuses characters that have a meaning in a unit file or a shell. Raises ``CommandError`` (USAGE)."""
+    """Refuses characters that have a meaning in a unit file or a shell.
+    Raises ``CommandError`` (USAGE)."""
     url = node_url(Member(id=FOUNDER, url=url, public_keys=("",)).url)
     if not re.fullmatch(r"[\w.:/\[\]~-]+", url, re.ASCII):
-        raise CommandError(f"invalid node URL {url}; write it like https://git1.example.org", Exit.USAGE)
+        raise CommandError(
+            f"invalid node URL {url}; write it like https://git1.example.org", Exit.USAGE
+        )
     return url
 
 
@@ -162,17 +217,31 @@ def _broker(text: str | None, url: str) -> str:
     for each in split(text) if text is not None else ():
         try:
             parts = urlsplit(each)
-            valid = parts.scheme in ("amqp", "amqps") and parts.hostname and parts.username and parts.port != 0
+            valid = (
+                parts.scheme in ("amqp", "amqps")
+                and parts.hostname
+                and parts.username
+                and parts.port != 0
+            )
         except ValueError:
             valid = False
         if not valid or not each.isprintable() or parts.query or parts.fragment:
             raise CommandError("write --broker like amqps://USER@mq.example.org/VHOST", Exit.USAGE)
         if is_loopback(each) and not is_loopback(url):
-            raise CommandError("--broker needs a host name at which the other machines reach the broker too", Exit.USAGE)
+            raise CommandError(
+                "--broker needs a host name at which the other machines reach the broker too",
+                Exit.USAGE,
+            )
         if parts.scheme == "amqp" and not is_loopback(each):
-            raise CommandError("--broker needs amqps://, because amqp:// is not encrypted (docs/run/deploy.md)", Exit.USAGE)
+            raise CommandError(
+                "--broker needs amqps://, because amqp:// is not encrypted (docs/run/deploy.md)",
+                Exit.USAGE,
+            )
         if unquote(parts.username or "") == FOUNDER:
-            raise CommandError("all nodes share the user in --broker, so it must not be named after a node", Exit.USAGE)
+            raise CommandError(
+                "all nodes share the user in --broker, so it must not be named after a node",
+                Exit.USAGE,
+            )
     return text or ""
 
 
@@ -188,7 +257,8 @@ def _broker_ca(given: SetupOptions) -> bytes:
 
 
 def with_broker_password(broker: str) -> str:
-    """Completes the broker's URLs with the password, unless they have one. Raises ``CommandError`` (USAGE)."""
+    """Completes the broker's URLs with the password, unless they have one.
+    Raises ``CommandError`` (USAGE)."""
     if not broker or all(urlsplit(each).password for each in split(broker)):
         return broker
     password = os.environ.get(PASSWORD_VARIABLE, "")
@@ -198,11 +268,16 @@ def with_broker_password(broker: str) -> str:
         else:
             password = read_first_line(sys.stdin.buffer, "standard input", PASSWORD_LENGTH_MAX)
     if not password:
-        raise CommandError(f"the broker's password is missing: pass it on stdin, or in {PASSWORD_VARIABLE}", Exit.USAGE)
+        raise CommandError(
+            f"the broker's password is missing: pass it on stdin, or in {PASSWORD_VARIABLE}",
+            Exit.USAGE,
+        )
     return ",".join(_with_password(each, password) for each in split(broker))
 
 
 def _with_password(url: str, password: str | None) -> str:
     parts = urlsplit(url)
     secret = "" if password is None else f":{quote(password, safe='', errors='surrogateescape')}"
-    return parts._replace(netloc=f"{parts.username}{secret}@{parts.netloc.rpartition('@')[2]}").geturl()
+    return parts._replace(
+        netloc=f"{parts.username}{secret}@{parts.netloc.rpartition('@')[2]}"
+    ).geturl()

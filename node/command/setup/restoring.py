@@ -1,4 +1,5 @@
-"""``setup --restore``: after the new cluster's first node has started, restores the backup and invites the other machines."""
+"""``setup --restore``: after the new cluster's first node has started, restores the backup and
+invites the other machines."""
 
 import shlex
 from pathlib import Path
@@ -23,15 +24,20 @@ class StepOutput(Output):
 
 
 def restore_backup(node: ClusterNode, record: Record) -> CommandError | None:
-    """Returns the error instead of raising it, because what was restored needs its copies in any case."""
+    """Returns the error instead of raising it, because what was restored needs its copies in any
+    case."""
     path = record.arguments["--restore"]
     number = int(record.arguments["--number"] or 0) or None
     try:
         restore(node.url, Path(path), StepOutput(), number=number)
     except CommandError as error:
-        again = shlex.join(("gitquorum", "restore", path, *(("--number", str(number)) if number else ())))
+        again = shlex.join(
+            ("gitquorum", "restore", path, *(("--number", str(number)) if number else ()))
+        )
         return CommandError(
-            f"the node runs, but the restore is not complete: {error}. To continue it, run: {again}", error.code
+            f"the node runs, but the restore is not complete: {error}. To continue it, run: "
+            f"{again}",
+            error.code,
         )
     return None
 
@@ -42,10 +48,19 @@ class Invited(NodeInvitation):
 
 def invite_others(node: ClusterNode, record: Record) -> list[Invited]:
     """Invites the machines of the lost cluster that have not joined yet."""
-    listed = {value for each in survey(node.url)["nodes"] for value in (each["node_id"], each["url"])}
+    listed = {
+        value for each in survey(node.url)["nodes"] for value in (each["node_id"], each["url"])
+    }
     return [
         Invited(
-            **call(node.url, "POST", "/-/invitations", f"cannot invite {name}", NodeInvitation, {"node_id": name, "url": url}),
+            **call(
+                node.url,
+                "POST",
+                "/-/invitations",
+                f"cannot invite {name}",
+                NodeInvitation,
+                {"node_id": name, "url": url},
+            ),
             url=url,
         )
         for name, url in record.others.items()

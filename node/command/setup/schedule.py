@@ -1,4 +1,5 @@
-"""``gitquorum schedule-backup``: runs ``backup`` every night, from a systemd timer and as the service's user."""
+"""``gitquorum schedule-backup``: runs ``backup`` every night, from a systemd timer and as the
+service's user."""
 
 import os
 import re
@@ -49,20 +50,30 @@ WantedBy=timers.target
 
 def schedule_backup(
     home: Machine,
-    path: Annotated[Path | None, typer.Argument(help="The folder of backups, on another disk.", metavar="FOLDER")],
+    path: Annotated[
+        Path | None,
+        typer.Argument(help="The folder of backups, on another disk.", metavar="FOLDER"),
+    ],
     output: Output,
     confirm: Confirm,
     *,
     keep: Annotated[int, typer.Option(min=1, metavar="N", help="How many backups to keep.")] = 30,
-    at: Annotated[str, typer.Option(metavar="HH:MM", help="The time, by this machine's clock.")] = "02:30",
-    off: Annotated[bool, typer.Option("--off", help="Remove the schedule. The backups stay.")] = False,
+    at: Annotated[
+        str, typer.Option(metavar="HH:MM", help="The time, by this machine's clock.")
+    ] = "02:30",
+    off: Annotated[
+        bool, typer.Option("--off", help="Remove the schedule. The backups stay.")
+    ] = False,
     dry_run: DryRun = False,
 ) -> None:
-    """Back up the cluster and its shared keys from this machine, now and every night. Run it as root."""
+    """Back up the cluster and its shared keys from this machine, now and every night.
+    Run it as root."""
     if off == (path is not None):
         raise CommandError("name the folder of the backups, or give --off alone", Exit.USAGE)
     if path is None:
-        if show_first(["make no more nightly backups on this machine"], output, confirm, dry_run=dry_run):
+        if show_first(
+            ["make no more nightly backups on this machine"], output, confirm, dry_run=dry_run
+        ):
             service.remove_timer()
             with as_owner_of(home.folder):
                 (home.folder / SCHEDULE).unlink(missing_ok=True)
@@ -71,8 +82,14 @@ def schedule_backup(
     folder = _checked(path.resolve(), at, home.folder)
     steps = [
         f"give {folder} to the user {service.USER}",
-        f"back up the cluster there, now and every day at {at}, and remove all but the last {keep} backups",
-        "save the cluster's shared keys and passwords there too, so whoever can read that folder can pose as the cluster",
+        (
+            f"back up the cluster there, now and every day at {at}, "
+            f"and remove all but the last {keep} backups"
+        ),
+        (
+            "save the cluster's shared keys and passwords there too, "
+            "so whoever can read that folder can pose as the cluster"
+        ),
     ]
     if not show_first(steps, output, confirm, dry_run=dry_run):
         return
@@ -81,25 +98,38 @@ def schedule_backup(
         earlier = read_schedule(home.folder)
         if earlier is None or earlier.folder != str(folder):
             save_schedule(home.folder, BackupSchedule(str(folder), int(time.time())))
-    unit = SERVICE_UNIT.format(folder=folder, keep=keep, program=system_path(PROGRAM), place=home.folder)
+    unit = SERVICE_UNIT.format(
+        folder=folder, keep=keep, program=system_path(PROGRAM), place=home.folder
+    )
     service.install_timer(unit, TIMER_UNIT.format(at=at))
-    with output.waiting("making the first backup; if this command is interrupted, the backup continues …"):
+    with output.waiting(
+        "making the first backup; if this command is interrupted, the backup continues …"
+    ):
         service.run_backup()
-    output.result({"folder": str(folder), "keep": keep, "at": at}, f"{folder} has a backup, and gets one every day at {at}")
+    output.result(
+        {"folder": str(folder), "keep": keep, "at": at},
+        f"{folder} has a backup, and gets one every day at {at}",
+    )
 
 
 def _checked(folder: Path, at: str, node_folder: Path) -> Path:
     if not re.fullmatch(r"([01][0-9]|2[0-3]):[0-5][0-9]", at):
         raise CommandError("write --at like 02:30", Exit.USAGE)
-    if not re.fullmatch(r"[\w./+-]+", str(folder), re.ASCII):  # other characters have a meaning in a unit file
-        raise CommandError("the folder's path may have only letters, digits and . / + - _", Exit.USAGE)
+    # Other characters have a meaning in a unit file.
+    if not re.fullmatch(r"[\w./+-]+", str(folder), re.ASCII):
+        raise CommandError(
+            "the folder's path may have only letters, digits and . / + - _", Exit.USAGE
+        )
     if folder.is_relative_to(node_folder.resolve()):
-        raise CommandError(f"a backup in {node_folder} would be lost with the node: use another disk", Exit.USAGE)
+        raise CommandError(
+            f"a backup in {node_folder} would be lost with the node: use another disk", Exit.USAGE
+        )
     return folder
 
 
 def _hand_over(folder: Path, owner: os.stat_result) -> None:
-    """``writing`` refuses a folder that holds anything but backups, so no other file changes its owner."""
+    """``writing`` refuses a folder that holds anything but backups, so no other file changes its
+    owner."""
     for parent in reversed(folder.parents):
         if not parent.exists():
             parent.mkdir()

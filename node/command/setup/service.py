@@ -1,6 +1,8 @@
-"""The steps of ``setup`` that need root: the service's user, its folder and its systemd unit. Each is safe to repeat.
+"""The steps of ``setup`` that need root: the service's user, its folder and its systemd unit. Each
+is safe to repeat.
 
-Nothing here reads a file in the node's folder. In particular, the unit comes from this program and not from the copy there.
+Nothing here reads a file in the node's folder. In particular, the unit comes from this program and
+not from the copy there.
 """
 
 import fcntl
@@ -24,7 +26,13 @@ USER = "gitquorum"
 BACKUP = f"{SERVICE}-backup"
 LOG = systemd().logs
 PROGRAM_TIMEOUT_S = 60.0
-_SEARCHED = (UNITS, "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
+_SEARCHED = (
+    UNITS,
+    "/run/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+)
 _ADMINISTRATION = ("/usr/sbin", "/sbin")
 """``su`` without a login shell leaves these folders out of ``PATH``."""
 
@@ -35,12 +43,15 @@ def is_root() -> bool:
 
 def check_root() -> None:
     if not is_root():
-        raise CommandError("this command changes a system service, so run it as root, for example with sudo")
+        raise CommandError(
+            "this command changes a system service, so run it as root, for example with sudo"
+        )
 
 
 @contextmanager
 def alone() -> Iterator[None]:
-    """Keeps a second ``setup`` out. Without the units' folder, the check of systemd ends the run before any change."""
+    """Keeps a second ``setup`` out.
+    Without the units' folder, the check of systemd ends the run before any change."""
     units = system_path(UNITS)
     if not units.is_dir():
         yield
@@ -50,7 +61,9 @@ def alone() -> Iterator[None]:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise CommandError("another gitquorum setup is running on this machine", Exit.UNAVAILABLE) from None
+            raise CommandError(
+                "another gitquorum setup is running on this machine", Exit.UNAVAILABLE
+            ) from None
         yield
     finally:
         os.close(descriptor)
@@ -65,15 +78,27 @@ def user_ids() -> tuple[int, int] | None:
 def make_user() -> tuple[int, int]:
     if user_ids() is None:
         group = ("--gid", USER) if ask("getent", "group", USER) else ("--user-group",)
-        _run("useradd", "--system", *group, "--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin", USER)
+        _run(
+            "useradd",
+            "--system",
+            *group,
+            "--home-dir",
+            "/nonexistent",
+            "--shell",
+            "/usr/sbin/nologin",
+            USER,
+        )
     ids = user_ids()
     if ids is None or ids[0] == 0:
-        raise CommandError(f"the user {USER} must exist and must not be root; check it with: getent passwd {USER}")
+        raise CommandError(
+            f"the user {USER} must exist and must not be root; check it with: getent passwd {USER}"
+        )
     return ids
 
 
 def make_folder(folder: Path, ids: tuple[int, int]) -> None:
-    """Hands the folder to the service's user, together with a volume that is mounted on ``data``."""
+    """Hands the folder to the service's user, together with a volume that is mounted on
+    ``data``."""
     if not folder.parent.exists():
         folder.parent.mkdir(parents=True)
         folder.parent.chmod(0o755)
@@ -90,16 +115,21 @@ def make_folder(folder: Path, ids: tuple[int, int]) -> None:
 
 
 def existing_unit() -> Path | None:
-    return next((path for each in _SEARCHED if os.path.lexists(path := system_path(each) / UNIT_FILE)), None)
+    return next(
+        (path for each in _SEARCHED if os.path.lexists(path := system_path(each) / UNIT_FILE)), None
+    )
 
 
 def install_unit(folder: Path, url: str) -> None:
-    """Writes the unit and the rule for needrestart, unless they exist. The operator may have changed them."""
+    """Writes the unit and the rule for needrestart, unless they exist.
+    The operator may have changed them."""
     rule = system_path(NEEDRESTART)
     if not os.path.lexists(rule):
         for each in (rule.parents[1], rule.parent):
             each.mkdir(mode=0o755, exist_ok=True)
-        write_private_text(rule, f"# Restart one gitquorum node at a time, by hand.\n{NO_RESTART}\n", 0o644)
+        write_private_text(
+            rule, f"# Restart one gitquorum node at a time, by hand.\n{NO_RESTART}\n", 0o644
+        )
     if existing_unit() is None:
         text = UNIT.format(url=url, place=folder, program=system_path(PROGRAM))
         write_private_text(system_path(UNITS) / UNIT_FILE, text, 0o644)
@@ -120,7 +150,10 @@ def restart() -> None:
 
 
 def may_be_running() -> bool:
-    return ask("systemctl", "show", "--property=ActiveState", "--value", SERVICE) not in ("inactive", "failed")
+    return ask("systemctl", "show", "--property=ActiveState", "--value", SERVICE) not in (
+        "inactive",
+        "failed",
+    )
 
 
 def remove() -> None:
@@ -160,8 +193,20 @@ def run_backup() -> None:
     try:
         _run("systemctl", "start", BACKUP, timeout_s=None)
     except CommandError as error:
-        said = ask("journalctl", "--unit", BACKUP, "--identifier", SERVICE, "--lines", "1", "--output", "cat")
-        raise CommandError(f"the backup is scheduled, but has failed: {said or error}. See: journalctl -u {BACKUP}") from error
+        said = ask(
+            "journalctl",
+            "--unit",
+            BACKUP,
+            "--identifier",
+            SERVICE,
+            "--lines",
+            "1",
+            "--output",
+            "cat",
+        )
+        raise CommandError(
+            f"the backup is scheduled, but has failed: {said or error}. See: journalctl -u {BACKUP}"
+        ) from error
 
 
 def restarts() -> int:
@@ -171,10 +216,18 @@ def restarts() -> int:
 
 
 def unit_of(process: psutil.Process) -> str:
-    """Returns the service whose main process is this one or its parent. systemd would start such a process again."""
+    """Returns the service whose main process is this one or its parent. systemd would start such a
+    process again."""
     with suppress(OSError, psutil.Error):
-        unit = Path(f"/proc/{process.pid}/cgroup").read_text(errors="replace").strip().rpartition("/")[2]
-        main = unit.endswith(".service") and ask("systemctl", "show", "--property=MainPID", "--value", "--", unit)
+        unit = (
+            Path(f"/proc/{process.pid}/cgroup")
+            .read_text(errors="replace")
+            .strip()
+            .rpartition("/")[2]
+        )
+        main = unit.endswith(".service") and ask(
+            "systemctl", "show", "--property=MainPID", "--value", "--", unit
+        )
         if main in (str(process.pid), str(process.ppid())):
             return unit
     return ""
@@ -205,5 +258,8 @@ def _run(*command: str, timeout_s: float | None = PROGRAM_TIMEOUT_S) -> str:
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CommandError(f"{shlex.join(command)} failed: {error}") from error
     if done.returncode:
-        raise CommandError(f"{shlex.join(command)} failed: {done.stderr.strip()}; correct that, and run this command again")
+        raise CommandError(
+            f"{shlex.join(command)} failed: {done.stderr.strip()}; correct that, "
+            "and run this command again"
+        )
     return done.stdout.strip()

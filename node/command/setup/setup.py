@@ -1,7 +1,9 @@
-"""``gitquorum setup``: founds a cluster of one node as ``init --url`` does, or joins as ``node join`` does, and runs the node.
+"""``gitquorum setup``: founds a cluster of one node as ``init --url`` does, or joins as
+``node join`` does, and runs the node.
 
-Every step can be repeated, so the next run finishes an interrupted one. Root only creates the user, the folder and the
-unit. Everything inside the folder is read and written as the service's user (``machine_node.py``).
+Every step can be repeated, so the next run finishes an interrupted one. Root only creates the user,
+the folder and the unit. Everything inside the folder is read and written as the service's user
+(``machine_node.py``).
 """
 
 import os
@@ -25,7 +27,14 @@ from node.command.setup import folder, former, restoring, service
 from node.command.setup.checks import check_machine
 from node.command.setup.folder import Record
 from node.command.setup.machine import show_first
-from node.command.setup.plan import Founding, Joining, Plan, SetupOptions, plan_of, with_broker_password
+from node.command.setup.plan import (
+    Founding,
+    Joining,
+    Plan,
+    SetupOptions,
+    plan_of,
+    with_broker_password,
+)
 from node.command.setup.summary import summarize
 from node.command.setup.waiting import wait_for_node
 from node.storage.reset import FORMER
@@ -38,18 +47,31 @@ def setup(
     confirm: Confirm,
     *,
     force: Annotated[
-        bool, typer.Option("--force", help="If this machine has another node, stop it, and put its data and keys aside.")
+        bool,
+        typer.Option(
+            "--force",
+            help="If this machine has another node, stop it, and put its data and keys aside.",
+        ),
     ] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Run the checks and list the steps, but change nothing.")] = False,
+    dry_run: Annotated[
+        bool,
+        typer.Option("--dry-run", help="Run the checks and list the steps, but change nothing."),
+    ] = False,
 ) -> None:
     """Make this machine a node that runs as a service. Run it as root, after make install.
 
-    It never deletes a cluster. Without options, it finishes an interrupted run, or prints the login command again.
+    It never deletes a cluster. Without options, it finishes an interrupted run, or prints the login
+    command again.
     """
     home = MachineNode()
     plan = _plan(home, given)
-    if context.obj.home_is_named and os.path.realpath(context.obj.home.folder) != os.path.realpath(home.folder):
-        raise CommandError(f"setup always uses {home.folder}: omit --directory, and unset GITQUORUM_HOME", Exit.USAGE)
+    if context.obj.home_is_named and os.path.realpath(context.obj.home.folder) != os.path.realpath(
+        home.folder
+    ):
+        raise CommandError(
+            f"setup always uses {home.folder}: omit --directory, and unset GITQUORUM_HOME",
+            Exit.USAGE,
+        )
     service.check_root()
     with service.alone():
         with as_owner_of(home.folder):
@@ -59,26 +81,42 @@ def setup(
             given_up = _given_up(home.folder) if starts_over else []
         if record is None and isinstance(plan, Founding):
             plan = replace(plan, broker=with_broker_password(plan.broker))
-            given_up += _lost_since(plan.backup, plan.number, with_keys=bool(plan.shared)) if plan.backup else []
+            given_up += (
+                _lost_since(plan.backup, plan.number, with_keys=bool(plan.shared))
+                if plan.backup
+                else []
+            )
         had_node = force or (home.folder / FORMER).exists()
         if dry_run:
-            checks = _checked(home.folder, plan, output, had_node) if record is None and plan and not starts_over else []
+            checks = (
+                _checked(home.folder, plan, output, had_node)
+                if record is None and plan and not starts_over
+                else []
+            )
             steps = given_up + _steps(home.folder, plan, record)
-            text = "\n".join(("Nothing was changed. Without --dry-run, setup would:", *(f"  {step}" for step in steps)))
+            text = "\n".join(
+                (
+                    "Nothing was changed. Without --dry-run, setup would:",
+                    *(f"  {step}" for step in steps),
+                )
+            )
             output.result({"checks": [asdict(each) for each in checks], "steps": steps}, text)
             return
         if given_up:
             show_first(given_up, output, confirm, dry_run=False)
         try:
             if record is None and plan:
-                _make_room(home.folder, plan, output) if starts_over else _checked(home.folder, plan, output, had_node)
+                _make_room(home.folder, plan, output) if starts_over else _checked(
+                    home.folder, plan, output, had_node
+                )
             _run(context, home, _configured(home.folder, plan, record, output), plan, output)
         except KeyboardInterrupt:
             raise CommandError("interrupted; to continue, run the same command again") from None
 
 
 def _plan(home: MachineNode, given: SetupOptions) -> Plan | None:
-    """For a restore, the machine's earlier node supplies the URL, and the keys unless they are in the backup."""
+    """For a restore, the machine's earlier node supplies the URL, and the keys unless they are in
+    the backup."""
     if given.restore is None or given.join is not None:
         return plan_of(given)
     service.check_root()
@@ -92,46 +130,70 @@ def _plan(home: MachineNode, given: SetupOptions) -> Plan | None:
 
 
 def _starts_over(home: MachineNode, plan: Plan) -> bool:
-    """Whether ``--force`` has a node to put aside. A rerun of the command that made the node continues instead."""
+    """Whether ``--force`` has a node to put aside.
+    A rerun of the command that made the node continues instead."""
     if folder.is_free(home.folder):
         return False
     earlier = folder.earlier_run(home.folder, plan)
     standing, peers = former.standings(home)
-    if earlier and (isinstance(plan, Joining) or not earlier.finished or standing not in ("new", "rejoining")):
+    if earlier and (
+        isinstance(plan, Joining) or not earlier.finished or standing not in ("new", "rejoining")
+    ):
         return False
-    if peers and not (isinstance(plan, Joining) and plan.node_id == folder.own_node(home.folder).id):
+    if peers and not (
+        isinstance(plan, Joining) and plan.node_id == folder.own_node(home.folder).id
+    ):
         raise CommandError(
-            f"nothing was changed, because {', '.join(peers)} still count this machine's node as a member; check it with: "
-            "gitquorum doctor. To take it out of that cluster, see docs/run/scaling.md, Remove a node",
+            f"nothing was changed, because {', '.join(peers)} still count this machine's node as "
+            "a member; check it with: gitquorum doctor. To take it out of that cluster, "
+            "see docs/run/scaling.md, Remove a node",
             Exit.USAGE,
         )
     return True
 
 
 def _given_up(place: Path) -> list[str]:
-    steps = [f"stop this machine's node, and move its {former.repositories_in(place)} to {place}/data/{FORMER}"]
-    return steps + ["end the nightly backup, because a new cluster needs a new folder"] * service.has_timer()
+    steps = [
+        (
+            f"stop this machine's node, and move its {former.repositories_in(place)} to "
+            f"{place}/data/{FORMER}"
+        )
+    ]
+    return (
+        steps
+        + ["end the nightly backup, because a new cluster needs a new folder"] * service.has_timer()
+    )
 
 
 def _lost_since(backup: Path, number: int | None, *, with_keys: bool) -> list[str]:
     with reading(backup) as saved:
-        advice = f"choose another with --number, as this lists them: gitquorum backup verify {saved.quoted}"
+        advice = (
+            "choose another with --number, as this lists them: "
+            f"gitquorum backup verify {saved.quoted}"
+        )
         if number and number not in saved.numbers():
             raise CommandError(f"{backup} has no backup {number}; {advice}", Exit.NOT_FOUND)
         try:
             last = saved.backup(number or saved.numbers()[-1])
         except Damaged as error:
             raise CommandError(f"{error}; {advice}") from error
-    steps = [f"restore {last.contents} as of {last.at}: later pushes are lost, and access that was revoked since works again"]
+    steps = [
+        (
+            f"restore {last.contents} as of {last.at}: later pushes are lost, "
+            "and access that was revoked since works again"
+        )
+    ]
     if not with_keys:
         steps.append(
-            "use new keys and default settings, because the backup has none; put back issuers and hook_targets yourself"
+            "use new keys and default settings, because the backup has none; "
+            "put back issuers and hook_targets yourself"
         )
     return steps
 
 
 def _make_room(place: Path, plan: Plan, output: Output) -> None:
-    """Stops the earlier node before the checks, because it holds the ports. It is started again if a check fails."""
+    """Stops the earlier node before the checks, because it holds the ports.
+    It is started again if a check fails."""
     was_running = service.existing_unit() is not None and service.may_be_running()
     if was_running:
         service.stop()
@@ -165,10 +227,17 @@ def _steps(place: Path, plan: Plan | None, record: Record | None) -> list[str]:
     if record is None and plan:
         steps.append(f"create {place}, with a new private key for {plan.node_id}")
         if isinstance(plan, Joining):
-            steps.append(f"redeem the invitation at {plan.invitation.inviter_url}, for the settings and shared keys")
+            steps.append(
+                f"redeem the invitation at {plan.invitation.inviter_url}, "
+                "for the settings and shared keys"
+            )
         else:
-            steps.append(f"{'restore' if plan.shared else 'create'} the cluster's CA and shared keys")
-        steps.append(f"issue a certificate for {plan.url or 'the node'}, and write {place}/node.toml")
+            steps.append(
+                f"{'restore' if plan.shared else 'create'} the cluster's CA and shared keys"
+            )
+        steps.append(
+            f"issue a certificate for {plan.url or 'the node'}, and write {place}/node.toml"
+        )
     if service.existing_unit() is None:
         steps.append(f"write {system_path(UNITS) / UNIT_FILE}")
     steps.append("enable and start the service, and wait until the node serves")
@@ -187,13 +256,18 @@ def _configured(place: Path, plan: Plan | None, record: Record | None, output: O
         with as_owner_of(place):
             return folder.configure(place, plan, output)
     if place.stat().st_uid != ids[0]:
-        raise CommandError(f"{place} does not belong to the node; run: chown -R {service.USER}: {place}, then try again")
+        raise CommandError(
+            f"{place} does not belong to the node; run: chown -R {service.USER}: {place}, "
+            "then try again"
+        )
     with as_owner_of(place):
         again = isinstance(plan, Joining) and folder.is_invited_again(place, record, plan)
         return folder.redeem(place, plan, output) if again and isinstance(plan, Joining) else record
 
 
-def _run(context: typer.Context, home: MachineNode, record: Record, plan: Plan | None, output: Output) -> None:
+def _run(
+    context: typer.Context, home: MachineNode, record: Record, plan: Plan | None, output: Output
+) -> None:
     """Starts the node, waits for it, and prints the result."""
     with as_owner_of(home.folder):
         node = folder.own_node(home.folder)
@@ -203,14 +277,22 @@ def _run(context: typer.Context, home: MachineNode, record: Record, plan: Plan |
     service.start()
     # An operator has accepted one loss, and no later one.
     notes = wait_for_node(
-        home, node, output, plan.invitation.sources if isinstance(plan, Joining) and not record.finished else ()
+        home,
+        node,
+        output,
+        plan.invitation.sources if isinstance(plan, Joining) and not record.finished else (),
     )
     restores = "--restore" in record.arguments
     failure = restoring.restore_backup(node, record) if restores and not record.finished else None
     if other := home.other_login:
-        notes.append(f"your login to {other} takes precedence over this node; use -C {home.folder}, or: gitquorum logout")
+        notes.append(
+            f"your login to {other} takes precedence over this node; use -C {home.folder}, or: "
+            "gitquorum logout"
+        )
     with as_owner_of(home.folder):
-        summarize(node, record, notes, output, restoring.invite_others(node, record) if restores else [])
+        summarize(
+            node, record, notes, output, restoring.invite_others(node, record) if restores else []
+        )
         folder.mark_finished(home.folder, record)
     if failure:
         raise failure

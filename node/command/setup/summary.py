@@ -1,4 +1,5 @@
-"""The last step of ``setup``: creates the first admin, and prints how to add machines, sign in and clone."""
+"""The last step of ``setup``: creates the first admin, and prints how to add machines, sign in and
+clone."""
 
 import shlex
 from typing import Any
@@ -26,13 +27,21 @@ from node.storage.reset import FORMER
 EXAMPLE = "web"
 
 
-def summarize(node: ClusterNode, record: Record, notes: list[str], output: Output, invited: list[Invited]) -> None:
-    """The token is made last and printed at once. If a run ends between the two, the next run replaces the token."""
+def summarize(
+    node: ClusterNode, record: Record, notes: list[str], output: Output, invited: list[Invited]
+) -> None:
+    """The token is made last and printed at once.
+    If a run ends between the two, the next run replaces the token."""
     listed = survey(node.url)
     nodes = listed["nodes"]
     copies = copies_of(listed)
-    peers = [each["url"] for each in nodes if each["state"] == "active" and each["reachable"] and each["node_id"] != node.id]
-    urls = [node.url, *peers]  # login fetches the CA from the first, and a peer's release may be too old for that
+    peers = [
+        each["url"]
+        for each in nodes
+        if each["state"] == "active" and each["reachable"] and each["node_id"] != node.id
+    ]
+    # Login fetches the CA from the first, and a peer's release may be too old for that.
+    urls = [node.url, *peers]
     admin = record.arguments.get("--admin") or _first_admin(node.url)
     fingerprint = _fingerprint(node)
     ssh = get(node.url, "/-/ssh").body_as(Ssh).get("url")
@@ -44,12 +53,21 @@ def summarize(node: ClusterNode, record: Record, notes: list[str], output: Outpu
         "copies_warning": copies and str(copies),
         "admin": admin,
         "ca_fingerprint": fingerprint,
-        "login": shlex.join(("gitquorum", "login", *urls, *(("--ca-fingerprint", fingerprint) if fingerprint else ()))),
+        "login": shlex.join(
+            (
+                "gitquorum",
+                "login",
+                *urls,
+                *(("--ca-fingerprint", fingerprint) if fingerprint else ()),
+            )
+        ),
         "clone_url": f"{node.url}/{admin}/{EXAMPLE}.git",
         "ssh_url": f"{ssh}/{admin}/{EXAMPLE}.git" if ssh else None,
         "notes": notes,
         "invitations": invited,
-        "token": _make_admin(node.url, admin) if record.arguments.get("--admin") and not record.finished else None,
+        "token": _make_admin(node.url, admin)
+        if record.arguments.get("--admin") and not record.finished
+        else None,
     }
     output.result(result, _text(result) + _joins(invited, force=(node.folder / FORMER).exists()))
     for note in notes:
@@ -58,17 +76,26 @@ def summarize(node: ClusterNode, record: Record, notes: list[str], output: Outpu
 
 def _make_admin(url: str, name: str) -> str:
     again = "gitquorum setup"
-    change(url, {name: {"kind": "user", "admin": True}}, f"{name} was not added; try again with: {again}", check_with=again)
+    change(
+        url,
+        {name: {"kind": "user", "admin": True}},
+        f"{name} was not added; try again with: {again}",
+        check_with=again,
+    )
     return tokens.issue(url, name, tokens.FIRST, "all", tokens.ACCOUNT_DAYS, replace=True)["token"]
 
 
 def _first_admin(url: str) -> str:
     records = get(url, "/access?limit=100").body_as(AccessPage).get("records", {})
-    return next((name for name, each in records.items() if each.get("admin") and not each.get("disabled")), "OWNER")
+    return next(
+        (name for name, each in records.items() if each.get("admin") and not each.get("disabled")),
+        "OWNER",
+    )
 
 
 def _fingerprint(node: ClusterNode) -> str | None:
-    """Returns the fingerprint of the cluster's CA that has issued the node's certificate, if any."""
+    """Returns the fingerprint of the cluster's CA that has issued the node's certificate, if
+    any."""
     if not authority.in_use(node.folder):
         return None
     certificate = read_certificates(node.folder / authority.CERTIFICATE)[0]
@@ -79,10 +106,16 @@ def _fingerprint(node: ClusterNode) -> str | None:
 def _joins(invited: list[Invited], *, force: bool) -> str:
     """If this machine had a node of the lost cluster, the others probably have one too."""
     lines = (
-        f"# on {urlsplit(each['url']).hostname}\ngitquorum setup --join {each['invitation']}{' --force' * force}"
+        (
+            f"# on {urlsplit(each['url']).hostname}\n"
+            f"gitquorum setup --join {each['invitation']}{' --force' * force}"
+        )
         for each in invited
     )
-    head = "\n\nRun this as root on the other machines within 30 minutes. For new invitations, run: gitquorum setup\n"
+    head = (
+        "\n\nRun this as root on the other machines within 30 minutes. For new invitations, run: "
+        "gitquorum setup\n"
+    )
     return head + "\n".join(lines) if invited else ""
 
 
@@ -92,7 +125,11 @@ def _text(result: dict[str, Any]) -> str:
     if result["copies_warning"]:
         lines += [f"For now, {result['copies_warning']}", ""]
     if result["token"]:
-        lines += [f"{admin} is the cluster's admin. This token is shown only once:", f"  Token: {result['token']}", ""]
+        lines += [
+            f"{admin} is the cluster's admin. This token is shown only once:",
+            f"  Token: {result['token']}",
+            "",
+        ]
     lines += [
         f"On your own machine, sign in with {admin}'s token, and create a repository:",
         f"  {result['login']}",
@@ -102,6 +139,7 @@ def _text(result: dict[str, Any]) -> str:
     if result["ssh_url"]:
         lines.append(f"After gitquorum key add, you can also use {result['ssh_url']}")
     if not result["token"]:
-        create = f"gitquorum -C {NODE_FOLDER} token create spare --user {admin} --may all"  # a saved login may have expired
+        # A saved login may have expired.
+        create = f"gitquorum -C {NODE_FOLDER} token create spare --user {admin} --may all"
         lines.append(f"If the token is lost, make another one here: {create}")
     return "\n".join(lines)

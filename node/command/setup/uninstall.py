@@ -1,4 +1,5 @@
-"""``gitquorum uninstall``: undoes ``setup`` and ``make install``. The program goes last, so that a rerun can finish."""
+"""``gitquorum uninstall``: undoes ``setup`` and ``make install``.
+The program goes last, so that a rerun can finish."""
 
 import shutil
 from pathlib import Path
@@ -22,11 +23,18 @@ def uninstall(
     context: typer.Context,
     output: Output,
     *,
-    purge: Annotated[bool, typer.Option("--purge", help="Also delete the node's repositories, keys and settings.")] = False,
-    force: Annotated[bool, typer.Option("--force", help="Continue although the node is still a member of a cluster.")] = False,
+    purge: Annotated[
+        bool,
+        typer.Option("--purge", help="Also delete the node's repositories, keys and settings."),
+    ] = False,
+    force: Annotated[
+        bool,
+        typer.Option("--force", help="Continue although the node is still a member of a cluster."),
+    ] = False,
     yes: Apply = False,
 ) -> None:
-    """Remove the service and the program from this machine. The data stays, and make install and setup bring the node back."""
+    """Remove the service and the program from this machine.
+    The data stays, and make install and setup bring the node back."""
     service.check_root()
     home = MachineNode()
     program = system_path(PROGRAM).parents[1]
@@ -35,18 +43,30 @@ def uninstall(
             use_folder(context, home, named=True)
             peers = former.standings(home, trust_list=True)[1]
             stored = former.repositories_in(home.folder)
-        steps = ["stop the node and its nightly backup, and remove their units", f"remove the program in {program}"]
+        steps = [
+            "stop the node and its nightly backup, and remove their units",
+            f"remove the program in {program}",
+        ]
         if home.folder.exists():
-            steps.append(f"{'permanently delete' if purge else 'keep'} {home.folder}, with the node's keys and {stored}")
+            steps.append(
+                f"{'permanently delete' if purge else 'keep'} {home.folder}, "
+                f"with the node's keys and {stored}"
+            )
         if peers:
-            steps.append(f"leave {', '.join(peers)} without this member; to avoid that, drain and remove the node first")
+            steps.append(
+                f"leave {', '.join(peers)} without this member; to avoid that, "
+                "drain and remove the node first"
+            )
         if yes and peers and not force:
             raise CommandError(
                 f"this node is still in a cluster with {', '.join(peers)}. Remove it first "
                 "(docs/run/scaling.md, Remove a node), or add --force",
                 Exit.USAGE,
             )
-        lines = ["Done:" if yes else "Nothing was changed. With --yes, uninstall would:", *(f"  {step}" for step in steps)]
+        lines = [
+            "Done:" if yes else "Nothing was changed. With --yes, uninstall would:",
+            *(f"  {step}" for step in steps),
+        ]
         if yes:
             service.remove()
             with as_owner_of(home.folder):

@@ -1,4 +1,5 @@
-"""Waits for the new node, and says what it waits for. The node carries on if the wait is interrupted."""
+"""Waits for the new node, and says what it waits for.
+The node carries on if the wait is interrupted."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -20,25 +21,38 @@ POLL_S = 0.5
 QUIET_S = 5.0
 """A reason is shown once it has lasted this long, because a normal start passes through several."""
 COPIES_S = 60.0
-"""A new cluster copies its few repositories well within this time. A large one continues in the background."""
+"""A new cluster copies its few repositories well within this time.
+A large one continues in the background."""
 BROKER_S = 10.0
 RESTARTS_MAX = 2
 
 
-def wait_for_node(home: Home, node: ClusterNode, output: Output, sources: Sequence[str] = ()) -> list[str]:
-    """Waits until the node is active and accepts pushes. Returns notes on what is unfinished. Raises ``CommandError``.
+def wait_for_node(
+    home: Home, node: ClusterNode, output: Output, sources: Sequence[str] = ()
+) -> list[str]:
+    """Waits until the node is active and accepts pushes. Returns notes on what is unfinished.
+    Raises ``CommandError``.
 
     A node that replaces a lost one may rejoin from ``sources`` if it cannot do so by itself."""
     if sources and not _rejoin(home, node, sources, output):
-        return [f"{node.id} has rejoined, but more is to do; set up the other lost machines, and then run: gitquorum doctor"]
+        return [
+            (
+                f"{node.id} has rejoined, but more is to do; set up the other lost machines, "
+                "and then run: gitquorum doctor"
+            )
+        ]
     wait_until_ready(home, node, output)
     notes = []
     with output.waiting("waiting for the copies of the repositories …"):
         if _wait(node, lambda: _moves(node), COPIES_S, output):
-            notes.append("repositories are still being copied; follow them with: gitquorum node list --watch")
+            notes.append(
+                "repositories are still being copied; follow them with: gitquorum node list --watch"
+            )
     reason = _wait(node, lambda: _why_no_broker(node), BROKER_S, output)
     if reason:
-        notes.append(f"{reason}; the node votes over HTTP meanwhile. For a fix, run: gitquorum doctor")
+        notes.append(
+            f"{reason}; the node votes over HTTP meanwhile. For a fix, run: gitquorum doctor"
+        )
     return notes
 
 
@@ -51,25 +65,31 @@ def _require(node: ClusterNode, obstacle: Callable[[], str], output: Output) -> 
         reason = _wait(node, obstacle, JOIN_TIMEOUT_S, output)
         if reason:
             raise CommandError(
-                f"{node.id} is not ready after {JOIN_TIMEOUT_S:.0f} s: {reason.rstrip('.')}. For a fix, run: gitquorum "
-                f"doctor. Its log: {service.LOG}. The node keeps trying; to wait again, run: gitquorum setup",
+                f"{node.id} is not ready after {JOIN_TIMEOUT_S:.0f} s: {reason.rstrip('.')}. "
+                f"For a fix, run: gitquorum doctor. Its log: {service.LOG}. "
+                "The node keeps trying; to wait again, run: gitquorum setup",
                 Exit.UNAVAILABLE,
             )
 
 
 def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], output: Output) -> bool:
-    """Accepts the loss, unless the node rejoins by itself. Returns whether all repositories then have a majority."""
+    """Accepts the loss, unless the node rejoins by itself.
+    Returns whether all repositories then have a majority."""
     is_forced, cluster = False, Availability({})
 
     def obstacle() -> str:
         nonlocal is_forced, cluster
         cluster = Availability.of(home)
-        if node.id in cluster.working and (node.id not in cluster.restoring or (is_forced and cluster.stranded)):
+        if node.id in cluster.working and (
+            node.id not in cluster.restoring or (is_forced and cluster.stranded)
+        ):
             return ""
         if not is_forced and cluster.working and cluster.cannot_rejoin(node.id):
             body = {"sources": sources, "accept_loss": True, "dry_run": False}
             output.progress(
-                request(node.url, "POST", "/rejoin", body=body).require(f"{node.id} cannot rejoin", RejoinPlan)["plan"]
+                request(node.url, "POST", "/rejoin", body=body).require(
+                    f"{node.id} cannot rejoin", RejoinPlan
+                )["plan"]
             )
             is_forced = True
         return why_not_ready(node, "/readyz") or "it is rejoining"
@@ -94,7 +114,10 @@ def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, outp
         if not reason or (now := time.monotonic()) - began_at >= timeout_s:
             return reason
         if service.restarts() - restarts >= RESTARTS_MAX:
-            raise CommandError(f"{node.id} exits after each start. See why with: {service.LOG}. Then run: gitquorum setup")
+            raise CommandError(
+                f"{node.id} exits after each start. See why with: {service.LOG}. Then run: "
+                "gitquorum setup"
+            )
         if reason != last:
             last = reason
             since = now
@@ -105,7 +128,8 @@ def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, outp
 
 
 def _why_not_active(home: Home, node: ClusterNode) -> str:
-    """Prefers a peer's explanation, because a node that the others cannot reach does not know why nothing happens."""
+    """Prefers a peer's explanation, because a node that the others cannot reach does not know why
+    nothing happens."""
     silence = why_not_ready(node, "/livez")
     if silence:
         return f"{node.id} has not started yet ({silence})"
@@ -123,7 +147,11 @@ def _why_joining(url: str, name: str) -> str:
     listed = next((each for each in survey(url)["nodes"] if each["node_id"] == name), None)
     if listed is None:
         return f"{name} is not in the list of nodes; if its join was canceled, invite it again"
-    return f"{name} is joining: {listed['problem'] or 'it is about to become active'}" if listed["state"] == "joining" else ""
+    return (
+        f"{name} is joining: {listed['problem'] or 'it is about to become active'}"
+        if listed["state"] == "joining"
+        else ""
+    )
 
 
 def _moves(node: ClusterNode) -> str:
@@ -132,4 +160,8 @@ def _moves(node: ClusterNode) -> str:
 
 def _why_no_broker(node: ClusterNode) -> str:
     broker = get(node.url, "/health").body_as(Health).get("broker")
-    return f"{node.id} cannot use RabbitMQ: {broker['detail']}" if broker and broker["state"] == "down" else ""
+    return (
+        f"{node.id} cannot use RabbitMQ: {broker['detail']}"
+        if broker and broker["state"] == "down"
+        else ""
+    )

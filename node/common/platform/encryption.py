@@ -15,7 +15,8 @@ FS_ENCRYPT_FL = 0x800
 
 
 def encrypted(folder: Path, devices: Path = DEVICES) -> bool | None:
-    """Returns ``None`` if the folder's device cannot be determined, as for tmpfs, btrfs, or in a container."""
+    """Returns ``None`` if the folder's device cannot be determined, as for tmpfs, btrfs, or in a
+    container."""
     if _by_fscrypt(folder):
         return True
     number = folder.stat().st_dev
@@ -24,7 +25,8 @@ def encrypted(folder: Path, devices: Path = DEVICES) -> bool | None:
 
 
 def _is_crypt(device: Path) -> bool:
-    """Whether the device, or every device beneath it, is encrypted. LVM and RAID may be layered above or below dm-crypt."""
+    """Whether the device, or every device beneath it, is encrypted.
+    LVM and RAID may be layered above or below dm-crypt."""
     with suppress(FileNotFoundError):
         if (device / "dm" / "uuid").read_text().startswith("CRYPT-"):
             return True
@@ -35,7 +37,9 @@ def _is_crypt(device: Path) -> bool:
 def _by_fscrypt(folder: Path) -> bool:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        (flags,) = struct.unpack("l", fcntl.ioctl(descriptor, FS_IOC_GETFLAGS, bytes(struct.calcsize("l"))))
+        (flags,) = struct.unpack(
+            "l", fcntl.ioctl(descriptor, FS_IOC_GETFLAGS, bytes(struct.calcsize("l")))
+        )
         return bool(flags & FS_ENCRYPT_FL)
     except OSError:  # a file system without such flags
         return False

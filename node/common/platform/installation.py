@@ -1,7 +1,8 @@
-"""Tells how a node is installed, and which commands start it, stop it, edit its settings and show its log there.
+"""Tells how a node is installed, and which commands start it, stop it, edit its settings and show
+its log there.
 
-All advice takes these commands from here, so that it works where it is printed. A node's URL reveals its installation, because
-Compose and the Helm chart choose the host names.
+All advice takes these commands from here, so that it works where it is printed. A node's URL
+reveals its installation, because Compose and the Helm chart choose the host names.
 """
 
 import re
@@ -25,7 +26,8 @@ class Installation:
 
     kind: Literal["local", "systemd", "compose", "kubernetes"]
     place: str
-    """Where the commands are run, such as ``on git2.example.org``. It is empty for a local cluster."""
+    """Where the commands are run, such as ``on git2.example.org``.
+    It is empty for a local cluster."""
     start: tuple[str, ...]
     stop: tuple[str, ...]
     restart: tuple[str, ...]
@@ -58,34 +60,62 @@ def local(node: str) -> Installation:
     start = f"gitquorum start {node}"
     kill = f"gitquorum kill {node}"
     edit = _editor(f".gitquorum/{node}/node.toml")
-    return Installation("local", "", (start,), (kill,), (kill, start), f"gitquorum logs --node {node}", edit)
+    return Installation(
+        "local", "", (start,), (kill,), (kill, start), f"gitquorum logs --node {node}", edit
+    )
 
 
 def systemd(host: str = "") -> Installation:
     """Without a ``host``, the node runs on this machine."""
-    start, stop, restart = ((f"systemctl {verb} {SERVICE}",) for verb in ("start", "stop", "restart"))
+    start, stop, restart = (
+        (f"systemctl {verb} {SERVICE}",) for verb in ("start", "stop", "restart")
+    )
     edit = _editor(f"{NODE_FOLDER}/node.toml")
-    return Installation("systemd", host and f"on {host}", start, stop, restart, f"journalctl -u {SERVICE} -n 20", edit)
+    return Installation(
+        "systemd",
+        host and f"on {host}",
+        start,
+        stop,
+        restart,
+        f"journalctl -u {SERVICE} -n 20",
+        edit,
+    )
 
 
 def _compose(node: str) -> Installation:
-    start, stop, restart = ((f"docker compose {verb} {node}",) for verb in ("up -d", "stop", "restart"))
+    start, stop, restart = (
+        (f"docker compose {verb} {node}",) for verb in ("up -d", "stop", "restart")
+    )
     logs = f"docker compose logs {node}"
     edit = _editor(f".gitquorum-compose/{node}/node.toml")
-    return Installation("compose", "beside compose.yaml", start, stop, restart, logs, edit, f"docker compose exec {node} ")
+    return Installation(
+        "compose",
+        "beside compose.yaml",
+        start,
+        stop,
+        restart,
+        logs,
+        edit,
+        f"docker compose exec {node} ",
+    )
 
 
 def _kubernetes(pod: str, release: str, namespace: str) -> Installation:
-    """The StatefulSet replaces a deleted pod. A single pod cannot be stopped, so ``stop`` stops all of them."""
+    """The StatefulSet replaces a deleted pod.
+    A single pod cannot be stopped, so ``stop`` stops all of them."""
     kubectl = f"kubectl -n {namespace}"
     replace = (f"{kubectl} delete --ignore-not-found pod/{pod}",)
     stop = (f"{kubectl} scale statefulset/{release} --replicas 0",)
-    edit = f"helm -n {namespace} upgrade {release} ./chart --reuse-values --set-file extraConfig=FILE"
+    edit = (
+        f"helm -n {namespace} upgrade {release} ./chart --reuse-values --set-file extraConfig=FILE"
+    )
     logs = f"{kubectl} logs {pod}"
     prefix = f"{kubectl} exec {pod} -- "
     machine = f"{kubectl} get pod {pod} -o jsonpath='{{.spec.nodeName}}'"
     zone = rf"kubectl get node $({machine}) -o jsonpath='{{.metadata.labels.topology\.kubernetes\.io/zone}}'"
-    return Installation("kubernetes", "with access to Kubernetes", replace, stop, replace, logs, edit, prefix, zone)
+    return Installation(
+        "kubernetes", "with access to Kubernetes", replace, stop, replace, logs, edit, prefix, zone
+    )
 
 
 def _editor(path: str) -> str:
@@ -93,6 +123,7 @@ def _editor(path: str) -> str:
 
 
 def helm_release(host: str) -> str:
-    """Returns NAMESPACE/RELEASE, as ``init --helm`` takes it, or an empty string if the host is no pod of the chart."""
+    """Returns NAMESPACE/RELEASE, as ``init --helm`` takes it, or an empty string if the host is no
+    pod of the chart."""
     found = _POD.fullmatch(host)
     return f"{found[3]}/{found[2]}" if found else ""

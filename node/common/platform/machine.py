@@ -1,7 +1,9 @@
-"""Samples this machine's load and setup in a thread, so that callers can read the values without waiting.
+"""Samples this machine's load and setup in a thread, so that callers can read the values without
+waiting.
 
-psutil reads ``/proc``. That is quick, but the event loop must never wait for a file system. So a worker thread takes a sample
-every ``INTERVAL_S``, and callers get the last one, with the time at which it was taken.
+psutil reads ``/proc``. That is quick, but the event loop must never wait for a file system. So a
+worker thread takes a sample every ``INTERVAL_S``, and callers get the last one, with the time at
+which it was taken.
 """
 
 import asyncio
@@ -33,7 +35,8 @@ class Sample:
     encrypted: bool | None = None
     """Whether ``data_dir`` lies on an encrypted disk; ``None`` if that cannot be determined."""
     pre_receive: str = ""
-    """The SHA-256 of the pre-receive program, or an error message if it is unreadable. Empty if no program is configured."""
+    """The SHA-256 of the pre-receive program, or an error message if it is unreadable.
+    Empty if no program is configured."""
     backup_age_s: int | None = None
     rescued: int = 0
 
@@ -52,7 +55,9 @@ class Sampler:
         if self._task is not None:
             return
         self.last = await asyncio.to_thread(read_sample, self._config)
-        self._task = asyncio.create_task(Supervisor(SystemClock()).run("the load sampler", self._run), name="health-sampler")
+        self._task = asyncio.create_task(
+            Supervisor(SystemClock()).run("the load sampler", self._run), name="health-sampler"
+        )
 
     async def stop(self) -> None:
         task = self._task
@@ -68,7 +73,8 @@ class Sampler:
 
 
 def read_sample(config: Config) -> Sample:
-    """Takes one sample. CPU usage is the mean since the previous sample, and is 0 in the first sample of a process."""
+    """Takes one sample.
+    CPU usage is the mean since the previous sample, and is 0 in the first sample of a process."""
     return Sample(
         cpu_percent=min(100.0, max(0.0, psutil.cpu_percent(interval=None))),
         memory_percent=psutil.virtual_memory().percent,

@@ -1,5 +1,5 @@
-"""Files that commands write beside a running node, and that the node reports: the backup schedule, and which rescued
-repositories are saved. Blocking."""
+"""Files that commands write beside a running node, and that the node reports: the backup schedule,
+and which rescued repositories are saved. Blocking."""
 
 import time
 from pathlib import Path
@@ -11,7 +11,8 @@ BACKUP_AGE_S_MAX = 26 * 3600
 """A nightly backup is overdue at this age. The alert ``BackupOverdue`` has the same limit."""
 
 RESCUED = ".rescued"
-"""The folder for replicas that diverged from the cluster's history. They are out of service, and kept for an operator."""
+"""The folder for replicas that diverged from the cluster's history.
+They are out of service, and kept for an operator."""
 SAVED = "gitquorum-saved"
 """A file that marks a rescued repository whose pushes are all in the cluster."""
 
@@ -24,7 +25,8 @@ class BackupSchedule(msgspec.Struct, frozen=True):
 
 
 def read_schedule(node_folder: Path) -> BackupSchedule | None:
-    """Returns ``None`` if no backup is scheduled. A record that cannot be read counts as overdue."""
+    """Returns ``None`` if no backup is scheduled.
+    A record that cannot be read counts as overdue."""
     try:
         return msgspec.json.decode((node_folder / SCHEDULE).read_bytes(), type=BackupSchedule)
     except (FileNotFoundError, NotADirectoryError):
@@ -36,13 +38,22 @@ def read_schedule(node_folder: Path) -> BackupSchedule | None:
 def backup_age_s(node_folder: Path) -> int | None:
     """Returns the age of the last good backup, or of the schedule if there was none."""
     schedule = read_schedule(node_folder)
-    return None if schedule is None else max(0, int(time.time()) - (schedule.good_at_s or schedule.scheduled_at_s))
+    return (
+        None
+        if schedule is None
+        else max(0, int(time.time()) - (schedule.good_at_s or schedule.scheduled_at_s))
+    )
 
 
 def unsaved(data_dir: Path) -> list[Path]:
-    """Returns the rescued repositories that may have the only copy of a push. Internal repositories have no pushes."""
+    """Returns the rescued repositories that may have the only copy of a push.
+    Internal repositories have no pushes."""
     try:
-        found = (each for each in (data_dir / RESCUED).glob("*.git-*") if not each.name.startswith("gitquorum--"))
+        found = (
+            each
+            for each in (data_dir / RESCUED).glob("*.git-*")
+            if not each.name.startswith("gitquorum--")
+        )
         return sorted(each for each in found if not (each / SAVED).exists())
     except OSError:  # the node reports a failed disk elsewhere
         return []

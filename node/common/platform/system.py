@@ -11,7 +11,8 @@ from node.protocol.reads.staleness import Instant
 VERSION = __version__
 
 TCP_NOTSENT_LOWAT = 25
-"""The Linux value of this socket option. Python lacks the constant if built with old kernel headers, as on conda-forge."""
+"""The Linux value of this socket option.
+Python lacks the constant if built with old kernel headers, as on conda-forge."""
 
 
 class SystemClock:
@@ -35,5 +36,6 @@ class SystemEntropy:
         return self._random.random() * upper
 
     def txn_id(self) -> TxnId:
-        """Returns a date followed by 80 random bits, so that ids sort roughly by time and never repeat."""
+        """Returns a date followed by 80 random bits, so that ids sort roughly by time and never
+        repeat."""
         return TxnId(f"{time.strftime('%Y%m%d', time.gmtime())}-{secrets.token_hex(10)}")

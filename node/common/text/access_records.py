@@ -1,4 +1,5 @@
-"""Describes records and their changes in words, for the command line and the web UI. A record is given as its JSON."""
+"""Describes records and their changes in words, for the command line and the web UI. A record is
+given as its JSON."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, cast
@@ -54,25 +55,41 @@ def sentence_of(change: SettingChange) -> str:
     values = [change.before, change.after]
     if change.setting == "tokens":  # an empty dict would be mistaken for a protection rule
         values = [{"may": "write", **each} if isinstance(each, dict) else each for each in values]
-    noun = {**ONE_OF, "tokens": "token", "protect": "rule"}.get(change.setting, "") if change.name else ""
+    noun = (
+        {**ONE_OF, "tokens": "token", "protect": "rule"}.get(change.setting, "")
+        if change.name
+        else ""
+    )
     what = f"{noun} {printable(change.name)}" if noun else change.setting
     was, now = ("none" if each is None else _text(each) for each in values)
-    if change.setting == "protect" and (change.after or {}).get("statuses") and "reporters" not in change.after:
+    if (
+        change.setting == "protect"
+        and (change.after or {}).get("statuses")
+        and "reporters" not in change.after
+    ):
         now += f"; {ANY_REPORTER}"
     if was != now:
         return f"{record}: {what}: {was} → {now}"
-    heir = change.after.get("by") if isinstance(change.after, dict) and change.after != change.before else ""
+    heir = (
+        change.after.get("by")
+        if isinstance(change.after, dict) and change.after != change.before
+        else ""
+    )
     return f"{record}: {what}: {f'attributed to {printable(heir)}' if heir else 'replaced'}"
 
 
 def _settings(record: Mapping[str, Any]) -> dict[str, Any]:
-    """Flattens a record into a dict of settings. Each entry of a nested dict, such as a grant, becomes a separate setting."""
+    """Flattens a record into a dict of settings.
+    Each entry of a nested dict, such as a grant, becomes a separate setting."""
     found: dict[str, Any] = {}
     for name, value in record.items():
-        if name == "tokens":  # always include "may", because an empty dict would be mistaken for a protection rule
+        # Always include "may", because an empty dict would be mistaken for a protection rule.
+        if name == "tokens":
             found |= {f"token {each}": {"may": "write", **token} for each, token in value.items()}
         elif isinstance(value, dict):
-            found |= {f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()}
+            found |= {
+                f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()
+            }
         elif name not in ("kind", "since"):
             found[name] = value
     return found
@@ -85,20 +102,36 @@ def _text(value: Any) -> str:
             return "yes" if value else "no"
         case list() | tuple():
             return " ".join(map(_text, value))
-        case dict() if not value or value.keys() & {"push", "force", "statuses", "strict", "bypass", "reporters"}:
+        case dict() if not value or value.keys() & {
+            "push",
+            "force",
+            "statuses",
+            "strict",
+            "bypass",
+            "reporters",
+        }:
             joints = {what: " " if what in ("statuses", "terraform") else " by " for what in value}
             joints["reporters"] = " "
-            said = (what if each is True else f"{what}{joints[what]}{_text(each)}" for what, each in value.items())
+            said = (
+                what if each is True else f"{what}{joints[what]}{_text(each)}"
+                for what, each in value.items()
+            )
             return ", ".join(said) or "protected"
         case dict() if "issuer" in value:
-            claims = "".join(f" {name}={_text(claim)}" for name, claim in value.get("claims", {}).items())
+            claims = "".join(
+                f" {name}={_text(claim)}" for name, claim in value.get("claims", {}).items()
+            )
             return f"{value.get('may', 'write')} by {value['issuer']} {_text(value['sub'])}{claims}"
         case dict() if "key" in value:
             terms = {"may": scope_of(cast("ShownKey", value)), "ends": value.get("ends")}
             return f"{_text(terms)}, {fingerprint_of_line(value['key'])}"
         case dict():
             token = cast("ShownToken", value)
-            return printable(f"{scope_of(token)} until {expiry_of(token)}" if expiry_of(token) else scope_of(token))
+            return printable(
+                f"{scope_of(token)} until {expiry_of(token)}"
+                if expiry_of(token)
+                else scope_of(token)
+            )
     return printable(str(value))
 
 

@@ -12,14 +12,15 @@ def is_loopback_host(host: str | None) -> bool:
 
 
 def parse_address(text: str) -> IPv4Address | IPv6Address:
-    """Parses an IP address, and drops its zone. A socket that serves both families shows an IPv4 client as
-    ``::ffff:192.0.2.7``, which becomes ``192.0.2.7``. Raises ``ValueError``."""
+    """Parses an IP address, and drops its zone. A socket that serves both families shows an IPv4
+    client as ``::ffff:192.0.2.7``, which becomes ``192.0.2.7``. Raises ``ValueError``."""
     found = ip_address(text.partition("%")[0])
     return (found.ipv4_mapped or found) if isinstance(found, IPv6Address) else found
 
 
 def network_of(address: str) -> str:
-    """Returns the key for limits per address. For IPv6 it is the /64 network, because one machine may own all of it."""
+    """Returns the key for limits per address.
+    For IPv6 it is the /64 network, because one machine may own all of it."""
     if ":" not in address:
         return address
     found = parse_address(address)
@@ -34,7 +35,8 @@ def is_ipv6(host: str) -> bool:
 
 
 def canonical_host(host: str) -> str:
-    """Returns an IPv6 address in its shortest form and without brackets, as certificates and ``known_hosts`` have it."""
+    """Returns an IPv6 address in its shortest form and without brackets, as certificates and
+    ``known_hosts`` have it."""
     with suppress(ValueError):
         return str(IPv6Address(host.removeprefix("[").removesuffix("]")))
     return host

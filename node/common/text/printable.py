@@ -8,11 +8,15 @@ _JOINERS = "\u200c\u200d"
 
 
 def printable(text: str, keep: str = "") -> str:
-    """Escapes unprintable characters as Python does (``\\x1b``, ``\\u202e``), except those in ``keep``."""
+    """Escapes unprintable characters as Python does (``\\x1b``, ``\\u202e``), except those in
+    ``keep``."""
     if text.isprintable():
         return text
     keep += _JOINERS
-    return "".join(ascii(each)[1:-1] if category(each) in _ESCAPED and each not in keep else each for each in text)
+    return "".join(
+        ascii(each)[1:-1] if category(each) in _ESCAPED and each not in keep else each
+        for each in text
+    )
 
 
 def printable_lines(text: str) -> str:

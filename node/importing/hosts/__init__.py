@@ -1,1 +1,2 @@
-"""``gitquorum repo import --all``: copies every repository of an owner on GitHub, Gitea or GitLab."""
+"""``gitquorum repo import --all``: copies every repository of an owner on GitHub, Gitea or
+GitLab."""

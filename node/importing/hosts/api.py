@@ -1,10 +1,12 @@
-"""Sends HTTP requests to the source server of an import. Follows pagination, repeats a request that may succeed later, and
-waits when it hits a rate limit.
+"""Sends HTTP requests to the source server of an import. Follows pagination, repeats a request that
+may succeed later, and waits when it hits a rate limit.
 
-The token is sent only to URLs that are built from the user's argument, and to redirects that stay on the same origin. Only the
-query string of a ``Link`` header is used. Like git, this module takes its proxy from the environment.
+The token is sent only to URLs that are built from the user's argument, and to redirects that stay
+on the same origin. Only the query string of a ``Link`` header is used. Like git, this module takes
+its proxy from the environment.
 
-References: "Rate limits for the REST API" (GitHub), "User and IP rate limits" (GitLab), "API Usage" (Gitea).
+References: "Rate limits for the REST API" (GitHub), "User and IP rate limits" (GitLab), "API Usage"
+(Gitea).
 """
 
 import json
@@ -41,7 +43,8 @@ PAGES_MAX = 2000
 WAIT_S_MAX = 3700.0
 """GitHub's limits are reset every hour."""
 AFTER_ERROR, AFTER_LIMIT = Backoff(1.0, WAIT_S_MAX), Backoff(60.0, WAIT_S_MAX)
-"""The waits after a server error, and after a rate limit that has no reset time. GitHub recommends a minute for the latter."""
+"""The waits after a server error, and after a rate limit that has no reset time.
+GitHub recommends a minute for the latter."""
 MESSAGE_LENGTH_MAX = 300
 ANSWER_BYTES_MAX = 64 * 1024**2
 REFS_BYTES_MAX = 1000
@@ -55,7 +58,8 @@ class Interrupted(Exception):
 
 
 class ListTooLong(CommandError):
-    """The source refuses a later page. GitHub lists only a repository's newest 1,000 or 10,000 releases."""
+    """The source refuses a later page.
+    GitHub lists only a repository's newest 1,000 or 10,000 releases."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,16 +72,29 @@ class Response:
     @property
     def reason(self) -> str:
         """The status, with the server's message or the target of its redirect."""
-        message = self.headers.get("Location") and f"a redirect to {self.headers['Location'].partition('?')[0]}"
+        message = (
+            self.headers.get("Location")
+            and f"a redirect to {self.headers['Location'].partition('?')[0]}"
+        )
         with suppress(ValueError, AttributeError):
             problem = json.loads(self.body)
-            message = problem.get("message") or problem.get("error_description") or problem.get("error") or message
-        return f"HTTP {self.status}" + (f" ({str(message)[:MESSAGE_LENGTH_MAX]})" if message else "")
+            message = (
+                problem.get("message")
+                or problem.get("error_description")
+                or problem.get("error")
+                or message
+            )
+        return f"HTTP {self.status}" + (
+            f" ({str(message)[:MESSAGE_LENGTH_MAX]})" if message else ""
+        )
 
     @property
     def is_advertisement(self) -> bool:
         """Whether this is the first answer of a clone. A sign-in page may also have status 200."""
-        return self.status == 200 and self.headers.get_content_type() == "application/x-git-upload-pack-advertisement"
+        return (
+            self.status == 200
+            and self.headers.get_content_type() == "application/x-git-upload-pack-advertisement"
+        )
 
     @property
     def has_refs(self) -> bool:
@@ -98,7 +115,8 @@ IsFinal = Callable[[Response], bool]
 
 
 class SourceApi:
-    """A thread-safe API client. Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
+    """A thread-safe API client.
+    Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
 
     def __init__(self, token: str, reporter: Reporter, stopping: threading.Event) -> None:
         self.token = token
@@ -110,17 +128,24 @@ class SourceApi:
         return {"Authorization": f"Bearer {self.token}"} if self.token else {}
 
     def get(self, url: str) -> Response:
-        return self.patiently(lambda: _get_json(url, {"Accept": "application/json", **self.authorization}))
+        return self.patiently(
+            lambda: _get_json(url, {"Accept": "application/json", **self.authorization})
+        )
 
     def get_moved(self, url: str) -> Response:
-        """Like ``get``, but follows one redirect within the same origin, as for a renamed repository."""
+        """Like ``get``, but follows one redirect within the same origin, as for a renamed
+        repository."""
         found = self.get(url)
         target = urljoin(url, found.headers.get("Location", ""))
-        return self.get(target) if found.status in REDIRECTS and origin_of(target) == origin_of(url) else found
+        return (
+            self.get(target)
+            if found.status in REDIRECTS and origin_of(target) == origin_of(url)
+            else found
+        )
 
     def items(self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
-        """Yields the items of the first page and of all later pages. An empty page is not the end, because Gitea filters after
-        paging."""
+        """Yields the items of the first page and of all later pages. An empty page is not the end,
+        because Gitea filters after paging."""
         page = first
         seen = {first.url}
         while page.status == 200:
@@ -130,16 +155,21 @@ class SourceApi:
                 return
             url = f"{first.url.partition('?')[0]}?{link.partition('?')[2]}"
             if url in seen or len(seen) == PAGES_MAX:
-                raise CommandError(f"the list at {first.url} has not ended after {len(seen):,} pages")
+                raise CommandError(
+                    f"the list at {first.url} has not ended after {len(seen):,} pages"
+                )
             seen.add(url)
             page = self.get(url)
         kind = ListTooLong if page.status == 422 and page is not first else CommandError
         raise kind(f"{page.url} returned {page.reason}")
 
     def begin_clone(self, clone_url: str, user: str, is_final: IsFinal | None = None) -> Response:
-        """Sends the first request of a clone with the token, and returns the beginning of the answer."""
+        """Sends the first request of a clone with the token, and returns the beginning of the
+        answer."""
         basic = b64encode(f"{user}:{self.token}".encode()).decode()
-        return self._advertisement(clone_url, {"Authorization": f"Basic {basic}"} if self.token else {}, is_final)
+        return self._advertisement(
+            clone_url, {"Authorization": f"Basic {basic}"} if self.token else {}, is_final
+        )
 
     def allows_anonymous_clone(self, clone_url: str) -> bool:
         return self._advertisement(clone_url, {"Git-Protocol": "version=2"}).is_advertisement
@@ -147,11 +177,15 @@ class SourceApi:
     def refuses_guests(self, url: str) -> bool:
         return self.patiently(lambda: _get(url, {}, REFS_BYTES_MAX)).status in (401, 403)
 
-    def _advertisement(self, clone_url: str, headers: Mapping[str, str], is_final: IsFinal | None = None) -> Response:
+    def _advertisement(
+        self, clone_url: str, headers: Mapping[str, str], is_final: IsFinal | None = None
+    ) -> Response:
         url = f"{clone_url}/info/refs?service=git-upload-pack"
         return self.patiently(lambda: _get(url, headers, REFS_BYTES_MAX), is_final)
 
-    def patiently(self, attempt: Callable[[], Response], is_final: IsFinal | None = None) -> Response:
+    def patiently(
+        self, attempt: Callable[[], Response], is_final: IsFinal | None = None
+    ) -> Response:
         """Repeats ``attempt`` until its response is final, at most ``TRIES`` times."""
         for tried in range(TRIES):
             try:
@@ -176,7 +210,8 @@ class SourceApi:
 
 
 def wait_for(response: Response, tried: int) -> float | None:
-    """Returns the seconds to wait before the request is repeated, or ``None`` if the response is final."""
+    """Returns the seconds to wait before the request is repeated, or ``None`` if the response is
+    final."""
     headers = response.headers
     is_error = response.status == 408 or (response.status >= 500 and response.status != 501)
     if not (is_error or response.status in (403, 429)):
@@ -184,16 +219,25 @@ def wait_for(response: Response, tried: int) -> float | None:
     after = headers.get("Retry-After", "")
     if after.isdecimal():
         return float(after)
-    now = _time_of(headers.get("Date", "")) or time.time()  # rate limits expire according to the server's clock
+    # Rate limits expire according to the server's clock.
+    now = _time_of(headers.get("Date", "")) or time.time()
     retry_at = _time_of(after)
     if retry_at:
         return max(retry_at - now, 0) + 1
-    for prefix in ("X-RateLimit", "RateLimit"):  # GitHub uses the first prefix, and GitLab uses the second
-        if headers.get(f"{prefix}-Remaining") == "0" and (reset_at := headers.get(f"{prefix}-Reset", "")).isdecimal():
+    # GitHub uses the first prefix, and GitLab uses the second.
+    for prefix in ("X-RateLimit", "RateLimit"):
+        if (
+            headers.get(f"{prefix}-Remaining") == "0"
+            and (reset_at := headers.get(f"{prefix}-Reset", "")).isdecimal()
+        ):
             return max(float(reset_at) - now, 0) + 1
     if is_error:
         return AFTER_ERROR.after_failures(tried + 1)
-    return AFTER_LIMIT.after_failures(tried + 1) if response.status == 429 or b"rate limit" in response.body.lower() else None
+    return (
+        AFTER_LIMIT.after_failures(tried + 1)
+        if response.status == 429 or b"rate limit" in response.body.lower()
+        else None
+    )
 
 
 def _time_of(date: str) -> float | None:
@@ -205,17 +249,24 @@ def _time_of(date: str) -> float | None:
 
 def origin_of(url: str) -> tuple[str, str]:
     parts = urlsplit(url)
-    return parts.scheme, parts.netloc.lower().removesuffix(":443" if parts.scheme == "https" else ":80")
+    return parts.scheme, parts.netloc.lower().removesuffix(
+        ":443" if parts.scheme == "https" else ":80"
+    )
 
 
 def _get_json(url: str, headers: Mapping[str, str]) -> Response:
     found = _get(url, headers, ANSWER_BYTES_MAX)
     if len(found.body) == ANSWER_BYTES_MAX:
         raise CommandError(f"the answer of {url} exceeds {ANSWER_BYTES_MAX >> 20} MiB")
-    if found.status == 200 and "Content-Length" not in found.headers and found.body.lstrip()[:1] in b"[{":
+    if (
+        found.status == 200
+        and "Content-Length" not in found.headers
+        and found.body.lstrip()[:1] in b"[{"
+    ):
         try:
             msgspec.json.decode(found.body, type=msgspec.Raw)
-        except msgspec.DecodeError as error:  # without a length, only the content shows that the connection ended early
+        except msgspec.DecodeError as error:
+            # Without a length, only the content shows that the connection ended early.
             raise Interrupted(f"the answer of {url.partition('?')[0]} is incomplete") from error
     return found
 
@@ -226,12 +277,16 @@ def _get(url: str, headers: Mapping[str, str], bytes_max: int) -> Response:
 
 
 def opened(url: str, headers: Mapping[str, str]) -> HTTPResponse:
-    """Sends one GET. Like ``read``, it raises ``Interrupted``, or ``CommandError`` if a repetition cannot help."""
-    opener = OpenerDirector()  # this opener has no default handlers, so it returns redirects and errors as normal responses
+    """Sends one GET. Like ``read``, it raises ``Interrupted``, or ``CommandError`` if a repetition
+    cannot help."""
+    # This opener has no default handlers, so it returns redirects and errors as normal responses.
+    opener = OpenerDirector()
     opener.add_handler(ProxyHandler({} if is_loopback(url) else None))
     opener.add_handler(HTTPSHandler() if url.startswith("https:") else HTTPHandler())
     with _network_errors(url):
-        response: HTTPResponse = opener.open(Request(url, None, {"User-Agent": "gitquorum-import", **headers}), None, TIMEOUT_S)
+        response: HTTPResponse = opener.open(
+            Request(url, None, {"User-Agent": "gitquorum-import", **headers}), None, TIMEOUT_S
+        )
     return response
 
 
@@ -249,8 +304,13 @@ def _network_errors(url: str) -> Iterator[None]:
     try:
         yield
     except (OSError, HTTPException, UnicodeError) as error:
-        cause = error.reason if isinstance(error, URLError) and isinstance(error.reason, Exception) else error
-        if isinstance(cause, InvalidURL | UnicodeError):  # the error would quote the query, which may be a signature
+        cause = (
+            error.reason
+            if isinstance(error, URLError) and isinstance(error.reason, Exception)
+            else error
+        )
+        # The error would quote the query, which may be a signature.
+        if isinstance(cause, InvalidURL | UnicodeError):
             raise CommandError(f"{url.partition('?')[0]} is not a valid URL") from error
         problem = str(silence(url.partition("?")[0], cause, sent=True))
         is_unknown = isinstance(cause, socket.gaierror) and cause.errno == socket.EAI_NONAME

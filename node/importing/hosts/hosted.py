@@ -1,4 +1,5 @@
-"""A repository as the GitHub, Gitea or GitLab API describes it. A field that a host or its version lacks has its default."""
+"""A repository as the GitHub, Gitea or GitLab API describes it.
+A field that a host or its version lacks has its default."""
 
 from typing import Any
 
@@ -68,12 +69,14 @@ class HostedRepository(Struct, frozen=True):
 
     @property
     def may_be_public(self) -> bool:
-        """Whether the repository is listed as public. The owner's or the server's settings may still require a sign-in."""
+        """Whether the repository is listed as public.
+        The owner's or the server's settings may still require a sign-in."""
         return not self.private and self.visibility in (None, "public")
 
     @property
     def is_internal(self) -> bool:
-        """Whether every account may read the code. GitLab can restrict the code of an internal project to its members."""
+        """Whether every account may read the code.
+        GitLab can restrict the code of an internal project to its members."""
         return self.visibility == "internal" and self.repository_access_level != "private"
 
     @property
@@ -96,12 +99,18 @@ class HostedRepository(Struct, frozen=True):
     @property
     def is_wiki_unknown(self) -> bool:
         """GitLab shows guests only a few fields of a project."""
-        return bool(self.path_with_namespace) and self.wiki_enabled is None and self.wiki_access_level is None
+        return (
+            bool(self.path_with_namespace)
+            and self.wiki_enabled is None
+            and self.wiki_access_level is None
+        )
 
     @property
     def wiki(self) -> "HostedRepository | None":
         """The wiki as a repository, if it is switched on. It may have no page yet."""
-        is_on = self.has_wiki or self.wiki_enabled or self.wiki_access_level in ("enabled", "private")
+        is_on = (
+            self.has_wiki or self.wiki_enabled or self.wiki_access_level in ("enabled", "private")
+        )
         if self.external_wiki or not (is_on or self.is_wiki_unknown):
             return None
         return HostedRepository(

@@ -1,5 +1,5 @@
-"""Counts the issues and pull requests of a repository, open and closed. They have no place here, so a failure to count them
-fails no import. A kind that is switched off at the source counts as 0."""
+"""Counts the issues and pull requests of a repository, open and closed. They have no place here, so
+a failure to count them fails no import. A kind that is switched off at the source counts as 0."""
 
 import re
 from urllib.parse import quote
@@ -37,16 +37,21 @@ def count(api: SourceApi, host: Host, move: Move) -> None:
         if hosted.has_pull_requests is not False:
             pulls = _total(api, f"{url}/pulls?state=all&per_page=1")
         if hosted.has_issues is not False:
-            both = _total(api, f"{url}/issues?state=all&per_page=1")  # GitHub lists pull requests among the issues
-            issues = _searched(api, host, move) if both is None or pulls is None else max(both - pulls, 0)
+            # GitHub lists pull requests among the issues.
+            both = _total(api, f"{url}/issues?state=all&per_page=1")
+            issues = (
+                _searched(api, host, move)
+                if both is None or pulls is None
+                else max(both - pulls, 0)
+            )
     move.left_behind |= {"issues": issues, "pull_requests": pulls}
     if hosted.release_counter and (hosted.is_code_off or hosted.has_releases is False):
         move.left_behind["releases"] = hosted.release_counter
 
 
 def _total(api: SourceApi, url: str) -> int | None:
-    """Returns the length of a list that has one item per page. GitLab omits the total above 10,000, and GitHub names no last
-    page of a list that uses cursors."""
+    """Returns the length of a list that has one item per page. GitLab omits the total above 10,000,
+    and GitHub names no last page of a list that uses cursors."""
     try:
         found = api.get(url)
         if found.status != 200:
@@ -64,7 +69,9 @@ def _total(api: SourceApi, url: str) -> int | None:
 
 def _searched(api: SourceApi, host: Host, move: Move) -> int | None:
     try:
-        found = api.get(f"{host.api}/search/issues?per_page=1&q={quote(f'repo:{move.hosted.path} is:issue')}")
+        found = api.get(
+            f"{host.api}/search/issues?per_page=1&q={quote(f'repo:{move.hosted.path} is:issue')}"
+        )
         result = found.decoded(_Search, "a search result")
     except CommandError:
         return None

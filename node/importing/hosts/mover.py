@@ -1,8 +1,9 @@
 """Imports one listed repository with its settings, and later compares it with its source.
 
-A repository becomes public only if an anonymous client can clone its source. An update never makes an existing repository
-public, because the repository may contain commits that the source lacks, or an admin may have made it private. No import makes
-a repository internal, because other people have accounts here than at the source.
+A repository becomes public only if an anonymous client can clone its source. An update never makes
+an existing repository public, because the repository may contain commits that the source lacks, or
+an admin may have made it private. No import makes a repository internal, because other people have
+accounts here than at the source.
 """
 
 import threading
@@ -65,17 +66,24 @@ class Mover:
         found = get(self._url, path_of(repository_name(move.name)))
         if not found.ok and found.status not in (404, 410):
             raise refuse(found, "nothing was imported")
-        if found.ok and (present := found.body_as(Repository)["repo_id"]).lower() != move.name.lower():
+        if (
+            found.ok
+            and (present := found.body_as(Repository)["repo_id"]).lower() != move.name.lower()
+        ):
             move.refuse(f"it is a former name of {present}")
             return
-        job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
+        job = replace(
+            self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move)
+        )
         reporter = _Named(self._reporter, move.name, self._stopping)
         copier = Copier(self._url, self._host, self._api, move, job, reporter)
         releases = copier.read()
         self.saw_drafts |= any(each.text.draft for each in releases.all)
         was = visibility_of(self._url, move.name) if self.with_settings and found.ok else "private"
         if self.with_settings:
-            public = self._visibility(move, exists=found.ok, was=was, restricted=releases.restricted)
+            public = self._visibility(
+                move, exists=found.ok, was=was, restricted=releases.restricted
+            )
             job = replace(
                 job,
                 about=" ".join((move.hosted.description or "").split()) or None,
@@ -89,19 +97,32 @@ class Mover:
         if was != "private" and job.public is False:
             move.notes.append("it is now private, because its source requires a sign-in")
         if self.with_settings and releases.restricted and move.hosted.visibility != "private":
-            move.notes.append("it is private, because the source shows its releases or their files only to members")
+            move.notes.append(
+                "it is private, because the source shows its releases or their "
+                "files only to members"
+            )
         elif self.with_settings and move.hosted.is_internal:
             if was != "internal":
-                move.notes.append(f"to make it internal like its source: gitquorum repo edit {move.name} --internal")
+                move.notes.append(
+                    "to make it internal like its source: "
+                    f"gitquorum repo edit {move.name} --internal"
+                )
         elif self.with_settings and job.public is None and was != "public":
-            move.notes.append(f"it stays {was}; to make it public like its source: gitquorum repo edit {move.name} --public")
+            move.notes.append(
+                f"it stays {was}; to make it public like its source: "
+                f"gitquorum repo edit {move.name} --public"
+            )
         if report.problem:
             move.fail(report.problem, "differs")
         if not report.refs:
             states.explain_empty(move)
         if move.wiki_of is None:
-            changed = self.with_settings and topics.copy(self._url, self._host, self._api, move, reporter, prune=job.prune)
-            if (copier.copy(releases, may_be_archived=self.with_settings) or changed) and move.result == "unchanged":
+            changed = self.with_settings and topics.copy(
+                self._url, self._host, self._api, move, reporter, prune=job.prune
+            )
+            if (
+                copier.copy(releases, may_be_archived=self.with_settings) or changed
+            ) and move.result == "unchanged":
                 move.result = "updated"
             self._copiers[move.name] = copier
 
@@ -109,7 +130,9 @@ class Mover:
         """Describes what ``--prune`` would delete or overwrite, and writes nothing."""
         if get(self._url, path_of(repository_name(move.name))).status in (404, 410):
             return []
-        job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
+        job = replace(
+            self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move)
+        )
         reporter = _Named(self._reporter, move.name, self._stopping)
         found = pruned_refs(self._url, job, reporter)
         if move.wiki_of:
@@ -119,33 +142,56 @@ class Mover:
         return found + Copier(self._url, self._host, self._api, move, job, reporter).losses()
 
     def _retry(self, move: Move, failures: int) -> bool:
-        """Git does not tell why it has failed. It is tried again if the source now accepts the first request of a clone."""
+        """Git does not tell why it has failed.
+        It is tried again if the source now accepts the first request of a clone."""
         with suppress(CommandError):
-            if failures < GIT_TRIES and self._api.begin_clone(move.source, self._host.git_user).is_advertisement:
-                self._api.pause(f"git could not read {move.source}", AFTER_ERROR.after_failures(failures))
+            if (
+                failures < GIT_TRIES
+                and self._api.begin_clone(move.source, self._host.git_user).is_advertisement
+            ):
+                self._api.pause(
+                    f"git could not read {move.source}", AFTER_ERROR.after_failures(failures)
+                )
                 return True
         return False
 
     def _visibility(self, move: Move, *, exists: bool, was: str, restricted: bool) -> bool | None:
-        """Returns whether the repository must be public, or ``None`` to leave its visibility as it is."""
-        if move.hosted.may_be_public and not restricted and self._api.allows_anonymous_clone(move.source):
+        """Returns whether the repository must be public, or ``None`` to leave its visibility as it
+        is."""
+        if (
+            move.hosted.may_be_public
+            and not restricted
+            and self._api.allows_anonymous_clone(move.source)
+        ):
             parent = move.wiki_of
-            is_hidden = parent and parent.report and visibility_of(self._url, parent.name) != "public"
+            is_hidden = (
+                parent and parent.report and visibility_of(self._url, parent.name) != "public"
+            )
             return None if is_hidden or (exists and self._wanted.update) else True
         if was == "internal" and move.hosted.is_internal and not restricted:
             return None
         if was != "private" and not self._wanted.update:
-            raise CommandError(f"the existing repository is {was}, but its source is private; use --update to make it private")
+            raise CommandError(
+                f"the existing repository is {was}, but its source is private; "
+                "use --update to make it private"
+            )
         return False
 
     def compare(self, move: Move) -> None:
-        """Compares refs, topics and releases again. The large files were already checked during the import."""
+        """Compares refs, topics and releases again.
+        The large files were already checked during the import."""
         assert move.report is not None
         found = get(self._url, path_of(repository_name(move.name))).require(
             "the repository cannot be compared with its source", Repository
         )
-        listing = Remote(move.source, self._wanted.git_settings, quiet=True, retry=partial(self._retry, move)).listing()
-        selected = select(listing, found.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs)
+        listing = Remote(
+            move.source, self._wanted.git_settings, quiet=True, retry=partial(self._retry, move)
+        ).listing()
+        selected = select(
+            listing,
+            found.get("limits", {}).get("level", LOWEST),
+            skip_invalid=self._wanted.skip_invalid_refs,
+        )
         there = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}
         here = refs_of(self._url, move.name)
         differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
@@ -164,7 +210,10 @@ class Mover:
         if only_here:
             move.notes.append(f"the source lacks {_some(only_here)}")
         if differing and not move.problem:
-            move.fail(f"{_some(differing)} changed during the import; run the command with --update", "differs")
+            move.fail(
+                f"{_some(differing)} changed during the import; run the command with --update",
+                "differs",
+            )
         copier = self._copiers.pop(move.name, None)
         if copier:
             if self.with_settings:
@@ -173,11 +222,15 @@ class Mover:
 
 
 def _some(refs: list[str]) -> str:
-    return f"{counted(len(refs), 'ref')} ({', '.join(refs[:SHOWN_MAX])}{', …' * (len(refs) > SHOWN_MAX)})"
+    return (
+        f"{counted(len(refs), 'ref')} "
+        f"({', '.join(refs[:SHOWN_MAX])}{', …' * (len(refs) > SHOWN_MAX)})"
+    )
 
 
 class _Named:
-    """Prefixes each output line with the repository's name. After Ctrl-C, ``progress`` raises an error to stop the import."""
+    """Prefixes each output line with the repository's name.
+    After Ctrl-C, ``progress`` raises an error to stop the import."""
 
     def __init__(self, reporter: Reporter, name: str, stopping: threading.Event) -> None:
         self._reporter = reporter

@@ -1,13 +1,16 @@
 """Imports all repositories of one owner, several at a time.
 
-1. The source's API lists the repositories (``listing.py``). Each gets a name (``plan.py``), and its state decides whether it
-   can be imported and has a wiki (``states.py``).
-2. Each repository is imported with its settings and releases (``mover.py``), and then each wiki. A failure does not stop the
-   other imports.
-3. Both sides are read again and compared, because the source may have changed during a long run. That includes the list.
-4. What stays behind is counted (``left_behind.py``), and earlier imports that the list lacks are explained (``unlisted.py``).
+1. The source's API lists the repositories (``listing.py``). Each gets a name (``plan.py``), and its
+   state decides whether it can be imported and has a wiki (``states.py``).
+2. Each repository is imported with its settings and releases (``mover.py``), and then each wiki. A
+   failure does not stop the other imports.
+3. Both sides are read again and compared, because the source may have changed during a long run.
+   That includes the list.
+4. What stays behind is counted (``left_behind.py``), and earlier imports that the list lacks are
+   explained (``unlisted.py``).
 
-Nothing about a run is stored. The next run inspects the cluster to find out what remains to be done.
+Nothing about a run is stored. The next run inspects the cluster to find out what remains to be
+done.
 """
 
 import os
@@ -35,12 +38,16 @@ from node.importing.repository import Job
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 _TOKEN = f"""$(printf %s "${TOKEN_VARIABLE}" | LC_ALL=C tr -cd '!-~')"""
-"""A shell expression for the token. Like ``clean_token``, it strips any byte order mark or whitespace added by an editor."""
+"""A shell expression for the token.
+Like ``clean_token``, it strips any byte order mark or whitespace added by an editor."""
 
 
 @linearizable_reads()
-def import_all(url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str] = ()) -> OwnerOutcome:
-    """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to the source owner."""
+def import_all(
+    url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str] = ()
+) -> OwnerOutcome:
+    """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to
+    the source owner."""
     run = _planned(url, wanted, reporter, jobs, exclude)
     run.copy()
     problem = ""
@@ -58,40 +65,58 @@ def import_all(url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude:
 
     moves.sort(key=lambda move: move.hosted.path)
     return OwnerOutcome(
-        host=run.naming.host, owner=run.naming.owner, moves=moves, saw_drafts=run.mover.saw_drafts, problem=problem
+        host=run.naming.host,
+        owner=run.naming.owner,
+        moves=moves,
+        saw_drafts=run.mover.saw_drafts,
+        problem=problem,
     )
 
 
 @linearizable_reads()
-def preview_all(url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str] = ()) -> Preview:
+def preview_all(
+    url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str] = ()
+) -> Preview:
     """Finds what ``import_all`` would delete or overwrite. It writes nothing to the cluster."""
     return _planned(url, wanted, reporter, jobs, exclude).preview()
 
 
-def _planned(url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequence[str]) -> "_Run":
+def _planned(
+    url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequence[str]
+) -> "_Run":
     hosts = hosts_for(wanted.source)
     stopping = threading.Event()
     if wanted.name:
         _check_owner(wanted.name)
     caller = get(url, "/whoami").require("nothing was imported", WhoAmI)
-    api = SourceApi(clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE), reporter, stopping)
+    api = SourceApi(
+        clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE), reporter, stopping
+    )
     if not api.token:
         reporter.warning(f"{TOKEN_VARIABLE} is not set, so private repositories are not listed")
     host, repositories = find(api, hosts, reporter)
     if not repositories:
         problem = f"{host.product} lists no repositories of {host.owner}"
-        raise CommandError(f"{problem}; private repositories require a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{problem}; private repositories require a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND
+        )
     owner = _check_owner(wanted.name or host.owner.rpartition("/")[2])
     if is_open := caller.get("access") == "open":
         reporter.warning(
-            "the cluster has no access control: anyone can read these repositories, and their settings are left out"
+            "the cluster has no access control: anyone can read these repositories, "
+            "and their settings are left out"
         )
-    reporter.progress(f"{host.product} lists {counted(len(repositories), 'repository', 'repositories')} of {host.owner}")
+    reporter.progress(
+        f"{host.product} lists {counted(len(repositories), 'repository', 'repositories')} "
+        f"of {host.owner}"
+    )
 
     wanted = replace(wanted, git_settings=git_settings(host) if api.token else (), quiet=True)
     naming = Naming(host, owner, exclude)
     mover = Mover(url, wanted, host, api, reporter, stopping, with_settings=not is_open)
-    run = _Run(url, naming, api, mover, reporter, partial(_in_parallel, jobs=jobs, stopping=stopping))
+    run = _Run(
+        url, naming, api, mover, reporter, partial(_in_parallel, jobs=jobs, stopping=stopping)
+    )
     with reporter.waiting("looking for wikis …"):
         run.plan(repositories)
     return run
@@ -127,8 +152,13 @@ class _Run:
     def copy(self) -> None:
         """Wikis come last, because a new wiki is no more visible than its repository."""
         waiting = [move for move in self.moves if move.result == "waiting"]
-        groups = [move for move in waiting if not move.wiki_of], [move for move in waiting if move.wiki_of]
-        for count, move in enumerate((move for group in groups for move in self.in_parallel(self.mover.run, group)), start=1):
+        groups = (
+            [move for move in waiting if not move.wiki_of],
+            [move for move in waiting if move.wiki_of],
+        )
+        for count, move in enumerate(
+            (move for group in groups for move in self.in_parallel(self.mover.run, group)), start=1
+        ):
             self.reporter.progress(f"[{count}/{len(waiting)}] {move.name}: {move.result}")
 
     def compare(self) -> None:
@@ -136,7 +166,8 @@ class _Run:
         self._each(partial(left_behind.count, self.api, self.naming.host), self._present())
 
     def list_again(self) -> None:
-        """Adds what the first list lacked. It is new or renamed, or a deletion has shifted the pages while they were read."""
+        """Adds what the first list lacked.
+        It is new or renamed, or a deletion has shifted the pages while they were read."""
         now = {each.path: each for each in find(self.api, [self.naming.host], self.reporter)[1]}
         for move in self.moves:
             if move.wiki_of is None:
@@ -152,7 +183,10 @@ class _Run:
             skipped = [move for move in self.moves if move.result == "skipped"]
             self._each(partial(unlisted.restrict_skipped, self.url, self.api), skipped)
         found = unlisted.find(self.url, self.naming, self.moves)
-        self._each(partial(unlisted.explain, self.url, self.naming.host, self.api, restricts=restricts), found)
+        self._each(
+            partial(unlisted.explain, self.url, self.naming.host, self.api, restricts=restricts),
+            found,
+        )
         self.moves += found
 
     def _new_wikis(self) -> list[Move]:
@@ -163,7 +197,11 @@ class _Run:
         return found
 
     def _present(self) -> list[Move]:
-        return [move for move in self.moves if not (move.wiki_of or move.result == "excluded" or move.hosted.is_being_deleted)]
+        return [
+            move
+            for move in self.moves
+            if not (move.wiki_of or move.result == "excluded" or move.hosted.is_being_deleted)
+        ]
 
     def _each(self, step: Callable[[Move], None], moves: list[Move]) -> None:
         list(self.in_parallel(step, moves))
@@ -175,22 +213,32 @@ def _check_owner(owner: str) -> str:
     except BadRepositoryName as error:
         reason = "it contains a slash" if "/" in owner else str(error)
         advice = "give the owner as the second argument: gitquorum repo import --all URL OWNER"
-        raise CommandError(f"{owner!r} cannot be an owner here: {reason}; {advice}", Exit.USAGE) from error
+        raise CommandError(
+            f"{owner!r} cannot be an owner here: {reason}; {advice}", Exit.USAGE
+        ) from error
 
 
-def _in_parallel(step: Callable[[Move], None], moves: list[Move], jobs: int, stopping: threading.Event) -> Iterator[Move]:
-    """Runs the step for all moves in parallel, and yields each move as it finishes. After Ctrl-C, no new step is started."""
+def _in_parallel(
+    step: Callable[[Move], None], moves: list[Move], jobs: int, stopping: threading.Event
+) -> Iterator[Move]:
+    """Runs the step for all moves in parallel, and yields each move as it finishes.
+    After Ctrl-C, no new step is started."""
 
     def attempt(move: Move) -> Move:
         try:
             step(move)
         except (CommandError, NodeSilent, OSError) as error:
-            move.fail(str(error), code=error.code if isinstance(error, CommandError) else Exit.FAILED)
+            move.fail(
+                str(error), code=error.code if isinstance(error, CommandError) else Exit.FAILED
+            )
         return move
 
     with ThreadPoolExecutor(jobs) as pool:
         try:
-            yield from (future.result() for future in as_completed([pool.submit(attempt, move) for move in moves]))
+            yield from (
+                future.result()
+                for future in as_completed([pool.submit(attempt, move) for move in moves])
+            )
         except BaseException:
             stopping.set()
             pool.shutdown(cancel_futures=True)
@@ -198,12 +246,24 @@ def _in_parallel(step: Callable[[Move], None], moves: list[Move], jobs: int, sto
 
 
 def git_settings(host: Host) -> list[tuple[str, str]]:
-    """Gives the source's token to git and git-lfs, through a credential helper that reads it from the environment.
+    """Gives the source's token to git and git-lfs, through a credential helper that reads it from
+    the environment.
 
-    The helper applies only to the source's origin. The token therefore appears on no command line and in no file, and neither a
-    redirect nor a committed ``.lfsconfig`` can send it to another host.
-    The first, empty entry disables the user's own credential helpers, so that they cannot store the token."""
+    The helper applies only to the source's origin. The token therefore appears on no command line
+    and in no file, and neither a redirect nor a committed ``.lfsconfig`` can send it to another
+    host.
+    The first, empty entry disables the user's own credential helpers, so that they cannot store the
+    token."""
     parts = urlsplit(host.web)
     user = host.git_user
     name = f"credential.{parts.scheme}://{parts.netloc}.helper"
-    return [(name, ""), (name, f'!f() {{ test "$1" != get || printf "username={user}\\npassword=%s\\n" "{_TOKEN}"; }}; f')]
+    return [
+        (name, ""),
+        (
+            name,
+            (
+                f'!f() {{ test "$1" != get || printf "username={user}\\npassword=%s\\n" '
+                f'"{_TOKEN}"; }}; f'
+            ),
+        ),
+    ]

@@ -1,4 +1,5 @@
-"""Chooses the name of each repository in the cluster, and records what has happened to the repository."""
+"""Chooses the name of each repository in the cluster, and records what has happened to the
+repository."""
 
 import shlex
 from collections import defaultdict
@@ -14,7 +15,16 @@ from node.importing.report import Report
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 Result = Literal[
-    "waiting", "imported", "updated", "unchanged", "skipped", "excluded", "unlisted", "refused", "failed", "differs"
+    "waiting",
+    "imported",
+    "updated",
+    "unchanged",
+    "skipped",
+    "excluded",
+    "unlisted",
+    "refused",
+    "failed",
+    "differs",
 ]
 
 
@@ -36,14 +46,22 @@ class Move:
     """How much of each kind has no place here. ``None`` means that the source did not tell."""
 
     def refuse(self, reason: str) -> None:
-        command = f"gitquorum repo import {shlex.quote(self.source)} {self.name.partition('/')[0]}/NAME"
-        remedy = f"rename it at the source, or add {self.exclusion} and copy its Git data with: {command}"
+        command = (
+            f"gitquorum repo import {shlex.quote(self.source)} {self.name.partition('/')[0]}/NAME"
+        )
+        remedy = (
+            f"rename it at the source, or add {self.exclusion} and copy its Git data with: "
+            f"{command}"
+        )
         self.fail(f"{reason}; {remedy}", "refused")
 
     def fail(self, problem: str, result: Result = "failed", code: Exit = Exit.FAILED) -> None:
         """Adds a problem to the earlier ones."""
         self.result = result if self.result != "failed" else self.result
-        self.problem, self.code = "\n".join(filter(None, (self.problem, problem))), max(self.code, code)
+        self.problem, self.code = (
+            "\n".join(filter(None, (self.problem, problem))),
+            max(self.code, code),
+        )
 
     def skip(self, note: str) -> None:
         self.result = "skipped"
@@ -79,19 +97,28 @@ class Naming:
         """Names have two parts, so ``acme/tools/lint`` becomes ``acme/tools-lint``."""
         name = f"{self.owner}/{self._below_owner(hosted.path).replace('/', '-')}"
         is_excluded = any(self.matches(pattern, hosted.path) for pattern in self.exclude)
-        return Move(hosted, self.host.clone_url(hosted.path), name, wiki_of, "excluded" if is_excluded else "waiting")
+        return Move(
+            hosted,
+            self.host.clone_url(hosted.path),
+            name,
+            wiki_of,
+            "excluded" if is_excluded else "waiting",
+        )
 
     def matches(self, pattern: str, path: str) -> bool:
         """A pattern matches a path at the source, with or without the owner, in any case."""
-        return any(fnmatchcase(each.lower(), pattern.lower()) for each in (path, self._below_owner(path)))
+        return any(
+            fnmatchcase(each.lower(), pattern.lower()) for each in (path, self._below_owner(path))
+        )
 
     def _below_owner(self, path: str) -> str:
         return path[len(self.host.owner) + 1 :]
 
 
 def check_names(moves: Iterable[Move]) -> None:
-    """Refuses invalid names. If several repositories get the same name, all of them are refused, because a later update could
-    otherwise use the wrong source. A wiki gives way to a repository."""
+    """Refuses invalid names. If several repositories get the same name, all of them are refused,
+    because a later update could otherwise use the wrong source. A wiki gives way to a
+    repository."""
     by_name = defaultdict[str, list[Move]](list)
     for move in moves:
         try:
@@ -101,6 +128,10 @@ def check_names(moves: Iterable[Move]) -> None:
             move.refuse(str(error))
     for namesakes in by_name.values():
         for move in namesakes:
-            others = [each.hosted.path for each in namesakes if each is not move and (move.wiki_of or not each.wiki_of)]
+            others = [
+                each.hosted.path
+                for each in namesakes
+                if each is not move and (move.wiki_of or not each.wiki_of)
+            ]
             if others:
                 move.refuse(f"{', '.join(others)} would get the same name")

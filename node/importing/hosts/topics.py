@@ -1,5 +1,5 @@
-"""Copies a repository's topics. Without ``--prune``, topics are only added. Gitea and GitLab allow more characters and more
-topics than a repository here, so some topics are changed or left out."""
+"""Copies a repository's topics. Without ``--prune``, topics are only added. Gitea and GitLab allow
+more characters and more topics than a repository here, so some topics are changed or left out."""
 
 import re
 from typing import Any
@@ -27,27 +27,45 @@ class _Topics(Struct):
     topics: tuple[str, ...] | None = None
 
 
-def copy(url: str, host: Host, api: SourceApi, move: Move, reporter: Reporter, *, prune: bool) -> bool:
+def copy(
+    url: str, host: Host, api: SourceApi, move: Move, reporter: Reporter, *, prune: bool
+) -> bool:
     """Returns whether the topics have changed."""
     there = _at_source(host, api, move)
     here = _here(url, move)
     wanted = _storable(there)
-    changed = [f"{topic} → {_valid(topic)}" for topic in there if _valid(topic) in wanted and _valid(topic) != topic]
+    changed = [
+        f"{topic} → {_valid(topic)}"
+        for topic in there
+        if _valid(topic) in wanted and _valid(topic) != topic
+    ]
     if changed:
         move.notes.append(f"changed topics: {', '.join(changed)}")
     dropped = [topic for topic in there if _valid(topic) not in wanted]
     if dropped:
-        move.notes.append(f"left out: topics that are invalid here or exceed the limit of {TOPICS_MAX}: {', '.join(dropped)}")
+        move.notes.append(
+            f"left out: topics that are invalid here or exceed the limit of {TOPICS_MAX}: "
+            f"{', '.join(dropped)}"
+        )
         move.left_behind["topics"] = len(dropped)
     new = set(wanted) if prune else {*wanted, *here}
     if new == here:
         return False
-    level = get(url, path_of(repository_name(move.name))).require(move.name, Repository).get("limits", {}).get("level", LOWEST)
+    level = (
+        get(url, path_of(repository_name(move.name)))
+        .require(move.name, Repository)
+        .get("limits", {})
+        .get("level", LOWEST)
+    )
     refusal = Feature.GITHUB_SETTINGS.refusal("a topic", level)
     if refusal:
         move.fail(refusal)
     elif len(new) > TOPICS_MAX:
-        move.fail(f"both sides together have more than {TOPICS_MAX} topics; replace them with --update --prune", "differs")
+        move.fail(
+            f"both sides together have more than {TOPICS_MAX} topics; "
+            "replace them with --update --prune",
+            "differs",
+        )
     else:
         announce_losses(_deleting(here - new), reporter)
         set_settings(url, move.name, {"topics": sorted(new)})
@@ -72,7 +90,12 @@ def compare(url: str, host: Host, api: SourceApi, move: Move) -> dict[str, Any]:
     missing = sorted(there - here)
     if missing and not move.problem:
         move.fail("its topics changed during the import; run the command with --update", "differs")
-    return {"source": len(there), "equal": len(there & here), "differing": missing, "only_here": only_here}
+    return {
+        "source": len(there),
+        "equal": len(there & here),
+        "differing": missing,
+        "only_here": only_here,
+    }
 
 
 def _at_source(host: Host, api: SourceApi, move: Move) -> tuple[str, ...]:
@@ -94,4 +117,6 @@ def _storable(topics: tuple[str, ...]) -> list[str]:
 
 
 def _valid(topic: str) -> str:
-    return re.sub(r"[^a-z0-9-]+", "-", topic.lower().replace("+", "p").replace("#", "sharp")).lstrip("-")[:LENGTH_MAX]
+    return re.sub(
+        r"[^a-z0-9-]+", "-", topic.lower().replace("+", "p").replace("#", "sharp")
+    ).lstrip("-")[:LENGTH_MAX]

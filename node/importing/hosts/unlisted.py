@@ -1,7 +1,9 @@
-"""Finds the repositories that were imported from this owner but are no longer listed, and asks the source why.
+"""Finds the repositories that were imported from this owner but are no longer listed, and asks the
+source why.
 
-A renamed or transferred repository redirects to its new name. A deleted one looks like one that the token may no longer see, so
-neither is deleted here. An update makes it private, because its source may have become private.
+A renamed or transferred repository redirects to its new name. A deleted one looks like one that the
+token may no longer see, so neither is deleted here. An update makes it private, because its source
+may have become private.
 """
 
 from collections.abc import Sequence
@@ -19,16 +21,22 @@ from node.importing.settings import set_settings, visibility_of
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 HYPHENS_MAX = 8
-"""Each hyphen in a name may stand for the slash of a GitLab subgroup. Only this many are considered."""
+"""Each hyphen in a name may stand for the slash of a GitLab subgroup.
+Only this many are considered."""
 
 
 def find(url: str, naming: Naming, moves: Sequence[Move]) -> list[Move]:
     found = []
     known = {move.name.lower() for move in moves}
-    excluded = {move.name.lower() + WIKI_SUFFIX for move in moves if move.result == "excluded" or move.code}
+    excluded = {
+        move.name.lower() + WIKI_SUFFIX for move in moves if move.result == "excluded" or move.code
+    }
     for name in (each["repo_id"] for each in each_listed(url, owner=naming.owner.lower())):
         if name.lower() not in known and name.lower() not in excluded:
-            paths = {naming.host.clone_url(path): path for path in _paths(naming.host, name.partition("/")[2])}
+            paths = {
+                naming.host.clone_url(path): path
+                for path in _paths(naming.host, name.partition("/")[2])
+            }
             source = came_from(url, repository_name(name), paths)
             if source:
                 found.append(naming.move(HostedRepository(paths[source])))
@@ -46,7 +54,10 @@ def explain(url: str, host: Host, api: SourceApi, move: Move, *, restricts: bool
     if found.status in (404, 410):
         reason = "it was deleted at the source, or the token can no longer see it"
     elif found.status != 200:
-        move.fail(f"it is no longer listed, and {found.refusal()}; to leave it as it is, add {move.exclusion}")
+        move.fail(
+            f"it is no longer listed, and {found.refusal()}; to leave it as it is, "
+            f"add {move.exclusion}"
+        )
         return
     elif (now := found.decoded(HostedRepository, "a repository")).is_being_deleted:
         reason = "it is marked for deletion at the source"
@@ -56,11 +67,23 @@ def explain(url: str, host: Host, api: SourceApi, move: Move, *, restricts: bool
     elif path != move.hosted.path:
         reason = "the wiki was deleted or switched off at the source"
     else:
-        move.fail(f"it exists at the source, but the list lacks it; run the command again, or add {move.exclusion}", "differs")
+        move.fail(
+            "it exists at the source, but the list lacks it; run the command again, "
+            f"or add {move.exclusion}",
+            "differs",
+        )
         return
-    move.notes.append(f"{reason}; this copy is no longer updated, and you can delete it: gitquorum repo delete {move.name}")
+    move.notes.append(
+        f"{reason}; this copy is no longer updated, and you can delete it: "
+        f"gitquorum repo delete {move.name}"
+    )
     if restricts:
-        _restrict(url, api, move, host.clone_url(now.path + move.hosted.path.removeprefix(path)) if now else None)
+        _restrict(
+            url,
+            api,
+            move,
+            host.clone_url(now.path + move.hosted.path.removeprefix(path)) if now else None,
+        )
 
 
 def restrict_skipped(url: str, api: SourceApi, move: Move) -> None:
@@ -71,9 +94,13 @@ def restrict_skipped(url: str, api: SourceApi, move: Move) -> None:
 
 
 def _restrict(url: str, api: SourceApi, move: Move, source: str | None) -> None:
-    if visibility_of(url, move.name) != "private" and not (source and api.allows_anonymous_clone(source)):
+    if visibility_of(url, move.name) != "private" and not (
+        source and api.allows_anonymous_clone(source)
+    ):
         set_settings(url, move.name, {"public": False})
-        move.notes.append(f"it is now private; to keep it visible, change it back and add {move.exclusion}")
+        move.notes.append(
+            f"it is now private; to keep it visible, change it back and add {move.exclusion}"
+        )
 
 
 def _paths(host: Host, name: str) -> list[str]:

@@ -1,1 +1,2 @@
-"""Keeps repositories small and fast: repacks, garbage collection, bitmaps, and compression of history."""
+"""Keeps repositories small and fast: repacks, garbage collection, bitmaps, and compression of
+history."""

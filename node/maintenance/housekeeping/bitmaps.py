@@ -1,4 +1,5 @@
-"""Decides when to build a large repository's bitmap. Each node builds its own bitmaps, which affect only speed (K5)."""
+"""Decides when to build a large repository's bitmap.
+Each node builds its own bitmaps, which affect only speed (K5)."""
 
 import asyncio
 
@@ -36,7 +37,8 @@ class Bitmaps:
         return bool(self._making)
 
     async def due(self, register: Register) -> bool:
-        """Whether the bitmap is missing, refers to a replaced pack, or covers too few objects. Raises ``NodeError``."""
+        """Whether the bitmap is missing, refers to a replaced pack, or covers too few objects.
+        Raises ``NodeError``."""
         least = self._env.config.bitmap_objects * index_entry_bytes(register.object_format)
         total = sum(each.pack.index_size_bytes for each in register.packs.values())
         repacker = self._store.repacker
@@ -47,7 +49,9 @@ class Bitmaps:
         covered = await repacker.in_bitmap(register.name)
         if any(name not in register.packs for name in covered):
             return True
-        return sum(register.packs[name].pack.index_size_bytes for name in covered) < total * (1 - UNCOVERED_MAX)
+        return sum(register.packs[name].pack.index_size_bytes for name in covered) < total * (
+            1 - UNCOVERED_MAX
+        )
 
     def interrupt(self, repository: RepoId) -> None:
         """Interrupts ``make`` if it is running for this repository."""
@@ -56,7 +60,8 @@ class Bitmaps:
             limit.reschedule(0)
 
     async def make(self, register: Register, within_s: float | None) -> bool:
-        """Builds the bitmap, and returns false if stopped or timed out. Never raises. Do not remove synced packs meanwhile."""
+        """Builds the bitmap, and returns false if stopped or timed out. Never raises.
+        Do not remove synced packs meanwhile."""
         began_at = self._env.clock.now()
         assert self._store.repacker is not None
         try:
@@ -68,7 +73,11 @@ class Bitmaps:
             self._again_at[register.repository] = self._env.clock.now() + AGAIN_S
             log.warning("bitmap not made", repository=register.repository, reason=str(error))
         else:
-            log.info("bitmap made", repository=register.repository, ms=round((self._env.clock.now() - began_at) * 1000))
+            log.info(
+                "bitmap made",
+                repository=register.repository,
+                ms=round((self._env.clock.now() - began_at) * 1000),
+            )
         finally:
             del self._making[register.repository]
         return True

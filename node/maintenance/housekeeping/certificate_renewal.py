@@ -1,7 +1,7 @@
 """Renews this node's TLS certificate when it is due (``crypto/renewal.py``).
 
-The cluster's time decides, so that one wrong clock does not replace a good certificate. If a certificate was issued under a
-wrong clock anyway, it is due as soon as the time is right again.
+The cluster's time decides, so that one wrong clock does not replace a good certificate. If a
+certificate was issued under a wrong clock anyway, it is due as soon as the time is right again.
 """
 
 import asyncio

@@ -1,16 +1,19 @@
-"""Garbage collection (K3) of one repository. It keeps exactly the objects that are reachable from the roots (``gc_roots.py``).
+"""Garbage collection (K3) of one repository. It keeps exactly the objects that are reachable from
+the roots (``gc_roots.py``).
 
-The roots are fixed when the repository is marked. Later pushes resend any other objects they need, so they race no collection.
+The roots are fixed when the repository is marked. Later pushes resend any other objects they need,
+so they race no collection.
 
-Any node may collect. From cluster level 3 on, a large repository is collected in pieces, each verified and added like a pushed
-pack:
+Any node may collect. From cluster level 3 on, a large repository is collected in pieces, each
+verified and added like a pushed pack:
 
 1. A large pack without garbage is listed again as it is.
-2. The other marked packs are rewritten in groups, omitting objects that are already in a pack added after the mark.
+2. The other marked packs are rewritten in groups, omitting objects that are already in a pack added
+   after the mark.
 3. The last group's pack contains all remaining retained objects, and replaces all marked packs.
 
-No pack is removed before step 3, so the links between listed objects are never broken. The list of packs is the only record of
-progress, so any node can continue an interrupted garbage collection.
+No pack is removed before step 3, so the links between listed objects are never broken. The list of
+packs is the only record of progress, so any node can continue an interrupted garbage collection.
 """
 
 from collections.abc import Sequence
@@ -39,35 +42,41 @@ from node.replica.parts import Environment, Storage
 FREED_BYTES_MIN = 1024**2
 """The least space that an automatic garbage collection must free."""
 REUSED_SHARE_MIN = 1 / 8
-"""A pack smaller than this fraction of ``PIECE_BYTES`` is always rewritten, because small packs compress better together."""
+"""A pack smaller than this fraction of ``PIECE_BYTES`` is always rewritten, because small packs
+compress better together."""
 
 log = structlog.get_logger()
 
 
 def obstacle_to_collection(config: Config, store: ObjectStore, register: Register) -> str:
-    """Returns why this node cannot start a garbage collection of the repository, or an empty string."""
+    """Returns why this node cannot start a garbage collection of the repository, or an empty
+    string."""
     if register.repository.startswith(f"{SYSTEM}/"):
         return f"repositories below {SYSTEM}/ are never garbage collected"
     if store.obsolete_packs is None:
         return f"git on {config.me} is too old: a sweep needs git 2.34 or newer"
     size = sum(map(size_of, register.needs(0).packs))
     if store.free_bytes() - size < config.free_bytes_min:
-        return f"a sweep rewrites the repository, and {config.me} has no room for {size // 10**6:,} MB"
+        return (
+            f"a sweep rewrites the repository, and {config.me} has no room for {size // 10**6:,} MB"
+        )
     return ""
 
 
 class GarbageCollector:
     """Runs garbage collections, and verifies those of peers. Methods raise ``NodeError``."""
 
-    def __init__(self, env: Environment, storage: Storage, peers: Peers, replacing: PackReplacement) -> None:
+    def __init__(
+        self, env: Environment, storage: Storage, peers: Peers, replacing: PackReplacement
+    ) -> None:
         self._env = env
         self._storage = storage
         self._peers = peers
         self._replacing = replacing
 
     def may_free_enough(self, register: Register) -> bool:
-        """Whether the repository is large enough for a garbage collection. This cheap check avoids loading small
-        repositories."""
+        """Whether the repository is large enough for a garbage collection. This cheap check avoids
+        loading small repositories."""
         return bool(self._env.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
 
     async def consider(self, register: Register) -> None:
@@ -76,7 +85,9 @@ class GarbageCollector:
         if obstacle_to_collection(self._env.config, self._storage.store, register):
             return
         keeps_from = await oldest_kept(self._env, self._storage.journal, self._peers, register)
-        roots = await roots_of(self._storage.journal, register, keeps_from, register.position.version)
+        roots = await roots_of(
+            self._storage.journal, register, keeps_from, register.position.version
+        )
         freed = size - await self._replacing.repacker.reached_bytes(register.name, roots)
         if freed >= max(FREED_BYTES_MIN, size * self._env.config.sweep_share):
             await self._replacing.submit(ChangeKind.MARK, register, keeps_from=keeps_from)
@@ -89,7 +100,10 @@ class GarbageCollector:
         roots = await self._roots(register)
         size_before = sum(map(size_of, packs))
         count = len(packs)
-        in_pieces = size_before > repack.PIECE_BYTES and self._storage.journal.levels.current.allows(Feature.GC_IN_PIECES)
+        in_pieces = (
+            size_before > repack.PIECE_BYTES
+            and self._storage.journal.levels.current.allows(Feature.GC_IN_PIECES)
+        )
         if in_pieces:
             register = await self._reuse_packs(register, roots)
             *groups, packs = in_groups(_marked(register))
@@ -117,11 +131,18 @@ class GarbageCollector:
         )
         took_ms = round((self._env.clock.now() - began_at) * 1000)
         size = sum(map(size_of, (retained, *(_stored(register) if in_pieces else ()))))
-        log.info("packs swept", repository=register.repository, count=count, bytes=size, bytes_before=size_before, ms=took_ms)
+        log.info(
+            "packs swept",
+            repository=register.repository,
+            count=count,
+            bytes=size,
+            bytes_before=size_before,
+            ms=took_ms,
+        )
 
     async def _reuse_packs(self, register: Register, roots: set[Oid]) -> Register:
-        """Reuses large packs that contain no garbage. Skips the smallest pack, because a garbage collection must replace some
-        pack."""
+        """Reuses large packs that contain no garbage. Skips the smallest pack, because a garbage
+        collection must replace some pack."""
         repacker = self._replacing.repacker
         for pack in sorted(_marked(register), key=size_of)[:0:-1]:
             if size_of(pack) < repack.PIECE_BYTES * REUSED_SHARE_MIN:
@@ -132,18 +153,35 @@ class GarbageCollector:
                 register = await self._store_piece(register, pack, roots)
         return register
 
-    async def _rewrite(self, register: Register, group: Sequence[PackRef], roots: set[Oid]) -> Register:
+    async def _rewrite(
+        self, register: Register, group: Sequence[PackRef], roots: set[Oid]
+    ) -> Register:
         """Stores the retained objects that exist only in this group of packs."""
         packs = register.needs(0).packs
-        build = partial(self._replacing.repacker.collect, register.name, packs, roots, set(packs).difference(group))
+        build = partial(
+            self._replacing.repacker.collect,
+            register.name,
+            packs,
+            roots,
+            set(packs).difference(group),
+        )
         piece = await self._replacing.make(ChangeKind.SWEEP, register, group, build)
         return register if is_empty(piece) else await self._store_piece(register, piece, roots)
 
     async def _store_piece(self, register: Register, piece: PackRef, roots: set[Oid]) -> Register:
-        """Verifies and commits a staged piece of a garbage collection. Returns the repository's updated register."""
-        check = partial(self._replacing.repacker.check_piece, register.name, piece, register.needs(0).packs, roots)
+        """Verifies and commits a staged piece of a garbage collection.
+        Returns the repository's updated register."""
+        check = partial(
+            self._replacing.repacker.check_piece,
+            register.name,
+            piece,
+            register.needs(0).packs,
+            roots,
+        )
         await self._replacing.make(ChangeKind.SWEEP, register, (), check)
-        await self._replacing.propose(ChangeKind.SWEEP, register, piece, register.marked_packs, part="piece")
+        await self._replacing.propose(
+            ChangeKind.SWEEP, register, piece, register.marked_packs, part="piece"
+        )
         log.info("sweep piece stored", repository=register.repository, bytes=size_of(piece))
         after = await self._replacing.newest_on_disk(register)
         if after.marked != register.marked or not after.marked_packs:
@@ -163,17 +201,25 @@ class GarbageCollector:
 
     async def _roots(self, register: Register) -> set[Oid]:
         return await roots_of(
-            self._storage.journal, register, await kept_by_mark(self._storage.journal, register), register.marked
+            self._storage.journal,
+            register,
+            await kept_by_mark(self._storage.journal, register),
+            register.marked,
         )
 
 
 def _marked(register: Register) -> list[PackRef]:
     """Returns the marked packs, oldest first."""
-    return [pack for pack in register.needs(0).packs if register.packs[pack.name].version < register.marked]
+    return [
+        pack
+        for pack in register.needs(0).packs
+        if register.packs[pack.name].version < register.marked
+    ]
 
 
 def _stored(register: Register) -> tuple[PackRef, ...]:
-    """Returns the packs added after the garbage collection mark. The collection does not remove them."""
+    """Returns the packs added after the garbage collection mark.
+    The collection does not remove them."""
     return register.needs(register.marked).packs
 
 

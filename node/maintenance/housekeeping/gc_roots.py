@@ -1,7 +1,9 @@
-"""Finds the roots of a garbage collection, which retains all objects reachable from them (K3). The roots are all ref values
-between a given version and the garbage collection mark, plus the objects that were stored without a ref in that period.
+"""Finds the roots of a garbage collection, which retains all objects reachable from them (K3). The
+roots are all ref values between a given version and the garbage collection mark, plus the objects
+that were stored without a ref in that period.
 
-Roots depend only on history, so all nodes find the same roots. Functions raise ``StorageError``, even for a gap in history.
+Roots depend only on history, so all nodes find the same roots. Functions raise ``StorageError``,
+even for a gap in history.
 """
 
 import asyncio
@@ -27,11 +29,11 @@ _ROOT_PREFIX = "object "
 
 
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
-    """Returns the version that was current ``sweep_days`` ago, but never a version that the last garbage collection has
-    dropped.
+    """Returns the version that was current ``sweep_days`` ago, but never a version that the last
+    garbage collection has dropped.
 
-    Unordered timestamps do no harm, as the search advances only to versions that a majority has confirmed as old. Raises
-    ``ReadUnavailable`` if the current time cannot be read from a majority.
+    Unordered timestamps do no harm, as the search advances only to versions that a majority has
+    confirmed as old. Raises ``ReadUnavailable`` if the current time cannot be read from a majority.
     """
     since_ms = (await env.clock.confirmed()).earliest_ms - env.config.sweep_days * 86_400_000
     stamps = _VotersStamps(peers, register.voters)
@@ -39,7 +41,9 @@ async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register
     high = register.position.version
     while low < high:
         middle = (low + high + 1) // 2
-        if await stamps.committed_before((await history_page(journal, register, middle - 1, 1))[0], since_ms):
+        if await stamps.committed_before(
+            (await history_page(journal, register, middle - 1, 1))[0], since_ms
+        ):
             low = middle
         else:
             high = middle - 1
@@ -47,8 +51,8 @@ async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register
 
 
 class _VotersStamps:
-    """Asks the voters when they committed a change, because a slow clock writes timestamps that already look old. A failed
-    peer is not queried again, so each causes at most one timeout."""
+    """Asks the voters when they committed a change, because a slow clock writes timestamps that
+    already look old. A failed peer is not queried again, so each causes at most one timeout."""
 
     def __init__(self, peers: Peers, voters: VoterSet) -> None:
         self._peers = peers
@@ -56,10 +60,12 @@ class _VotersStamps:
         self._asked = set(peers.others.intersection(voters.nodes) - peers.heartbeats.unanswering)
 
     async def committed_before(self, entry: HistoryEntry, cutoff_ms: float) -> bool:
-        """Whether a majority of the voters, including this node, recorded this history entry at or before the cutoff.
+        """Whether a majority of the voters, including this node, recorded this history entry at or
+        before the cutoff.
 
-        Equal timestamps may come from a single clock, because a node copies a peer's timestamps when it backfills or repairs
-        history. Equal timestamps therefore count only once, unless every voter agrees.
+        Equal timestamps may come from a single clock, because a node copies a peer's timestamps
+        when it backfills or repairs history. Equal timestamps therefore count only once, unless
+        every voter agrees.
         """
         if entry.committed_at_ms > cutoff_ms:
             return False
@@ -67,7 +73,9 @@ class _VotersStamps:
         question = History(change.repository, change.base.version, limit=1, with_packs=False)
         pages = await asyncio.gather(*(self._query(peer, question) for peer in sorted(self._asked)))
         entries = [entry, *(page.entries[0] for page in pages if page and page.entries)]
-        times = [each.committed_at_ms for each in entries if each.change.position == change.position]
+        times = [
+            each.committed_at_ms for each in entries if each.change.position == change.position
+        ]
         old = [at_ms for at_ms in times if at_ms <= cutoff_ms]
         return len(old) >= len(self._voters.nodes) or len(set(old)) >= self._voters.majority
 
@@ -80,7 +88,8 @@ class _VotersStamps:
 
 
 async def kept_by_mark(journal: Journal, register: Register) -> int:
-    """Returns the oldest version protected by the latest GC mark, or the repository's creation version if there is no mark."""
+    """Returns the oldest version protected by the latest GC mark, or the repository's creation
+    version if there is no mark."""
     if not register.marked:
         return register.deleted_at_version + 1
     return (await mark_of(journal, register)).keeps_from
@@ -92,11 +101,12 @@ async def mark_of(journal: Journal, register: Register) -> Request:
 
 
 def with_root(request: Request, root: Oid | None, level: int) -> Request:
-    """Encodes an object without a ref as a root. History has no field for it, so it takes the place of the idempotency key,
-    which such a request lacks. Only this function and ``root_of`` know that format.
+    """Encodes an object without a ref as a root. History has no field for it, so it takes the place
+    of the idempotency key, which such a request lacks. Only this function and ``root_of`` know that
+    format.
 
-    The request needs a pack, because voters check the garbage collection mark only for requests with packs or updates. At a
-    lower cluster level, older nodes would not find the root."""
+    The request needs a pack, because voters check the garbage collection mark only for requests
+    with packs or updates. At a lower cluster level, older nodes would not find the root."""
     if root and request.packs and Feature.STORED_OBJECTS.allowed_at(level):
         return replace(request, key=_ROOT_PREFIX + root)
     return request
@@ -104,37 +114,55 @@ def with_root(request: Request, root: Oid | None, level: int) -> Request:
 
 def root_of(request: Request) -> Oid | None:
     """Decodes what ``with_root`` has stored."""
-    return Oid(request.key.removeprefix(_ROOT_PREFIX)) if request.key and request.key.startswith(_ROOT_PREFIX) else None
+    return (
+        Oid(request.key.removeprefix(_ROOT_PREFIX))
+        if request.key and request.key.startswith(_ROOT_PREFIX)
+        else None
+    )
 
 
 async def roots_of(journal: Journal, register: Register, first: int, last: int) -> set[Oid]:
-    """Returns every value that any ref had from version ``first`` to ``last``. ``register`` must not be older than ``last``."""
+    """Returns every value that any ref had from version ``first`` to ``last``.
+    ``register`` must not be older than ``last``."""
     roots: set[Oid] = set()
     at_last: dict[RefName, Oid] = {}
-    """The values that refs had at version ``last``. Only refs that have moved since then are included."""
+    """The values that refs had at version ``last``.
+    Only refs that have moved since then are included."""
     while first < register.position.version:
-        for entry in await history_page(journal, register, first, min(HISTORY_PAGE, register.position.version - first)):
+        for entry in await history_page(
+            journal, register, first, min(HISTORY_PAGE, register.position.version - first)
+        ):
             first += 1
             if first <= last:
                 roots.update(filter(None, map(root_of, entry.change.requests)))
-            for update in (update for request in entry.change.requests for update in request.updates):
+            for update in (
+                update for request in entry.change.requests for update in request.updates
+            ):
                 if first <= last:
                     roots.add(update.old)
                 else:
                     at_last.setdefault(update.ref, update.old)
         if len(roots) + len(at_last) > ROOTS_MAX:
-            raise StorageError(f"too many ref updates (over {ROOTS_MAX:,}): sweep with --now, or lower sweep_days")
+            raise StorageError(
+                f"too many ref updates (over {ROOTS_MAX:,}): sweep with --now, or lower sweep_days"
+            )
     await asyncio.to_thread(
-        roots.update, at_last.values(), (ref.oid for name, ref in register.refs.items() if name not in at_last)
+        roots.update,
+        at_last.values(),
+        (ref.oid for name, ref in register.refs.items() if name not in at_last),
     )
     roots.discard(ZERO_OID)
     return roots
 
 
-async def history_page(journal: Journal, register: Register, since: int, limit: int) -> list[HistoryEntry]:
-    """Returns a non-empty page of history. A gap is an error, because the garbage collection would delete a missing change's
-    objects."""
+async def history_page(
+    journal: Journal, register: Register, since: int, limit: int
+) -> list[HistoryEntry]:
+    """Returns a non-empty page of history. A gap is an error, because the garbage collection would
+    delete a missing change's objects."""
     entries = list(await journal.history(register.repository, since, limit))
-    if not entries or [entry.change.base.version for entry in entries] != list(range(since, since + len(entries))):
+    if not entries or [entry.change.base.version for entry in entries] != list(
+        range(since, since + len(entries))
+    ):
         raise StorageError(f"this node lacks the history after version {since}")
     return entries

@@ -1,4 +1,5 @@
-"""Compresses old history (K7) in the background, one block at a time. Each node compresses its own journal independently."""
+"""Compresses old history (K7) in the background, one block at a time.
+Each node compresses its own journal independently."""
 
 import asyncio
 
@@ -13,7 +14,8 @@ from node.replica.transactions.report import Report
 
 DAY_S = 86_400.0
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 3600.0
-"""Bounds on the pause before each round. Within these bounds, the pause equals the ``history_days`` setting."""
+"""Bounds on the pause before each round.
+Within these bounds, the pause equals the ``history_days`` setting."""
 KEYS_PAGE = 256
 REST = 4
 """After compressing a block, the node pauses for this multiple of the compression time."""
@@ -24,7 +26,9 @@ log = structlog.get_logger()
 class HistoryCompaction:
     """Periodically compresses the old history in this node's journal."""
 
-    def __init__(self, env: Environment, journal: Journal, report: Report, replicas: Replicas) -> None:
+    def __init__(
+        self, env: Environment, journal: Journal, report: Report, replicas: Replicas
+    ) -> None:
         self._clock = env.clock
         self._journal = journal
         self._report = report
@@ -41,13 +45,17 @@ class HistoryCompaction:
 
     async def _round(self) -> None:
         after = ""
-        while self._replicas.open and (page := await self._journal.integrity.compressible(after, KEYS_PAGE)):
+        while self._replicas.open and (
+            page := await self._journal.integrity.compressible(after, KEYS_PAGE)
+        ):
             now_ms = (await self._clock.confirmed()).earliest_ms
             for repository in page:
                 try:
                     await self._compress(repository, now_ms - round(self._age_s * 1000))
                 except StorageError as error:
-                    log.warning("old history not compressed", repository=repository, error=str(error))
+                    log.warning(
+                        "old history not compressed", repository=repository, error=str(error)
+                    )
             after = page[-1]
 
     async def _compress(self, repository: RepoId, before_ms: int) -> None:

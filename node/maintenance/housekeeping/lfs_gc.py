@@ -1,13 +1,15 @@
 """Drops large files as part of a garbage collection (L5).
 
-A collection drops a file together with its last pointer. An *orphan* is a file to which the repository has no pointer,
-not even in an unreachable commit. Its push may have been refused, but another repository may also keep it here through
-``lfs.url``. A node cannot tell which, so it drops orphans only if the mark records that an admin asked for that. A file
-that outlives its last pointer, because it was too new or could not be dropped, is an orphan from then on.
+A collection drops a file together with its last pointer. An *orphan* is a file to which the
+repository has no pointer, not even in an unreachable commit. Its push may have been refused, but
+another repository may also keep it here through ``lfs.url``. A node cannot tell which, so it drops
+orphans only if the mark records that an admin asked for that. A file that outlives its last
+pointer, because it was too new or could not be dropped, is an orphan from then on.
 
-The drop runs after a quorum has checked the new pack, and before that pack is proposed. So if this node dies, the node
-that takes over still finds the old pointers, and redoes both the drop and the garbage collection. The retained objects
-are those in the new pack and in the packs added after the mark.
+The drop runs after a quorum has checked the new pack, and before that pack is proposed. So if this
+node dies, the node that takes over still finds the old pointers, and redoes both the drop and the
+garbage collection. The retained objects are those in the new pack and in the packs added after the
+mark.
 """
 
 import asyncio
@@ -26,17 +28,22 @@ from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.register import Register
 
 PAUSE_S = 2.0
-"""The pause between two batches of dropped files. Each batch forces running pushes to be revalidated."""
+"""The pause between two batches of dropped files.
+Each batch forces running pushes to be revalidated."""
 TRIES = 20
-"""The maximum number of attempts to drop files. An attempt fails if a push arrives between finding and dropping the files."""
+"""The maximum number of attempts to drop files.
+An attempt fails if a push arrives between finding and dropping the files."""
 _ORPHANS_PREFIX = "orphans "
 """Begins the ``Request.key`` of a mark that drops orphans. Clients' keys never contain a space."""
 
 log = structlog.get_logger()
 
 
-async def drop_files(journal: Journal, replacing: PackReplacement, marked: Register, staged: Sequence[PackRef]) -> None:
-    """Drops the large files that the collection does not retain. ``staged`` holds its new pack. Raises ``NodeError``."""
+async def drop_files(
+    journal: Journal, replacing: PackReplacement, marked: Register, staged: Sequence[PackRef]
+) -> None:
+    """Drops the large files that the collection does not retain. ``staged`` holds its new pack.
+    Raises ``NodeError``."""
     if not marked.files:
         return
     register = await replacing.newest_on_disk(marked)
@@ -55,7 +62,11 @@ async def drop_files(journal: Journal, replacing: PackReplacement, marked: Regis
             staged = ()
         some = list(islice(unnamed, FILES_PER_REQUEST_MAX))
         files = register.files
-        drops = tuple(sorted(name for name in some if name in files and files[name].version <= mark.keeps_from))
+        drops = tuple(
+            sorted(
+                name for name in some if name in files and files[name].version <= mark.keeps_from
+            )
+        )
         try:
             if drops:
                 update = LfsUpdate(drops=drops, searched=register.position.version)
@@ -63,7 +74,9 @@ async def drop_files(journal: Journal, replacing: PackReplacement, marked: Regis
         except NotReplaced as error:
             tries += 1
             if tries == TRIES:
-                log.warning("large files not dropped", repository=register.repository, reason=str(error))
+                log.warning(
+                    "large files not dropped", repository=register.repository, reason=str(error)
+                )
                 break
         else:
             count += len(drops)
@@ -76,13 +89,15 @@ async def drop_files(journal: Journal, replacing: PackReplacement, marked: Regis
 
 
 def old_files(register: Register, keeps_from: int) -> set[Digest]:
-    """Returns the files that are old enough to be dropped. The push of a newer file may still arrive."""
+    """Returns the files that are old enough to be dropped.
+    The push of a newer file may still arrive."""
     return {name for name, each in register.files.items() if each.version <= keeps_from}
 
 
 def dropping_orphans(mark: Request) -> Request:
-    """Records an admin's request to drop orphans in the idempotency key, which a mark otherwise lacks. This needs no cluster
-    level: releases up to 0.6.0 ignore the key, and always drop orphans."""
+    """Records an admin's request to drop orphans in the idempotency key, which a mark otherwise
+    lacks. This needs no cluster level: releases up to 0.6.0 ignore the key, and always drop
+    orphans."""
     return replace(mark, key=_ORPHANS_PREFIX + mark.txn)
 
 
@@ -91,11 +106,14 @@ def _drops_orphans(mark: Request) -> bool:
 
 
 async def count_dropped(journal: Journal, register: Register) -> int:
-    """Returns how many files were dropped since the latest mark. Raises ``StorageError`` if that history is missing."""
+    """Returns how many files were dropped since the latest mark.
+    Raises ``StorageError`` if that history is missing."""
     count = 0
     version = register.marked
     while version < register.dropped:
-        for entry in await history_page(journal, register, version, min(HISTORY_PAGE, register.dropped - version)):
+        for entry in await history_page(
+            journal, register, version, min(HISTORY_PAGE, register.dropped - version)
+        ):
             count += sum(len(request.lfs.drops) for request in entry.change.requests if request.lfs)
             version += 1
     return count

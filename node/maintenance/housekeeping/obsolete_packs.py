@@ -1,6 +1,7 @@
-"""Removes obsolete packs: pack files that nothing references (K4). Whether a pack is obsolete is derived from the current
-state, not recorded. So repacks, snapshots and restarts are all handled alike, and a pack that is pushed again stops being
-obsolete. ``storage/git/packs/obsolete_packs.py`` performs the steps on disk.
+"""Removes obsolete packs: pack files that nothing references (K4). Whether a pack is obsolete is
+derived from the current state, not recorded. So repacks, snapshots and restarts are all handled
+alike, and a pack that is pushed again stops being obsolete. ``storage/git/packs/obsolete_packs.py``
+performs the steps on disk.
 """
 
 import asyncio
@@ -19,7 +20,8 @@ from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 
 PAGES_S = 5.0
-"""How long the web UI's git processes may run. The web UI is a separate process, and enforces this limit itself."""
+"""How long the web UI's git processes may run.
+The web UI is a separate process, and enforces this limit itself."""
 
 BITMAP_LATER_S = 2.0
 REPOSITORIES_MAX = 4096
@@ -33,10 +35,16 @@ class RemovalDeferred(NodeError):
 
 
 class ObsoletePackRemoval:
-    """Hides and then deletes this node's obsolete packs. The caller runs one round per repository at a time."""
+    """Hides and then deletes this node's obsolete packs.
+    The caller runs one round per repository at a time."""
 
     def __init__(
-        self, env: Environment, storage: Storage, report: Report, replicas: Replicas, obsolete_packs: ObsoletePacks
+        self,
+        env: Environment,
+        storage: Storage,
+        report: Report,
+        replicas: Replicas,
+        obsolete_packs: ObsoletePacks,
     ) -> None:
         self._clock = env.clock
         self._storage = storage
@@ -46,21 +54,27 @@ class ObsoletePackRemoval:
         self.bitmaps = Bitmaps(env, storage.store)
         self._keep_s = env.config.replaced_packs_keep_s
         self._collected_go_at = BoundedDict[RepoId, float](REPOSITORIES_MAX)
-        """For each repository, the deadline for deleting collected packs (K3). A bitmap build is aborted at this deadline."""
+        """For each repository, the deadline for deleting collected packs (K3).
+        A bitmap build is aborted at this deadline."""
         self._hidden_at = BoundedDict[RepoId, dict[str, float]](REPOSITORIES_MAX)
-        """When this process hid each pack, by the monotonic clock. A jump of the wall clock falsifies the files' ages."""
+        """When this process hid each pack, by the monotonic clock.
+        A jump of the wall clock falsifies the files' ages."""
 
     async def has_unlisted(self, register: Register) -> bool:
-        """Whether the repository's folder contains packs that are not listed in ``register``. Does not load the replica."""
+        """Whether the repository's folder contains packs that are not listed in ``register``.
+        Does not load the replica."""
         files = await self._obsolete_packs.survey(register.name)
         return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
 
-    async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
-        """Renews the bitmap, and hides or deletes obsolete packs. Returns the seconds until the next round. ``urgent`` reports
-        whether a garbage collection has happened, even during this call. If so, no bitmap is built first. Raises
-        ``NodeError``."""
+    async def round(
+        self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False
+    ) -> float | None:
+        """Renews the bitmap, and hides or deletes obsolete packs. Returns the seconds until the
+        next round. ``urgent`` reports whether a garbage collection has happened, even during this
+        call. If so, no bitmap is built first. Raises ``NodeError``."""
         replica = await self._replicas.get(repository)
-        if not await replica.write_out(patient=True):  # wait, or this round would miss a half-written repack
+        # Wait, or this round would miss a half-written repack.
+        if not await replica.write_out(patient=True):
             raise RemovalDeferred("the repository's latest changes are not written to disk yet")
         before = replica.disk_register
         if not before.exists:
@@ -72,15 +86,26 @@ class ObsoletePackRemoval:
         if needed is None:
             raise RemovalDeferred("the repository's files do not match the journal yet")
         hide = files.shown - needed
-        hidden_at = {name: at for name, at in self._hidden_at.get(repository, {}).items() if name in files.hidden_s}
-        ages_s = {**files.hidden_s, **{name: min(files.hidden_s[name], began_at - at) for name, at in hidden_at.items()}}
+        hidden_at = {
+            name: at
+            for name, at in self._hidden_at.get(repository, {}).items()
+            if name in files.hidden_s
+        }
+        ages_s = {
+            **files.hidden_s,
+            **{name: min(files.hidden_s[name], began_at - at) for name, at in hidden_at.items()},
+        }
         hidden_s = {name: age_s for name, age_s in ages_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
         bitmap_due = await self.bitmaps.due(register)
-        if bitmap_due:  # renew the bitmap first, because removing obsolete packs also removes the bitmap that covers them (K5)
+        # Renew the bitmap first, because removing obsolete packs also removes the bitmap that
+        # covers them (K5).
+        if bitmap_due:
             await self._durable(register)
             if not (urgent() or delete or self.bitmaps.busy):
-                bitmap_due = not await self.bitmaps.make(register, self._time_for_bitmap_s(repository, hidden_s.values()))
+                bitmap_due = not await self.bitmaps.make(
+                    register, self._time_for_bitmap_s(repository, hidden_s.values())
+                )
         if hide or delete:
             await self._durable(register)
             await self._step(register, hide, delete)
@@ -88,32 +113,51 @@ class ObsoletePackRemoval:
         if urgent():
             self._collected_go_at[repository] = self._clock.now() + self._keep_s + BITMAP_LATER_S
         spent_s = self._clock.now() - began_at
-        waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
-        if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
-            waits_s.append(self._keep_s)  # recheck later: a pack was just hidden, or belongs to a change that may be aborted
+        waits_s = [
+            self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete
+        ]
+        if any(
+            name not in register.packs and name not in hidden_s
+            for name in (*files.shown, *files.hidden_s)
+        ):
+            # Recheck later: a pack was just hidden, or belongs to a change that may be aborted.
+            waits_s.append(self._keep_s)
         return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
 
     def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
-        """Returns how long a bitmap build may take before collected packs must be deleted, or ``None`` if there are no such
-        packs. Packs that were hidden before a restart shorten this time."""
+        """Returns how long a bitmap build may take before collected packs must be deleted, or
+        ``None`` if there are no such packs. Packs that were hidden before a restart shorten this
+        time."""
         left_s = self._collected_go_at.get(repository, 0.0) - self._clock.now()
-        return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
+        return (
+            min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S)
+            if left_s > 0
+            else None
+        )
 
     def _needed(self, register: Register) -> set[str] | None:
-        """Returns the packs that must not be removed right now, or ``None`` if that set is unknown."""
+        """Returns the packs that must not be removed right now, or ``None`` if that set is
+        unknown."""
         replica = self._replicas.at_hand(register.repository)
         if replica is None or replica.aside or self._storage.journal.failed:
             return None
-        return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
+        return (
+            replica.packs_needed()
+            if replica.register.deleted_at_version == register.deleted_at_version
+            else None
+        )
 
     async def _durable(self, register: Register) -> None:
-        """Waits until the packs in ``register`` are synced, and checks that they exist. They contain every needed object."""
+        """Waits until the packs in ``register`` are synced, and checks that they exist.
+        They contain every needed object."""
         replica = await self._replicas.get(register.repository)
         if replica.synced < register.position.version:
             await replica.sync(SYNC_S)
         if replica.synced < register.position.version:
             raise RemovalDeferred(f"version {register.position.version} is not synced to disk yet")
-        absent = await self._storage.store.checker.verify_presence(register.name, register.needs(0).packs)
+        absent = await self._storage.store.checker.verify_presence(
+            register.name, register.needs(0).packs
+        )
         if absent:
             self._storage.damage_signs.add(register, absent[0].detail)
             raise RemovalDeferred(absent[0].detail)
@@ -124,10 +168,15 @@ class ObsoletePackRemoval:
             await asyncio.sleep(min(PAGES_S, self._keep_s))
             await self._obsolete_packs.wait_for_readers(register.name)
             await self._replicas.get(register.repository)
-            count, freed = await self._obsolete_packs.remove(register, hide, delete, lambda: self._needed(register))
-        except DiskFailed as error:  # the kernel reports a write error only once, and this error may concern a push
+            count, freed = await self._obsolete_packs.remove(
+                register, hide, delete, lambda: self._needed(register)
+            )
+        except DiskFailed as error:
+            # The kernel reports a write error only once, and this error may concern a push.
             self._storage.journal.fail(f"{register.name} could not be made durable: {error}")
             raise
         if count:
             self._report.packs_deleted += count
-            log.info("replaced packs deleted", repository=register.repository, count=count, bytes=freed)
+            log.info(
+                "replaced packs deleted", repository=register.repository, count=count, bytes=freed
+            )

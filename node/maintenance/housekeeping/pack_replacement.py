@@ -1,7 +1,8 @@
-"""The steps common to repacks and garbage collections: build a pack locally, have a quorum verify it, and only then propose it
-(K2).
+"""The steps common to repacks and garbage collections: build a pack locally, have a quorum verify
+it, and only then propose it (K2).
 
-Verifying during the vote is too late: an accepted change must be finished (C3), so rejecting it could block the repository.
+Verifying during the vote is too late: an accepted change must be finished (C3), so rejecting it
+could block the repository.
 """
 
 import asyncio
@@ -62,10 +63,16 @@ class _Making:
 
 
 class PackReplacement:
-    """Builds, verifies and proposes the packs of this node's repacks and garbage collections. Methods raise ``NodeError``."""
+    """Builds, verifies and proposes the packs of this node's repacks and garbage collections.
+    Methods raise ``NodeError``."""
 
     def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, replicas: Replicas, distributor: Distributor
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        replicas: Replicas,
+        distributor: Distributor,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -81,19 +88,29 @@ class PackReplacement:
         return repacker
 
     async def make(
-        self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[T]]
+        self,
+        kind: ChangeKind,
+        register: Register,
+        packs: Sequence[PackRef],
+        checked: Callable[[], Awaitable[T]],
     ) -> T:
-        """Waits until ``register`` is on disk. Then calls ``checked``, which builds or verifies a replacement for ``packs``.
-        A failure triggers a check for damage. Calls to this method must not overlap (K8)."""
+        """Waits until ``register`` is on disk. Then calls ``checked``, which builds or verifies a
+        replacement for ``packs``. A failure triggers a check for damage. Calls to this method must
+        not overlap (K8)."""
         marked = register.marked if kind is ChangeKind.SWEEP else 0
-        if self._storage.store.free_bytes() - sum(map(size_of, packs)) < self._env.config.free_bytes_min:
-            raise DiskFull("there is not enough free disk space")
-        if len(set(register.voters.nodes) - self._cluster.peers.suspected) < self._cluster.nodes.quorum(
-            register.repository, register.voters
+        if (
+            self._storage.store.free_bytes() - sum(map(size_of, packs))
+            < self._env.config.free_bytes_min
         ):
+            raise DiskFull("there is not enough free disk space")
+        if len(
+            set(register.voters.nodes) - self._cluster.peers.suspected
+        ) < self._cluster.nodes.quorum(register.repository, register.voters):
             raise NotReplaced("no quorum is reachable")
         await self._on_disk_at(register, register.position.version)
-        self._making = making = _Making(register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None))
+        self._making = making = _Making(
+            register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None)
+        )
         try:
             async with making.limit:
                 return await checked()
@@ -106,7 +123,8 @@ class PackReplacement:
             self._making = None
 
     def moved(self, register: Register) -> None:
-        """Handles a change to the repository: cancels the pack being built if the voters would now refuse it."""
+        """Handles a change to the repository: cancels the pack being built if the voters would now
+        refuse it."""
         making = self._making_in(register.repository)
         if making is None or register.position.version <= making.register.position.version:
             return
@@ -118,7 +136,11 @@ class PackReplacement:
             making.interrupt("its packs are gone")
 
     def _making_in(self, repository: RepoId) -> _Making | None:
-        return self._making if self._making and self._making.register.repository == repository else None
+        return (
+            self._making
+            if self._making and self._making.register.repository == repository
+            else None
+        )
 
     async def propose(
         self,
@@ -129,18 +151,29 @@ class PackReplacement:
         checked: Callable[[], Awaitable[None]] | None = None,
         part: Literal["piece", "rest"] | Unset = UNSET,
     ) -> None:
-        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. If a garbage
-        collection runs in pieces, an intermediate piece is an ordinary update that replaces no packs. See ``Stage.part``."""
+        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has
+        verified the pack. If a garbage collection runs in pieces, an intermediate piece is an
+        ordinary update that replaces no packs. See ``Stage.part``."""
         version = register.position.version
         marked = register.marked if kind is ChangeKind.SWEEP else 0
         store = self._storage.store
         needs = Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
-        parent = register.repository if part and pack.name in register.packs else ""  # peers reuse their local copy of the pack
+        # Peers reuse their local copy of the pack.
+        parent = register.repository if part and pack.name in register.packs else ""
         try:
-            await store.missing(needs)  # pins the staged pack, so that other writes cannot evict it while peers verify
-            current = (await self._replicas.get(register.repository)).register  # the voters may have changed meanwhile (P15)
+            # Pins the staged pack, so that other writes cannot evict it while peers verify.
+            await store.missing(needs)
+            # The voters may have changed meanwhile (P15).
+            current = (await self._replicas.get(register.repository)).register
             problem = await self._distributor.on_peers(
-                current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked, parent=parent, part=part
+                current,
+                (pack,),
+                lambda _: None,
+                replaces=replaces,
+                version=version,
+                marked=marked,
+                parent=parent,
+                part=part,
             )
             if problem:
                 raise NotReplaced(problem)
@@ -150,7 +183,9 @@ class PackReplacement:
                 kind = ChangeKind.UPDATE
                 replaces = ()
             elif kind is ChangeKind.SWEEP:  # a marked pack may have been pushed again
-                replaces = (await self._replicas.get(register.repository)).register.marked_packs or replaces
+                replaces = (
+                    await self._replicas.get(register.repository)
+                ).register.marked_packs or replaces
             await self.submit(kind, register, (pack,), replaces)
         finally:
             await store.discard(needs)
@@ -168,7 +203,20 @@ class PackReplacement:
         config = self._env.config
         txn = self._env.entropy.txn_id()
         at_ms = self._env.clock.wall_ms()
-        request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
+        request = Request(
+            txn,
+            SYSTEM,
+            config.me,
+            at_ms,
+            (),
+            None,
+            packs,
+            None,
+            replaces,
+            register.marked,
+            keeps_from,
+            lfs=lfs,
+        )
         if kind is ChangeKind.UPDATE:
             request = replace(request, dropped=register.dropped)
         replica = await self._replicas.get(register.repository)
@@ -177,24 +225,38 @@ class PackReplacement:
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise NotReplaced(f"{outcome.kind.value}: {outcome.reason}")
 
-    async def check(self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]) -> str:
-        """Verifies a peer's staged pack. Returns the reason for rejecting the pack, or an empty string. Never raises."""
+    async def check(
+        self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]
+    ) -> str:
+        """Verifies a peer's staged pack.
+        Returns the reason for rejecting the pack, or an empty string. Never raises."""
         making = self._making_in(message.repository)
-        if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
-            making.interrupt(f"{sender} finished first")  # otherwise the check would wait for an unneeded pack
+        if (
+            making
+            and message.marked >= making.marked
+            and not making.replaces.isdisjoint(message.replaces)
+        ):
+            # Otherwise the check would wait for an unneeded pack.
+            making.interrupt(f"{sender} finished first")
         problem = await self._flaw(sender, message, check)
         if problem:
             await self._storage.store.discard(Needs(message.repository, ORIGIN, message.packs))
         return problem
 
-    async def _flaw(self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]) -> str:
+    async def _flaw(
+        self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]
+    ) -> str:
         if len(message.packs) != 1:
             return "this node checks one pack at a time"
         try:
-            register = await self._on_disk_at((await self._replicas.get(message.repository)).register, message.version)
+            register = await self._on_disk_at(
+                (await self._replicas.get(message.repository)).register, message.version
+            )
             await check(register, message)
         except PackRefused as error:
-            log.error("joined pack refused", repository=message.repository, peer=sender, reason=str(error))
+            log.error(
+                "joined pack refused", repository=message.repository, peer=sender, reason=str(error)
+            )
             self._storage.damage_signs.add(register, str(error))
             return str(error)
         except NodeError as error:
@@ -202,12 +264,22 @@ class PackReplacement:
         return ""
 
     async def newest_on_disk(self, register: Register) -> Register:
-        """Waits until the repository's newest version is on disk, and returns the register at that version."""
-        return await self._on_disk_at(register, (await self._replicas.get(register.repository)).register.position.version)
+        """Waits until the repository's newest version is on disk, and returns the register at that
+        version."""
+        return await self._on_disk_at(
+            register, (await self._replicas.get(register.repository)).register.position.version
+        )
 
     async def _on_disk_at(self, register: Register, version: int) -> Register:
-        """Waits until ``version`` or a later version is on disk, and returns the on-disk register."""
+        """Waits until ``version`` or a later version is on disk, and returns the on-disk
+        register."""
         replica = await self._replicas.get(register.repository)
-        if not await replica.wait_applied(version, BEHIND_S) or not await replica.write_out(version, BEHIND_S) or replica.aside:
-            raise NotReplaced(str(replica.aside or f"version {version} is not on this node's disk yet"))
+        if (
+            not await replica.wait_applied(version, BEHIND_S)
+            or not await replica.write_out(version, BEHIND_S)
+            or replica.aside
+        ):
+            raise NotReplaced(
+                str(replica.aside or f"version {version} is not on this node's disk yet")
+            )
         return replica.disk_register

@@ -1,8 +1,10 @@
-"""Decides when this node repacks a repository (``repack.py``) or collects its garbage (``garbage_collection.py``), and when it
-checks for obsolete packs and renews a bitmap (``obsolete_packs.py``).
+"""Decides when this node repacks a repository (``repack.py``) or collects its garbage
+(``garbage_collection.py``), and when it checks for obsolete packs and renews a bitmap
+(``obsolete_packs.py``).
 
-Applied changes and the scrub trigger the work. The node that decided the triggering change runs the job. If it does not, the
-others step in much later, one by one. A node runs one job at a time, and defers it while pushes are queued (K8).
+Applied changes and the scrub trigger the work. The node that decided the triggering change runs the
+job. If it does not, the others step in much later, one by one. A node runs one job at a time, and
+defers it while pushes are queued (K8).
 """
 
 import asyncio
@@ -35,16 +37,18 @@ from node.replica.transactions.report import Report
 TICK_S = 0.25
 """The scheduling interval while work is planned or repositories change."""
 GIVE_WAY_S_MAX = 10.0
-"""The maximum time that a repack yields to queued pushes. Beyond that, the growing number of packs costs more than a repack."""
+"""The maximum time that a repack yields to queued pushes.
+Beyond that, the growing number of packs costs more than a repack."""
 REPACK_BYTES_PER_S = 2e6
 """The assumed repack speed, used to estimate how long to wait for another node's repack."""
 REPACK_BYTES = 2 * 1024**3
-"""Repacks up to this size ignore ``pack_bytes_max``. Otherwise a low limit could leave too many packs for a garbage collection
-or a fork."""
+"""Repacks up to this size ignore ``pack_bytes_max``. Otherwise a low limit could leave too many
+packs for a garbage collection or a fork."""
 RETRY = Backoff(5.0, 3600.0)
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
-"""The maximum number of repositories that undergo obsolete pack removal at once. The removal mostly waits for git."""
+"""The maximum number of repositories that undergo obsolete pack removal at once.
+The removal mostly waits for git."""
 PLANS_MAX = 16_384
 RESUMED_MAX = 256
 
@@ -57,7 +61,8 @@ class _Plan:
 
     at: float
     quiet: bool
-    """Whether the job is due only because the repository is idle. If so, every change postpones the job."""
+    """Whether the job is due only because the repository is idle.
+    If so, every change postpones the job."""
     pause_s: float = RETRY.first_s
 
 
@@ -95,13 +100,20 @@ class PackScheduler:
         config = env.config
         obsolete_packs = storage.store.obsolete_packs
         bytes_max = max(REPACK_BYTES, config.pack_bytes_max)
-        self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, bytes_max)
-        self._removal = ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs) if obsolete_packs else None
+        self._thresholds = Thresholds(
+            config.join_packs, config.join_bytes, config.join_quiet_packs, bytes_max
+        )
+        self._removal = (
+            ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs)
+            if obsolete_packs
+            else None
+        )
         self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
         self._collections = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """The planned garbage collections of marked repositories."""
         self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        """Candidates for garbage collection. These have the lowest priority, because a thorough scrub can suggest thousands."""
+        """Candidates for garbage collection.
+        These have the lowest priority, because a thorough scrub can suggest thousands."""
         self._collected: set[RepoId] = set()
         """Collected repositories whose small packs may still be in the journal's files."""
         self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
@@ -115,7 +127,14 @@ class PackScheduler:
         if self._removal is not None:
             await self._resume(self._removal)
         while self._removal is not None:
-            if not (self._plans or self._collections or self._suggested or self._obsolete_at or self._rounds or self._working):
+            if not (
+                self._plans
+                or self._collections
+                or self._suggested
+                or self._obsolete_at
+                or self._rounds
+                or self._working
+            ):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
             taken = moves.drain()
@@ -130,34 +149,47 @@ class PackScheduler:
                 self._begin(self._removal)
 
     async def _resume(self, removal: ObsoletePackRemoval) -> None:
-        """After a restart, resumes interrupted garbage collections and the deletion of their obsolete packs, even in idle
-        repositories (K3)."""
+        """After a restart, resumes interrupted garbage collections and the deletion of their
+        obsolete packs, even in idle repositories (K3)."""
         marked: Sequence[RepoId] = ()
         with suppress(NodeError):  # the scrub reports damage, and also visits these repositories
             marked = await self._storage.journal.integrity.marked(RESUMED_MAX)
         for repository in marked:
             with suppress(NodeError):
-                register = (await self._storage.journal.load(repository, self._env.config.voters)).register
+                register = (
+                    await self._storage.journal.load(repository, self._env.config.voters)
+                ).register
                 if register.marked_packs and await self._began_collection(register):
                     self._collections[repository] = _Plan(self._env.clock.now(), quiet=False)
                 if register.exists and await removal.has_unlisted(register):
-                    self._storage.dirty.changed(register, None, mine=False)  # collected packs must not wait for a new bitmap
+                    # Collected packs must not wait for a new bitmap.
+                    self._storage.dirty.changed(register, None, mine=False)
                 else:
                     self._storage.dirty.checked(register)
 
     async def _began_collection(self, register: Register) -> bool:
-        """Whether this node started the garbage collection. Other nodes wait a long time before they take it over."""
+        """Whether this node started the garbage collection.
+        Other nodes wait a long time before they take it over."""
         with suppress(NodeError):  # a snapshot may have skipped the mark (K10)
-            entries = await self._storage.journal.history(register.repository, register.marked - 1, 1)
+            entries = await self._storage.journal.history(
+                register.repository, register.marked - 1, 1
+            )
             return any(entry.change.requests[0].node == self._env.config.me for entry in entries)
         return False
 
     async def check(self, sender: NodeId, message: Stage) -> str:
-        """Calls ``PackReplacement.check``. Also postpones this node's job, because a peer is already doing the same work."""
-        plans, job = (self._collections, self._collector) if message.marked else (self._plans, self._repack_job)
+        """Calls ``PackReplacement.check``.
+        Also postpones this node's job, because a peer is already doing the same work."""
+        plans, job = (
+            (self._collections, self._collector)
+            if message.marked
+            else (self._plans, self._repack_job)
+        )
         if (plan := plans.get(message.repository)) is not None:
             plan.at = max(
-                plan.at, self._env.clock.now() + self._patience_s(message.repository, sum(map(size_of, message.packs)))
+                plan.at,
+                self._env.clock.now()
+                + self._patience_s(message.repository, sum(map(size_of, message.packs))),
             )
         with self._report.packing(message.repository, collects=bool(message.marked)):
             return await self._replacing.check(sender, message, job.check)
@@ -190,20 +222,26 @@ class PackScheduler:
         now = self._env.clock.now()
         if move.collected and register.exists:
             self._collected.add(repository)
-            if not register.marked_packs:  # keep an unfinished one's plan, or a restart or snapshot would delay it
+            # Keep an unfinished one's plan, or a restart or snapshot would delay it.
+            if not register.marked_packs:
                 self._collections.pop(repository, None)
-        if move.marked is None and (repository in self._collections or not (move.replaced or move.checked or move.walked)):
+        if move.marked is None and (
+            repository in self._collections or not (move.replaced or move.checked or move.walked)
+        ):
             return
         if register.marked_packs:
             size = sum(size_of(each.pack) for each in register.packs.values())
-            self._collections[repository] = _Plan(now + (0 if move.marked else self._patience_s(repository, size)), quiet=False)
+            self._collections[repository] = _Plan(
+                now + (0 if move.marked else self._patience_s(repository, size)), quiet=False
+            )
         elif move.walked and self._collector.may_free_enough(register):
             alive = set(register.voters.nodes) - self._cluster.peers.suspected
             if preferred(repository, register.voters, alive) == self._env.config.me:
                 self._suggested[repository] = _Plan(now, quiet=False)
 
     async def _renew_copies(self) -> None:
-        with suppress(TransportError):  # on failure, the broker's message copies are renewed at the next connection
+        # On failure, the broker's message copies are renewed at the next connection.
+        with suppress(TransportError):
             await self._cluster.peers.transport.renew_copies(empty=False)
 
     def _patience_s(self, repository: RepoId, size: int) -> float:
@@ -211,7 +249,9 @@ class PackScheduler:
         config = self._env.config
         replica = self._replicas.peek(repository)
         voters = replica.voters.nodes if replica else self._cluster.catalog.wanted(repository)
-        return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
+        return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (
+            1 + sum(node < config.me for node in voters)
+        )
 
     async def _plan_removal(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
         with suppress(NodeError):  # damage is reported by the component that checked the folder
@@ -220,7 +260,11 @@ class PackScheduler:
                 return
             if move.collected:
                 removal.bitmaps.interrupt(register.repository)
-            if move.replaced or (move.checked and await removal.has_unlisted(register)) or await removal.bitmaps.due(register):
+            if (
+                move.replaced
+                or (move.checked and await removal.has_unlisted(register))
+                or await removal.bitmaps.due(register)
+            ):
                 self._obsolete_in(register.repository, 0.0)
 
     def _obsolete_in(self, repository: RepoId, wait_s: float) -> None:
@@ -231,17 +275,23 @@ class PackScheduler:
 
     def _begin(self, removal: ObsoletePackRemoval) -> None:
         now = self._env.clock.now()
-        for repository in [key for key, at in self._obsolete_at.items() if at <= now and key not in self._rounds]:
+        for repository in [
+            key for key, at in self._obsolete_at.items() if at <= now and key not in self._rounds
+        ]:
             if len(self._rounds) < ROUNDS_MAX:
                 del self._obsolete_at[repository]
                 self._rounds.add(repository)
                 self._tasks.spawn(self._round(repository, removal))
         due_at = now - (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0)
-        if not self._working and (due := _first(due_at, self._plans, self._collections) or _first(due_at, self._suggested)):
+        if not self._working and (
+            due := _first(due_at, self._plans, self._collections) or _first(due_at, self._suggested)
+        ):
             self._working = True
             self._tasks.spawn(self._work(*due))
 
-    async def _work(self, plans: BoundedDict[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
+    async def _work(
+        self, plans: BoundedDict[RepoId, _Plan], repository: RepoId, plan: _Plan
+    ) -> None:
         done = False
         joins = plans is self._plans
         try:
@@ -260,7 +310,8 @@ class PackScheduler:
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))
-            plan.pause_s = RETRY.first_s  # no back-off, so that this node gets a turn if a faster peer's packs are refused
+            # No back-off, so that this node gets a turn if a faster peer's packs are refused.
+            plan.pause_s = RETRY.first_s
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))
@@ -278,7 +329,9 @@ class PackScheduler:
         collected = repository in self._collected
         self._collected.discard(repository)
         try:
-            left_s = await removal.round(repository, urgent=lambda: collected or repository in self._collected)
+            left_s = await removal.round(
+                repository, urgent=lambda: collected or repository in self._collected
+            )
             if collected and not await self._storage.journal.integrity.erase_deleted():
                 raise RemovalDeferred("the journal's log cannot be truncated now")
             wait_s = left_s
@@ -296,11 +349,19 @@ class PackScheduler:
                 self._obsolete_in(repository, wait_s)
 
 
-def _first(due_at: float, *kinds: BoundedDict[RepoId, _Plan]) -> tuple[BoundedDict[RepoId, _Plan], RepoId, _Plan] | None:
-    due = ((plans, repository, plan) for plans in kinds for repository, plan in plans.items() if plan.at <= due_at)
+def _first(
+    due_at: float, *kinds: BoundedDict[RepoId, _Plan]
+) -> tuple[BoundedDict[RepoId, _Plan], RepoId, _Plan] | None:
+    due = (
+        (plans, repository, plan)
+        for plans in kinds
+        for repository, plan in plans.items()
+        if plan.at <= due_at
+    )
     return min(due, key=lambda each: each[2].at, default=None)
 
 
 def _repackable(register: Register) -> list[PackRef]:
-    """Returns the packs that may be repacked. Packs marked for a garbage collection are excluded (K3)."""
+    """Returns the packs that may be repacked.
+    Packs marked for a garbage collection are excluded (K3)."""
     return [each.pack for each in register.packs.values() if each.version > register.marked]

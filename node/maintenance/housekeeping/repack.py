@@ -1,4 +1,5 @@
-"""Repacking (K2): combines packs of one repository into a new pack with exactly the same objects."""
+"""Repacking (K2): combines packs of one repository into a new pack with exactly the same
+objects."""
 
 from collections.abc import Sequence
 
@@ -32,7 +33,9 @@ class RepackJob:
             return joined
 
         joined = await self._replacing.make(ChangeKind.PACK, register, packs, checked)
-        await self._replacing.propose(ChangeKind.PACK, register, joined, tuple(pack.name for pack in packs))
+        await self._replacing.propose(
+            ChangeKind.PACK, register, joined, tuple(pack.name for pack in packs)
+        )
         took_ms = round((self._clock.now() - began_at) * 1000)
         about = {"count": len(packs), "bytes": size_of(joined), "bytes_before": size, "ms": took_ms}
         log.info("packs joined", repository=register.repository, **about)

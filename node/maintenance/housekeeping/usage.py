@@ -1,4 +1,5 @@
-"""Counts this node's repositories and their sizes, slowly and in the background. Stores the totals and the largest entries.
+"""Counts this node's repositories and their sizes, slowly and in the background. Stores the totals
+and the largest entries.
 
 A count starts only when the figures are requested and the last count is old.
 """
@@ -22,7 +23,8 @@ LARGEST = 20
 
 REST_TIMES = 100
 REST_S_MIN, REST_S_MAX = 10.0, 3600.0
-"""Bounds on how long a count is cached. Within these bounds, the cache time is ``REST_TIMES`` * the time spent counting."""
+"""Bounds on how long a count is cached.
+Within these bounds, the cache time is ``REST_TIMES`` * the time spent counting."""
 
 log = structlog.get_logger()
 
@@ -61,7 +63,9 @@ class Usage:
         except NodeError as error:
             log.info("repositories not counted", reason=str(error))
         finally:
-            self._due_at = clock.now() + min(max(REST_TIMES * (clock.now() - began_at), REST_S_MIN), REST_S_MAX)
+            self._due_at = clock.now() + min(
+                max(REST_TIMES * (clock.now() - began_at), REST_S_MIN), REST_S_MAX
+            )
 
     async def _count(self) -> Sizes:
         count = 0
@@ -70,7 +74,11 @@ class Usage:
         after = ""
         while page := await self._storage.journal.repositories(after, PAGE):
             after = page[-1].repository
-            sizes = [(await self._size(each.name), each.name) for each in page if each.repository != ACCESS_REPOSITORY.key]
+            sizes = [
+                (await self._size(each.name), each.name)
+                for each in page
+                if each.repository != ACCESS_REPOSITORY.key
+            ]
             count = count + len(sizes)
             total = total + sum(size for size, _ in sizes)
             largest = heapq.nlargest(LARGEST, (*largest, *sizes))

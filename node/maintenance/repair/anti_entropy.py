@@ -1,14 +1,17 @@
-"""Anti-entropy (R3): two nodes compare all their stored data. Idle repositories add nothing to the cost.
+"""Anti-entropy (R3): two nodes compare all their stored data. Idle repositories add nothing to the
+cost.
 
-The node keeps a hash tree over all positions (``protocol.hash_tree``) in its journal, and updates it in batches. Each
-heartbeat carries the latest root, without waiting for an update. If the roots are equal, the comparison is done. Otherwise the
-node requests only the differing subtrees, at most once per ``anti_entropy_interval_s`` from each peer. If the cluster has a
-list of nodes, there is one tree for each peer, which covers the repositories that both nodes vote on.
+The node keeps a hash tree over all positions (``protocol.hash_tree``) in its journal, and updates
+it in batches. Each heartbeat carries the latest root, without waiting for an update. If the roots
+are equal, the comparison is done. Otherwise the node requests only the differing subtrees, at most
+once per ``anti_entropy_interval_s`` from each peer. If the cluster has a list of nodes, there is
+one tree for each peer, which covers the repositories that both nodes vote on.
 
-If the peer's committed version is higher, the node catches up. A different digest is never treated as newer: if one version has
-two digests, each node queries all voters. A node that disagrees with a majority is divergent: it raises an alarm, is set aside
-and rejoins. The other nodes only raise an alarm. ``lag_detector.py`` finds recent changes faster, while this module finds the
-differences that no message reported.
+If the peer's committed version is higher, the node catches up. A different digest is never treated
+as newer: if one version has two digests, each node queries all voters. A node that disagrees with a
+majority is divergent: it raises an alarm, is set aside and rejoins. The other nodes only raise an
+alarm. ``lag_detector.py`` finds recent changes faster, while this module finds the differences that
+no message reported.
 """
 
 import asyncio
@@ -34,15 +37,19 @@ from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 
 REFRESH_S = 10.0
-"""The pause between routine updates of the tree. A comparison updates it first, so an old root costs only a query."""
+"""The pause between routine updates of the tree.
+A comparison updates it first, so an old root costs only a query."""
 REFRESH_PAGE = 128
-"""The number of repositories per journal transaction. A push may have to wait for one such transaction."""
+"""The number of repositories per journal transaction.
+A push may have to wait for one such transaction."""
 QUERY_TIMEOUT_S = 5.0
 QUESTIONS_MAX = 1000
-"""The maximum number of queries per comparison. The next comparison finds the remaining differences."""
+"""The maximum number of queries per comparison.
+The next comparison finds the remaining differences."""
 
 NOTHING_SHARED = "0:"
-"""The root hash sent for an empty tree. The empty string is reserved for a tree that is not ready."""
+"""The root hash sent for an empty tree.
+The empty string is reserved for a tree that is not ready."""
 
 T = TypeVar("T")
 
@@ -53,7 +60,13 @@ class AntiEntropy:
     """Maintains this node's hash tree, and compares it with the tree of each peer."""
 
     def __init__(
-        self, env: Environment, journal: Journal, cluster: ClusterView, replicas: Replicas, membership: Membership, tasks: Tasks
+        self,
+        env: Environment,
+        journal: Journal,
+        cluster: ClusterView,
+        replicas: Replicas,
+        membership: Membership,
+        tasks: Tasks,
     ) -> None:
         self._me = env.config.me
         self._journal = journal
@@ -71,16 +84,22 @@ class AntiEntropy:
         self._refreshing = asyncio.Lock()
         self._compared_at: dict[NodeId, float] = {}
         self.questions = 0
-        """The number of queries sent to peers since startup. Root hashes arrive in heartbeats, so they need no query."""
+        """The number of queries sent to peers since startup.
+        Root hashes arrive in heartbeats, so they need no query."""
 
     def root(self, peer: str = "") -> str:
-        """Returns the latest hash of all committed positions, without waiting. The string is empty until the tree is ready."""
+        """Returns the latest hash of all committed positions, without waiting.
+        The string is empty until the tree is ready."""
         if self._root_of != self._journal_at and self._clock.now() >= self._refresh_at:
             self._refresh_at = float("inf")
             self._tasks.spawn(self._refresh_behind())
         if self._root_of[0] != self._journal.identity.incarnation:
             return ""
-        return self._roots.get(peer) or NOTHING_SHARED if self._journal.tree.per_peer else self._roots[""]
+        return (
+            self._roots.get(peer) or NOTHING_SHARED
+            if self._journal.tree.per_peer
+            else self._roots[""]
+        )
 
     def _tree_of(self, peer: str) -> str:
         return peer if self._journal.tree.per_peer else ""
@@ -88,10 +107,15 @@ class AntiEntropy:
     async def page(self, prefixes: Sequence[str], peer: str = "") -> TreePage:
         """Answers a peer's query for subtrees. Raises ``StorageError``."""
         await self._refresh()
-        return TreePage(tuple(await self._query_tree(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))))
+        return TreePage(
+            tuple(
+                await self._query_tree(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))
+            )
+        )
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
-        """Handles a heartbeat reply. Starts a comparison if the roots differ and enough time has passed since the last one."""
+        """Handles a heartbeat reply.
+        Starts a comparison if the roots differ and enough time has passed since the last one."""
         if not pong.root or not self._replicas.open:
             return
         now = self._clock.now()
@@ -125,7 +149,8 @@ class AntiEntropy:
                 self._root_of = at
 
     async def _query_tree(self, question: Awaitable[T]) -> T:
-        """Awaits a query on the tree. After a failed query the tree may be damaged, so the next refresh rebuilds it."""
+        """Awaits a query on the tree.
+        After a failed query the tree may be damaged, so the next refresh rebuilds it."""
         try:
             return await question
         except StorageError:
@@ -155,7 +180,9 @@ class AntiEntropy:
             frontier = frontier[PREFIXES_MAX:]
             self.questions += 1
             page = await self._peers.request(peer, TreeHashes(prefixes), timeout_s=QUERY_TIMEOUT_S)
-            for deeper, certain in await self._query_tree(self._journal.tree.compare(page.subtrees, self._tree_of(peer))):
+            for deeper, certain in await self._query_tree(
+                self._journal.tree.compare(page.subtrees, self._tree_of(peer))
+            ):
                 frontier += deeper
                 found += certain
         return found
@@ -164,7 +191,9 @@ class AntiEntropy:
         mine = difference.mine
         theirs = difference.theirs
         if theirs is None and self._nodes.from_list:  # this node may have missed a handover
-            status = await self._peers.request(peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S)
+            status = await self._peers.request(
+                peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S
+            )
             replica = await self._replicas.get(difference.repository)
             later = moved(replica.voters, status)
             if later:
@@ -174,15 +203,22 @@ class AntiEntropy:
         replica = await self._replicas.get(difference.repository)
         if mine is None or theirs.version > mine.version:
             replica.catch_up(theirs.version, (peer,), theirs)
-        elif replica.register.position == mine and not (replica.aside and replica.aside.cause is Cause.DAMAGED):
+        elif replica.register.position == mine and not (
+            replica.aside and replica.aside.cause is Cause.DAMAGED
+        ):
             await self._judge(replica, peer, mine, theirs)
 
-    async def _judge(self, replica: ReplicaHost, peer: NodeId, mine: Position, theirs: Position) -> None:
-        """Handles conflicting digests for one version. This node is divergent if a majority agrees on another digest."""
+    async def _judge(
+        self, replica: ReplicaHost, peer: NodeId, mine: Position, theirs: Position
+    ) -> None:
+        """Handles conflicting digests for one version.
+        This node is divergent if a majority agrees on another digest."""
         held: Counter[str] = Counter({mine.digest: 1})
         voters = replica.register.voters
         for node in voters.nodes:
-            if node != self._me and (digest := await digest_at(self._peers, node, replica.repository, mine.version)):
+            if node != self._me and (
+                digest := await digest_at(self._peers, node, replica.repository, mine.version)
+            ):
                 held[digest] += 1
         if held[theirs.digest] == 0:
             return  # no voter confirms the digest that the peer reported earlier
@@ -190,7 +226,9 @@ class AntiEntropy:
         against = max(others.values(), default=0)
         reason = f"divergent: version {mine.version} is {mine} here and {theirs} on {peer}"
         if against >= voters.majority:
-            replica.alarm(f"{reason}; {against} of {len(voters.nodes)} voters say so", set_aside=True)
+            replica.alarm(
+                f"{reason}; {against} of {len(voters.nodes)} voters say so", set_aside=True
+            )
             self._membership.lose(reason)
         else:
             replica.alarm(reason, set_aside=False)

@@ -1,6 +1,8 @@
-"""Downloads the history skipped by snapshots (K10). Runs in the background, one repository at a time.
+"""Downloads the history skipped by snapshots (K10). Runs in the background, one repository at a
+time.
 
-The download works backwards from the newest version, because each change contains the digest that verifies its predecessor.
+The download works backwards from the newest version, because each change contains the digest that
+verifies its predecessor.
 """
 
 import asyncio
@@ -9,7 +11,13 @@ from contextlib import suppress
 import structlog
 
 from node.common.backoff import Backoff
-from node.maintenance.repair.sources import HISTORY_PAGE, Unrepaired, history_sources, history_up_to, voters_at
+from node.maintenance.repair.sources import (
+    HISTORY_PAGE,
+    Unrepaired,
+    history_sources,
+    history_up_to,
+    voters_at,
+)
 from node.ports.errors import NodeError, TransportError
 from node.ports.system import Signer
 from node.protocol.messages import HistoryEntry
@@ -26,7 +34,8 @@ CHECKED_AT_ONCE = 8
 LOGGED_MAX = 10
 """The maximum number of failures that one round logs."""
 RETRY = Backoff(1.0, 30.0)
-"""The pause after a failed download round. It doubles up to a low cap, because the missing history is under-replicated."""
+"""The pause after a failed download round.
+It doubles up to a low cap, because the missing history is under-replicated."""
 
 log = structlog.get_logger()
 
@@ -35,7 +44,12 @@ class Backfill:
     """Fills the gaps in this node's history from its peers."""
 
     def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, transfers: Transfers, replicas: Replicas
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        transfers: Transfers,
+        replicas: Replicas,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -46,14 +60,20 @@ class Backfill:
 
     @property
     def complete(self) -> bool:
-        """Whether this node has the full history of all its repositories. If not, it does not count as a complete copy."""
-        return self._complete and self._replicas.open and not (self._storage.skipped.is_set() or self._storage.fence.restoring)
+        """Whether this node has the full history of all its repositories.
+        If not, it does not count as a complete copy."""
+        return (
+            self._complete
+            and self._replicas.open
+            and not (self._storage.skipped.is_set() or self._storage.fence.restoring)
+        )
 
     def enter(self) -> None:
         self._storage.skipped.set()
 
     async def leave(self, reason: str) -> None:
-        """Does nothing. Before each page, the download itself checks whether the node has begun to rejoin."""
+        """Does nothing.
+        Before each page, the download itself checks whether the node has begun to rejoin."""
 
     async def run(self) -> None:
         skipped = self._storage.skipped
@@ -80,9 +100,12 @@ class Backfill:
         """Backfills every repository. Returns false if any repository needs a retry."""
         failed = 0
         after = ""
-        while self._replicas.open and (page := await self._storage.journal.with_skipped(after, KEYS_PAGE)):
+        while self._replicas.open and (
+            page := await self._storage.journal.with_skipped(after, KEYS_PAGE)
+        ):
             for repository in page:
-                if self._cluster.catalog.is_abandoned(repository):  # a recovery has abandoned this repository's history
+                # A recovery has abandoned this repository's history.
+                if self._cluster.catalog.is_abandoned(repository):
                     self._transfers.unfilled.pop(repository, None)
                     continue
                 if self._storage.fence.unrestored(repository):
@@ -93,18 +116,25 @@ class Backfill:
                     await fill(self._env, self._storage, self._cluster, repository)
                     self._transfers.unfilled.pop(repository, None)
                 except HistoryRefused as error:
-                    with suppress(NodeError):  # on failure, the next round finds the repository again
+                    # On failure, the next round finds the repository again.
+                    with suppress(NodeError):
                         (await self._replicas.get(repository)).alarm(str(error), set_aside=True)
                 except NodeError as error:
                     failed += 1
                     self._transfers.unfilled[repository] = None
                     if failed <= LOGGED_MAX:
-                        log.warning("skipped history not learned yet", repository=repository, error=str(error))
+                        log.warning(
+                            "skipped history not learned yet",
+                            repository=repository,
+                            error=str(error),
+                        )
             after = page[-1]
         return not failed
 
 
-async def fill(env: Environment, storage: Storage, cluster: ClusterView, repository: RepoId) -> None:
+async def fill(
+    env: Environment, storage: Storage, cluster: ClusterView, repository: RepoId
+) -> None:
     """Downloads the repository's skipped history.
 
     Raises:
@@ -121,9 +151,18 @@ async def fill(env: Environment, storage: Storage, cluster: ClusterView, reposit
             return  # the copy was deleted meanwhile
         (above,) = found
         version = above.change.base.version
-        voters = known[1] if known and known[0] == version else await voters_at(storage.journal, cluster, repository, version)
+        voters = (
+            known[1]
+            if known and known[0] == version
+            else await voters_at(storage.journal, cluster, repository, version)
+        )
         entries, voters = await _download(
-            env.signer, cluster, repository, above.change.base, min(len(skipped), HISTORY_PAGE), voters
+            env.signer,
+            cluster,
+            repository,
+            above.change.base,
+            min(len(skipped), HISTORY_PAGE),
+            voters,
         )
         lowest = entries[0].change.base
         known = lowest.version, voters
@@ -131,17 +170,24 @@ async def fill(env: Environment, storage: Storage, cluster: ClusterView, reposit
             below = await journal.history(repository, lowest.version - 1, 1)
             if below and (had := below[0].change.position) != lowest:
                 raise HistoryRefused(
-                    f"history mismatch: the snapshot builds on {lowest}, but this node has {had}", divergent=True
+                    f"history mismatch: the snapshot builds on {lowest}, but this node has {had}",
+                    divergent=True,
                 )
         await journal.fill_history(repository, entries)
-        await asyncio.sleep(env.clock.now() - began_at)  # pause for as long as the work took, so that pushes can run
+        # Pause for as long as the work took, so that pushes can run.
+        await asyncio.sleep(env.clock.now() - began_at)
 
 
 async def _download(
-    signer: Signer, cluster: ClusterView, repository: RepoId, last: Position, count: int, voters: VoterSet
+    signer: Signer,
+    cluster: ClusterView,
+    repository: RepoId,
+    last: Position,
+    count: int,
+    voters: VoterSet,
 ) -> tuple[list[HistoryEntry], VoterSet]:
-    """Downloads up to ``count`` changes, ending at position ``last``. ``voters`` is the voter set at that position.
-    Returns the changes, and the voter set that was in force before them."""
+    """Downloads up to ``count`` changes, ending at position ``last``. ``voters`` is the voter set
+    at that position. Returns the changes, and the voter set that was in force before them."""
     failures = []
     for peer in history_sources(cluster, repository):
         try:
@@ -150,15 +196,23 @@ async def _download(
             return proved, await _certified(signer, proved, voters)
         except (TransportError, HistoryRefused) as error:
             failures.append(f"{peer}: {error}")
-    raise Unrepaired(f"version {last.version} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
+    raise Unrepaired(
+        f"version {last.version} cannot be downloaded "
+        f"({'; '.join(failures) or 'there is no other voter'})"
+    )
 
 
 async def _certified(signer: Signer, entries: list[HistoryEntry], voters: VoterSet) -> VoterSet:
-    """Verifies the certificates (P12). The digest chain already authenticates the changes, but audits need the certificates."""
+    """Verifies the certificates (P12).
+    The digest chain already authenticates the changes, but audits need the certificates."""
     for number, entry in enumerate(reversed(entries), 1):
         voters = entry.change.voters_before(voters)
-        if entry.certificate is not None and (reason := entry.certificate.flaw(voters, signer.verify_history)):
-            raise HistoryRefused(f"the certificate of version {entry.change.position.version} is invalid: {reason}")
+        if entry.certificate is not None and (
+            reason := entry.certificate.flaw(voters, signer.verify_history)
+        ):
+            raise HistoryRefused(
+                f"the certificate of version {entry.change.position.version} is invalid: {reason}"
+            )
         if number % CHECKED_AT_ONCE == 0:
             await asyncio.sleep(0)
     return voters

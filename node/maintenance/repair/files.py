@@ -1,7 +1,7 @@
 """Repairs a repository on disk (R3).
 
-Refs, HEAD and configuration are written from the journal's register. Packs and their indexes are downloaded from any voter, and
-verified against the checksums recorded in their change.
+Refs, HEAD and configuration are written from the journal's register. Packs and their indexes are
+downloaded from any voter, and verified against the checksums recorded in their change.
 """
 
 import asyncio
@@ -13,7 +13,13 @@ from typing import TypeVar
 from node.common.tasks import cancel_all
 from node.config import Config
 from node.maintenance.repair.replica_check import ReplicaChecker
-from node.maintenance.repair.sources import HISTORY_PAGE, QUERY_TIMEOUT_S, Unrepaired, matches, sources
+from node.maintenance.repair.sources import (
+    HISTORY_PAGE,
+    QUERY_TIMEOUT_S,
+    Unrepaired,
+    matches,
+    sources,
+)
 from node.peers.peers import Peers
 from node.ports.errors import (
     DiskFailed,
@@ -42,19 +48,34 @@ DOWNLOADS_MAX = 8
 class FileRepair:
     """Repairs the damage found by a check of the repository's files."""
 
-    def __init__(self, config: Config, storage: Storage, peers: Peers, replicas: Replicas, checker: ReplicaChecker) -> None:
+    def __init__(
+        self,
+        config: Config,
+        storage: Storage,
+        peers: Peers,
+        replicas: Replicas,
+        checker: ReplicaChecker,
+    ) -> None:
         self._config = config
         self._storage = storage
         self._peers = peers
         self._replicas = replicas
         self._checker = checker
 
-    async def run(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
-        """Repairs the findings, and appends each step taken to ``actions``. Raises ``Unrepaired``."""
+    async def run(
+        self, repository: RepoId, findings: Sequence[Finding], actions: list[str]
+    ) -> None:
+        """Repairs the findings, and appends each step taken to ``actions``.
+        Raises ``Unrepaired``."""
         if any(finding.part == "objects" for finding in findings):
-            # All packs match their checksums, so a download would not help: no change ever contained the missing objects.
-            raise Unrepaired(f"git reports missing objects, although every pack is intact: {findings[0].detail}")
-        packs = {finding.pack.sha256: finding.pack for finding in findings if finding.pack is not None}
+            # All packs match their checksums, so a download would not help: no change ever
+            # contained the missing objects.
+            raise Unrepaired(
+                f"git reports missing objects, although every pack is intact: {findings[0].detail}"
+            )
+        packs = {
+            finding.pack.sha256: finding.pack for finding in findings if finding.pack is not None
+        }
         if packs:
             await self._download_packs(repository, list(packs.values()), actions)
         parts = {finding.part for finding in findings if finding.pack is None}
@@ -66,18 +87,23 @@ class FileRepair:
             async with self._checker.paused(repository) as register:
                 name = register.name
             await self._storage.store.repairer.repair_index(name)
-            self._storage.dirty.checked(register)  # the repository's bitmap is gone and must be rebuilt (K5)
+            # The repository's bitmap is gone and must be rebuilt (K5).
+            self._storage.dirty.checked(register)
             actions.append("multi-pack index rebuilt")
 
     async def rewrite_all(self, register: Register) -> None:
-        """Rewrites everything that may not be on the disk: refs, HEAD, configuration, and unsynced small packs. An fsync may
-        have failed during this repair or before a restart, and unwritten data may still be readable from the cache. Other packs
-        need no rewrite: they are links to staged files, which are synced before they get their final names."""
+        """Rewrites everything that may not be on the disk: refs, HEAD, configuration, and unsynced
+        small packs. An fsync may have failed during this repair or before a restart, and unwritten
+        data may still be readable from the cache. Other packs need no rewrite: they are links to
+        staged files, which are synced before they get their final names."""
         repository = register.repository
         unsynced = dict(await self._storage.journal.unsynced())
         try:
             await write_register(
-                self._storage.journal, self._storage.store, register, unsynced.get(repository, register.position.version)
+                self._storage.journal,
+                self._storage.store,
+                register,
+                unsynced.get(repository, register.position.version),
             )
         except ObjectsMissing as error:
             raise Unrepaired(str(error)) from error
@@ -87,20 +113,30 @@ class FileRepair:
         await self._durably(register.repository, self._storage.store.sync(register.name))
 
     async def _durably(self, repository: RepoId, work: Awaitable[object]) -> None:
-        """Marks the journal as failed if an fsync fails. An fsync is never retried, because a later success proves nothing."""
+        """Marks the journal as failed if an fsync fails.
+        An fsync is never retried, because a later success proves nothing."""
         try:
             await work
         except DiskFailed as error:
             self._storage.journal.fail(f"{repository} could not be made durable: {error}")
             raise
 
-    async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
-        """Downloads a few packs at a time. Stops as soon as a pack is unavailable from every peer."""
+    async def _download_packs(
+        self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]
+    ) -> None:
+        """Downloads a few packs at a time.
+        Stops as soon as a pack is unavailable from every peer."""
         register = (await self._replicas.get(repository)).disk_register
-        small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX}
+        small = {
+            pack.sha256: pack
+            for pack in packs
+            if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX
+        }
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)
-            versions = (each.version for each in register.packs.values() if each.pack.sha256 in small)
+            versions = (
+                each.version for each in register.packs.values() if each.pack.sha256 in small
+            )
             pages = sorted({(version - 1) // HISTORY_PAGE * HISTORY_PAGE for version in versions})
             await _side_by_side(partial(self._restore_page, register, missing, set()), pages)
             actions.append(f"{len(small) - len(missing)} small packs downloaded together")
@@ -114,18 +150,26 @@ class FileRepair:
 
     @asynccontextmanager
     async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
-        """Pauses changes, and yields the on-disk register. Only its listed packs may be restored (K3). If this node restored a
-        deleted or collected pack, it would accept pushes that all other nodes reject. Raises ``Unrepaired``."""
+        """Pauses changes, and yields the on-disk register. Only its listed packs may be restored
+        (K3). If this node restored a deleted or collected pack, it would accept pushes that all
+        other nodes reject. Raises ``Unrepaired``."""
         async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
                 raise Unrepaired(f"{register.name} was deleted during the repair")
             yield now
 
-    async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:
-        """Restores the tiny packs found in one page of a peer's history, and removes those packs from ``missing``. Used
-        when many packs are missing, for example after a folder was lost. Peers in ``failed`` are skipped."""
+    async def _restore_page(
+        self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int
+    ) -> None:
+        """Restores the tiny packs found in one page of a peer's history, and removes those packs
+        from ``missing``. Used when many packs are missing, for example after a folder was lost.
+        Peers in ``failed`` are skipped."""
         question = History(register.repository, since, HISTORY_PAGE)
-        for peer in (peer for peer in sources(self._config, self._peers, register) if missing and peer not in failed):
+        for peer in (
+            peer
+            for peer in sources(self._config, self._peers, register)
+            if missing and peer not in failed
+        ):
             try:
                 page = await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError:
@@ -133,14 +177,20 @@ class FileRepair:
                 continue
             if not page.entries:
                 continue
-            right = (inline for inline in page.packs if inline.sha256 in missing and matches(inline, missing[inline.sha256]))
+            right = (
+                inline
+                for inline in page.packs
+                if inline.sha256 in missing and matches(inline, missing[inline.sha256])
+            )
             found = [(missing.pop(inline.sha256), inline) for inline in right]
             if found:
                 async with self._undeleted(register) as now:
                     await self._storage.store.repairer.restore_small(
                         register.name, [it for it in found if it[0].name in now.packs]
                     )
-            if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
+            if not any(
+                pack.sha256 in missing for entry in page.entries for pack in entry.change.packs
+            ):
                 return
 
     async def _download_pack(self, register: Register, pack: PackRef) -> None:
@@ -149,7 +199,9 @@ class FileRepair:
 
             def read(index: bool, offset: int, peer: NodeId = peer) -> AsyncIterator[bytes]:
                 message = Download(register.repository, pack, index, offset)
-                return self._peers.download(peer, message, stall_s=self._config.stage_stall_timeout_s)
+                return self._peers.download(
+                    peer, message, stall_s=self._config.stage_stall_timeout_s
+                )
 
             try:
                 await self._storage.store.repairer.restage(pack, read)
@@ -161,7 +213,9 @@ class FileRepair:
                         await self._storage.store.repairer.restore_pack(register.name, pack)
                 await self._storage.store.discard(Needs(register.repository, ORIGIN, (pack,)))
                 return
-        raise Unrepaired(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
+        raise Unrepaired(
+            f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})"
+        )
 
 
 async def _side_by_side(work: Callable[[T], Awaitable[None]], things: Iterable[T]) -> None:

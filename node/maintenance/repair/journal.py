@@ -1,7 +1,8 @@
 """Repairs one repository's rows in the journal (R3).
 
-A committed change is downloaded from any voter, and verified against the digest in the next change or in the acceptor record. A
-certificate is verified by its signatures. Refs and value are rebuilt from history.
+A committed change is downloaded from any voter, and verified against the digest in the next change
+or in the acceptor record. A certificate is verified by its signatures. Refs and value are rebuilt
+from history.
 """
 
 import asyncio
@@ -37,13 +38,16 @@ from node.protocol.recovery.catch_up import HistoryRefused, leading_to
 from node.replica.parts import ClusterView, Environment, Storage
 
 TRIES = 3
-"""The number of attempts to rebuild the register. An attempt fails if history grows during the rebuild."""
+"""The number of attempts to rebuild the register.
+An attempt fails if history grows during the rebuild."""
 
 
 class JournalRepair:
     """Repairs the damage that a check of the journal has found."""
 
-    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, checker: ReplicaChecker) -> None:
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, checker: ReplicaChecker
+    ) -> None:
         self._env = env
         self._storage = storage
         self._cluster = cluster
@@ -55,7 +59,9 @@ class JournalRepair:
         await integrity.reindex()  # with a damaged index, rows seem to be missing
         damages = await self._checker.damages(repository)
         parts = {damage.part for damage in damages}
-        versions = {d.version for d in damages if d.part in (DamagedPart.HISTORY, DamagedPart.CERTIFICATE)}
+        versions = {
+            d.version for d in damages if d.part in (DamagedPart.HISTORY, DamagedPart.CERTIFICATE)
+        }
         await self._repair_history(repository, versions, actions)
         if parts & {DamagedPart.VALUE, DamagedPart.REFS}:
             await self._fill(repository)
@@ -72,20 +78,35 @@ class JournalRepair:
             actions.append("indexes rebuilt")
 
     async def _fill(self, repository: RepoId) -> None:
-        """Backfills the history that a snapshot skipped, because rebuilding the register requires the full history."""
+        """Backfills the history that a snapshot skipped, because rebuilding the register requires
+        the full history."""
         try:
             await fill(self._env, self._storage, self._cluster, repository)
         except HistoryRefused as error:
             raise Unrepaired(str(error)) from error
 
-    async def _repair_history(self, repository: RepoId, versions: set[int], actions: list[str]) -> None:
-        """Repairs history, newest first. Adjacent versions are fetched together, as one damaged block affects hundreds (K7)."""
+    async def _repair_history(
+        self, repository: RepoId, versions: set[int], actions: list[str]
+    ) -> None:
+        """Repairs history, newest first.
+        Adjacent versions are fetched together, as one damaged block affects hundreds (K7)."""
         left = sorted(versions)
         while left:
-            count = sum(version == left[-1] - number for number, version in enumerate(reversed(left[-HISTORY_PAGE:])))
-            entries = await self._entries(repository, await self._proved(repository, left[-1]), count)
-            await asyncio.gather(*map(self._storage.journal.integrity.repair_history, reversed(entries)))
-            which = f"version {left[-1]}" if len(entries) == 1 else f"versions {left[-len(entries)]} to {left[-1]}"
+            count = sum(
+                version == left[-1] - number
+                for number, version in enumerate(reversed(left[-HISTORY_PAGE:]))
+            )
+            entries = await self._entries(
+                repository, await self._proved(repository, left[-1]), count
+            )
+            await asyncio.gather(
+                *map(self._storage.journal.integrity.repair_history, reversed(entries))
+            )
+            which = (
+                f"version {left[-1]}"
+                if len(entries) == 1
+                else f"versions {left[-len(entries)]} to {left[-1]}"
+            )
             actions.append(f"{which} of the history downloaded")
             del left[-len(entries) :]
 
@@ -100,14 +121,18 @@ class JournalRepair:
                     voters = entry.change.voters_before(voters)
                     believed.insert(0, await self._believed(entry, voters))
                 return leading_to(repository, last, believed)
-        raise Unrepaired(f"no reachable voter has a matching copy of version {last.version} of {repository}")
+        raise Unrepaired(
+            f"no reachable voter has a matching copy of version {last.version} of {repository}"
+        )
 
     async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:
         """Returns the entry, dropping its certificate if the certificate is invalid."""
         await asyncio.sleep(0)
         proof = entry.certificate
         verify = self._env.signer.verify_history
-        flawed = proof is not None and (proof.position != entry.change.position or proof.flaw(voters, verify) is not None)
+        flawed = proof is not None and (
+            proof.position != entry.change.position or proof.flaw(voters, verify) is not None
+        )
         return replace(entry, certificate=None) if flawed else entry
 
     async def _proved(self, repository: RepoId, version: int) -> Position:
@@ -120,14 +145,17 @@ class JournalRepair:
     async def _value(self, repository: RepoId) -> Register:
         """Rebuilds the repository's register from its history."""
         register = Register(repository, self._env.config.voters)
-        while entries := await self._storage.journal.history(repository, register.position.version, HISTORY_PAGE):
+        while entries := await self._storage.journal.history(
+            repository, register.position.version, HISTORY_PAGE
+        ):
             for entry in entries:
                 register = register.applied(entry.change)
             await asyncio.sleep(0)
         return register
 
     async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
-        """Repairs damaged small packs in the journal: drops those already in the repository, and downloads the rest."""
+        """Repairs damaged small packs in the journal: drops those already in the repository, and
+        downloads the rest."""
         journal = self._storage.journal
         store = self._storage.store
         register = (await journal.load(repository, self._env.config.voters)).register
@@ -135,9 +163,17 @@ class JournalRepair:
             try:
                 await journal.inline_pack(pack)
             except JournalDamaged:
-                if register.exists and await store.checker.verify_pack(register.name, pack, self._checker.pace.spend) is None:
+                if (
+                    register.exists
+                    and await store.checker.verify_pack(
+                        register.name, pack, self._checker.pace.spend
+                    )
+                    is None
+                ):
                     await journal.integrity.drop_pack(pack.sha256)
-                    actions.append(f"{pack.name} dropped from the journal, because the repository has it")
+                    actions.append(
+                        f"{pack.name} dropped from the journal, because the repository has it"
+                    )
                 else:
                     await journal.integrity.repair_pack(await self._small(register, pack))
                     actions.append(f"{pack.name} downloaded into the journal")
@@ -153,5 +189,7 @@ class JournalRepair:
         raise Unrepaired(f"{pack.name} cannot be downloaded")
 
     async def _bytes(self, peer: NodeId, message: Download) -> bytes:
-        stream = self._cluster.peers.download(peer, message, stall_s=self._env.config.stage_stall_timeout_s)
+        stream = self._cluster.peers.download(
+            peer, message, stall_s=self._env.config.stage_stall_timeout_s
+        )
         return b"".join([chunk async for chunk in stream])

@@ -1,7 +1,8 @@
-"""Scans all folders during a scrub, to find leftovers. Startup misses these because they are not recorded in the journal.
+"""Scans all folders during a scrub, to find leftovers. Startup misses these because they are not
+recorded in the journal.
 
-Unfinished files of an earlier process are removed. A folder that belongs to no repository is moved aside and kept: a crash
-never leaves such a folder, so a person must have put it there.
+Unfinished files of an earlier process are removed. A folder that belongs to no repository is moved
+aside and kept: a crash never leaves such a folder, so a person must have put it there.
 """
 
 from contextlib import aclosing, suppress
@@ -19,15 +20,20 @@ from node.replica.replicas import Replicas
 log = structlog.get_logger()
 
 
-async def scan_folders(config: Config, storage: Storage, catalog: Catalog, replicas: Replicas) -> None:
+async def scan_folders(
+    config: Config, storage: Storage, catalog: Catalog, replicas: Replicas
+) -> None:
     """Raises ``StorageError``, or ``NotAMember`` if the node begins to rejoin."""
     async with aclosing(storage.store.cleanup.folders()) as names:
         async for name in names:
-            with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these errors; the next pass retries
+            # The scrub reports these errors; the next pass retries.
+            with suppress(JournalDamaged, WrongKind, PermissionDenied):
                 await _scan_folder(config, storage, catalog, replicas, name)
 
 
-async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, replicas: Replicas, name: str) -> None:
+async def _scan_folder(
+    config: Config, storage: Storage, catalog: Catalog, replicas: Replicas, name: str
+) -> None:
     replicas.check()
     if not name_allowed_at(name, storage.journal.levels.current.active) or storage.fence.restoring:
         return
@@ -38,12 +44,22 @@ async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, repli
             log.info("leftovers removed", repository=name, swept=dict(removed))
         return
     try:
-        replica = await replicas.get(key)  # if the repository has moved away, loading it deletes its folder
+        # If the repository has moved away, loading it deletes its folder.
+        replica = await replicas.get(key)
     except RepositoryAbsent:
         if catalog.get(key) is None:
             await keep_aside(storage.store, name)
         return
-    async with replica.paused() as on_disk:  # a creation or deletion of the repository may be in progress
-        settled = on_disk is not None and on_disk.position == replica.register.position and not replica.aside
-        if settled and orphaned(name, replica.register) and name in await storage.store.cleanup.namesakes(key):
+    # A creation or deletion of the repository may be in progress.
+    async with replica.paused() as on_disk:
+        settled = (
+            on_disk is not None
+            and on_disk.position == replica.register.position
+            and not replica.aside
+        )
+        if (
+            settled
+            and orphaned(name, replica.register)
+            and name in await storage.store.cleanup.namesakes(key)
+        ):
             await keep_aside(storage.store, name)

@@ -34,14 +34,15 @@ FETCHES_PAGE = 1000
 RETRY = Backoff(1.0, 30.0)
 NAMED_MAX = 20
 SCRUB_S = 30 * 86_400 / 256
-"""The time for scrubbing one of the 256 groups of files, grouped by hash prefix. The wall clock selects the current group."""
+"""The time for scrubbing one of the 256 groups of files, grouped by hash prefix.
+The wall clock selects the current group."""
 
 log = structlog.get_logger()
 
 
 class LfsReconciler:
-    """Reconciles this node's large files with its journal. ``compare``, ``fetch`` and ``scrub`` run until they are
-    cancelled."""
+    """Reconciles this node's large files with its journal. ``compare``, ``fetch`` and ``scrub`` run
+    until they are cancelled."""
 
     def __init__(self, env: Environment, storage: Storage, files: FileCopies) -> None:
         self._env = env
@@ -52,16 +53,19 @@ class LfsReconciler:
         self._beyond = 0
         """The number of missing files that did not fit into ``wanted``."""
         self._ours = False
-        """Whether the folder belongs to this journal. If not, a file unknown to the journal may be the only copy left."""
+        """Whether the folder belongs to this journal.
+        If not, a file unknown to the journal may be the only copy left."""
         self._trusted = True
-        """Whether the last check succeeded. If not, no file is deleted, because a damaged row could refer to any file."""
+        """Whether the last check succeeded.
+        If not, no file is deleted, because a damaged row could refer to any file."""
         self._any = asyncio.Event()
         self._failures = Throttle("large file not fetched")
         self._gaps = Throttle("large files lacking")
 
     @property
     def missing(self) -> int | None:
-        """The number of listed files missing from this disk, including running downloads (L6). ``None`` until counted."""
+        """The number of listed files missing from this disk, including running downloads (L6).
+        ``None`` until counted."""
         return len(self._copies.wanted) + self._beyond if self._compared else None
 
     def enter(self) -> None:
@@ -82,7 +86,8 @@ class LfsReconciler:
             try:
                 pause_s = await self._compare_once()
                 self._trusted = True
-            except NodeError as error:  # reported elsewhere: journal damage by the scrub, disk failure by /health
+            except NodeError as error:
+                # Reported elsewhere: journal damage by the scrub, disk failure by /health.
                 log.info("large files not looked at", reason=str(error))
                 pause_s = POLL_S
                 self._trusted = False
@@ -94,7 +99,9 @@ class LfsReconciler:
         self._storage.fence.check()
         identity = self._storage.journal.identity
         journal = f"{identity.journal} {identity.incarnation}"
-        prefixes = sorted(await store.prefixes() | await self._storage.journal.integrity.file_prefixes())
+        prefixes = sorted(
+            await store.prefixes() | await self._storage.journal.integrity.file_prefixes()
+        )
         restoring = self._storage.fence.restoring > 0
         owned = bool(prefixes) and await store.owner() == journal
         self._ours |= owned or not prefixes
@@ -117,7 +124,8 @@ class LfsReconciler:
         return min(POLL_S, self._env.config.replaced_packs_keep_s) if young else POLL_S
 
     async def _scan_prefix(self, prefix: str, restoring: bool) -> tuple[int, int]:
-        """Returns two counts: missing files that did not fit into the queue, and unreferenced files that are kept for now."""
+        """Returns two counts: missing files that did not fit into the queue, and unreferenced files
+        that are kept for now."""
         copies = self._copies
         rescue = not self._ours
         wanted = [file for file in copies.wanted if file.sha256.startswith(prefix)]
@@ -133,8 +141,11 @@ class LfsReconciler:
                 self._done(file)
             return {file.sha256 for file in (*listed, *found.accepted)}
 
-        older_s = 0 if rescue else self._env.config.replaced_packs_keep_s if self._trusted else math.inf
-        if restoring:  # keep all files, because a repository that still awaits its restore may need any of them
+        older_s = (
+            0 if rescue else self._env.config.replaced_packs_keep_s if self._trusted else math.inf
+        )
+        # Keep all files, because a repository that still awaits its restore may need any of them.
+        if restoring:
             older_s = math.inf
             rescue = False
         gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
@@ -155,7 +166,9 @@ class LfsReconciler:
             await _set_or_later(copies.came, pause_s if copies.wanted else None)
             if not self._any.is_set():
                 copies.activity.set()
-            while fresh := list(islice((file for file in copies.wanted if file not in copies.lost), FETCHES_PAGE)):
+            while fresh := list(
+                islice((file for file in copies.wanted if file not in copies.lost), FETCHES_PAGE)
+            ):
                 await self._fetch(fresh)
                 pause_s = 0.0
             again = list(islice(copies.wanted, FETCHES_PAGE))
@@ -196,14 +209,18 @@ class LfsReconciler:
         while True:
             turn = int(self._env.clock.wall_ms() / 1000 / SCRUB_S)
             if turn != done and not self._storage.fence.refusal:
-                with suppress(NodeError):  # these errors are reported elsewhere, as explained in ``compare``
-                    for file in (await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")).listed:
+                # These errors are reported elsewhere, as explained in ``compare``.
+                with suppress(NodeError):
+                    for file in (
+                        await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")
+                    ).listed:
                         await self._read(file, self._slowly)
                     done = turn
             await asyncio.sleep(POLL_S)
 
     async def verify(self, register: Register, spend: Spend) -> RepairReport | None:
-        """Returns ``None`` if all the repository's files are intact, or else a report. Raises ``StorageError``."""
+        """Returns ``None`` if all the repository's files are intact, or else a report.
+        Raises ``StorageError``."""
         copies = self._copies
         found_at_ms = self._env.clock.wall_ms()
         files = [each.file for each in register.files.values() if not each.file.upload]
@@ -214,10 +231,20 @@ class LfsReconciler:
             return None
         copies.want(lacking)
         lost = [file for file in lacking if await copies.fetch(file)]
-        found = tuple(f"large file {file.sha256}: missing or damaged" for file in (lost or lacking)[:NAMED_MAX])
+        found = tuple(
+            f"large file {file.sha256}: missing or damaged"
+            for file in (lost or lacking)[:NAMED_MAX]
+        )
         actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
-        problem = "large files were not fetched; if no node has them, run git lfs push --all origin in a clone" if lost else ""
-        return RepairReport(register.repository, found, actions, problem, found_at_ms, self._env.clock.wall_ms())
+        problem = (
+            "large files were not fetched; if no node has them, "
+            "run git lfs push --all origin in a clone"
+            if lost
+            else ""
+        )
+        return RepairReport(
+            register.repository, found, actions, problem, found_at_ms, self._env.clock.wall_ms()
+        )
 
     async def _slowly(self, size_bytes: int) -> None:
         await asyncio.sleep(size_bytes / self._env.config.scrub_bytes_per_s)

@@ -1,7 +1,8 @@
-"""Checks this node's copy of a repository: first the journal's rows, then the repository on disk (R3).
+"""Checks this node's copy of a repository: first the journal's rows, then the repository on disk
+(R3).
 
-The checks bypass every cache, read at a bounded rate and change nothing. Pushes continue meanwhile: a change that is committed
-while refs are being compared is applied a moment later.
+The checks bypass every cache, read at a bounded rate and change nothing. Pushes continue meanwhile:
+a change that is committed while refs are being compared is applied a moment later.
 """
 
 import asyncio
@@ -21,15 +22,18 @@ from node.replica.replicas import Replicas
 PACKS_PAGE = 64
 
 PAUSED_REFS_MAX = 10_000
-"""A long write pause makes requests fail. So a repository with more refs than this is first checked without pausing writes."""
+"""A long write pause makes requests fail.
+So a repository with more refs than this is first checked without pausing writes."""
 
 QUIET_TRIES = 20
 QUIET_PAUSE_S = 0.25
-"""How long to wait for a repository whose objects are still being downloaded. After that, the repository is skipped."""
+"""How long to wait for a repository whose objects are still being downloaded.
+After that, the repository is skipped."""
 
 
 class NotChecked(StorageError):
-    """The check has no result, for example because some committed changes are not on this disk yet."""
+    """The check has no result, for example because some committed changes are not on this disk
+    yet."""
 
 
 class GitLimitExceeded(NotChecked):
@@ -37,7 +41,8 @@ class GitLimitExceeded(NotChecked):
 
 
 class Pace:
-    """Limits the combined read rate of all checks. Each read is delayed in proportion to its size."""
+    """Limits the combined read rate of all checks.
+    Each read is delayed in proportion to its size."""
 
     def __init__(self, bytes_per_s: float, clock: Clock) -> None:
         self._bytes_per_s = bytes_per_s
@@ -45,7 +50,8 @@ class Pace:
         self._free_at = 0.0
         self.bytes = 0
         self.waited_for = False
-        """Whether a request is waiting for the current check. If so, the check reads without a rate limit."""
+        """Whether a request is waiting for the current check.
+        If so, the check reads without a rate limit."""
 
     async def spend(self, count: int) -> None:
         self.bytes += count
@@ -76,7 +82,8 @@ class ReplicaChecker:
         return found
 
     async def findings(self, repository: RepoId, *, fsck: bool = True) -> list[Finding]:
-        """Returns the differences between the disk and the journal. Without ``fsck``, git does not check for missing objects.
+        """Returns the differences between the disk and the journal. Without ``fsck``, git does not
+        check for missing objects.
 
         Raises:
             NotChecked: the check has no result.
@@ -106,11 +113,14 @@ class ReplicaChecker:
                 self._storage.dirty.walked(register)
         return [*found, *broken]
 
-    async def quick_check(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
-        """A faster version of ``findings`` for a waiting request. It has no rate limit. It checks the refs, and the presence
-        and size of every pack. It verifies the content of ``packs``, or of all packs if that is ``None``. If ``lengths`` is
-        false, other packs are not checked at all. Git's check for missing objects is skipped, because an unchanged pack still
-        has all its objects. Raises the same errors as ``findings``."""
+    async def quick_check(
+        self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True
+    ) -> list[Finding]:
+        """A faster version of ``findings`` for a waiting request. It has no rate limit. It checks
+        the refs, and the presence and size of every pack. It verifies the content of ``packs``, or
+        of all packs if that is ``None``. If ``lengths`` is false, other packs are not checked at
+        all. Git's check for missing objects is skipped, because an unchanged pack still has all its
+        objects. Raises the same errors as ``findings``."""
         register, found = await self._compared_refs(repository)
         if not register.exists or any(finding.part == "repository" for finding in found):
             return found
@@ -121,7 +131,8 @@ class ReplicaChecker:
 
     @asynccontextmanager
     async def paused(self, repository: RepoId) -> AsyncIterator[Register]:
-        """Yields the on-disk register, and pauses the writing of changes until the context exits. Raises ``NotChecked``."""
+        """Yields the on-disk register, and pauses the writing of changes until the context exits.
+        Raises ``NotChecked``."""
         for _ in range(QUIET_TRIES):
             async with (await self._replicas.get(repository)).paused() as register:
                 if register is not None:
@@ -131,8 +142,9 @@ class ReplicaChecker:
         raise NotChecked(f"{repository} is still being written to disk; try again")
 
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
-        """Returns a consistent snapshot of the on-disk register, and the refs that differ from it. Avoids loading the replica,
-        because a full pass would otherwise evict the replicas in active use. An unloaded replica cannot change meanwhile."""
+        """Returns a consistent snapshot of the on-disk register, and the refs that differ from it.
+        Avoids loading the replica, because a full pass would otherwise evict the replicas in active
+        use. An unloaded replica cannot change meanwhile."""
         if self._replicas.peek(repository) is None:
             loaded = await self._storage.journal.load(repository, self._config.voters)
             if loaded.aside or loaded.synced >= loaded.register.position.version:
@@ -143,7 +155,8 @@ class ReplicaChecker:
         return await self._compared_refs(repository)
 
     async def _compared_refs(self, repository: RepoId) -> tuple[Register, list[Finding]]:
-        """Like ``_refs``, but loads the replica. A difference counts only if it is seen while writes are paused."""
+        """Like ``_refs``, but loads the replica.
+        A difference counts only if it is seen while writes are paused."""
         verify_refs = self._storage.store.checker.verify_refs
         async with self.paused(repository) as register:
             if len(register.refs.resident) <= PAUSED_REFS_MAX:
@@ -160,19 +173,31 @@ class ReplicaChecker:
         return (await self._storage.journal.load(repository, self._config.voters)).register
 
     async def _broken(
-        self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
+        self,
+        register: Register,
+        spend: Spend,
+        named: Collection[str] | None = None,
+        *,
+        lengths: bool = True,
     ) -> list[Finding]:
-        """Returns the damaged packs. Packs outside ``named`` get only a size check, or none if ``lengths`` is false."""
+        """Returns the damaged packs.
+        Packs outside ``named`` get only a size check, or none if ``lengths`` is false."""
         store = self._storage.store
         broken = list[Finding]()
         self._storage.dirty.checked(register)
-        listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
+        listed = [
+            pack
+            for pack in register.needs(0).packs
+            if lengths or named is None or pack.name in named
+        ]
         for at in range(0, len(listed), PACKS_PAGE):
             packs = listed[at : at + PACKS_PAGE]
             absent = await store.checker.verify_presence(register.name, packs)
             broken += absent
             gone = {finding.pack for finding in absent}
-            to_read = [pack for pack in packs if (named is None or pack.name in named) and pack not in gone]
+            to_read = [
+                pack for pack in packs if (named is None or pack.name in named) and pack not in gone
+            ]
             for pack in await self._verify_small(register, to_read, spend):
                 wrong = await store.checker.verify_pack(register.name, pack, spend)
                 if wrong is not None:
@@ -180,12 +205,24 @@ class ReplicaChecker:
         now = await self.register(register.repository) if broken else register
         if now.deleted_at_version != register.deleted_at_version:
             return broken
-        return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # skip replaced packs
+        # Skip replaced packs.
+        return [
+            finding for finding in broken if finding.pack is None or finding.pack.name in now.packs
+        ]
 
-    async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
-        """Verifies all tiny packs in one job. Returns the unverified packs. Checking one of those costs seven jobs."""
-        small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX]
-        whole = await self._storage.store.checker.intact_packs(register.name, small) if small else frozenset()
+    async def _verify_small(
+        self, register: Register, packs: Sequence[PackRef], spend: Spend
+    ) -> list[PackRef]:
+        """Verifies all tiny packs in one job. Returns the unverified packs.
+        Checking one of those costs seven jobs."""
+        small = [
+            pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX
+        ]
+        whole = (
+            await self._storage.store.checker.intact_packs(register.name, small)
+            if small
+            else frozenset()
+        )
         if whole:
             await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
         return [pack for pack in packs if pack not in whole]

@@ -1,12 +1,15 @@
-"""The scrub (R3): periodically checks all of this node's data at a bounded rate, and repairs any damage.
+"""The scrub (R3): periodically checks all of this node's data at a bounded rate, and repairs any
+damage.
 
-A pass checks all repositories in key order (``replica_check.py``), then all folders (``leftovers.py``). A *thorough* pass also
-runs git's check on every repository, and SQLite's check on the journal's file. The first pass, one pass a week, and every pass
-that an operator requests are thorough. Other passes run git only on changed repositories, and rely on checksums for the rest.
+A pass checks all repositories in key order (``replica_check.py``), then all folders
+(``leftovers.py``). A *thorough* pass also runs git's check on every repository, and SQLite's check
+on the journal's file. The first pass, one pass a week, and every pass that an operator requests are
+thorough. Other passes run git only on changed repositories, and rely on checksums for the rest.
 
-Damage found elsewhere, for example by a vote, is handled within a second, even during a pass. Failed repairs are retried with
-growing pauses. An operator can start a pass, or the check of one repository, at any time. Only these requested checks also read
-large files, which are otherwise verified on a slower schedule (``lfs_reconciler.py``).
+Damage found elsewhere, for example by a vote, is handled within a second, even during a pass.
+Failed repairs are retried with growing pauses. An operator can start a pass, or the check of one
+repository, at any time. Only these requested checks also read large files, which are otherwise
+verified on a slower schedule (``lfs_reconciler.py``).
 """
 
 import asyncio
@@ -64,7 +67,8 @@ class ScrubState:
     """The scrub's current activity and past results. Times are in milliseconds since 1970."""
 
     run: int
-    """The number of the current pass, or of the last pass if none is running. Numbering restarts with the node."""
+    """The number of the current pass, or of the last pass if none is running.
+    Numbering restarts with the node."""
     running: bool
     repository: str
     """The repository that is being checked now."""
@@ -73,7 +77,8 @@ class ScrubState:
     bytes_read: int
     """The bytes read from packs in this pass."""
     skipped: int
-    """The number of repositories skipped in this pass, because they kept changing or because git could not check them."""
+    """The number of repositories skipped in this pass, because they kept changing or because git
+    could not check them."""
     begun_at_ms: int
     ended_at_ms: int
     """When the last full pass ended, or 0 if no full pass has ended since the node started."""
@@ -111,10 +116,12 @@ class Scrub:
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
         self.checked_at_ms = env.clock.wall_ms()
-        """When the scrub last made progress. It is updated after each repository, because a whole pass may take a week."""
+        """When the scrub last made progress.
+        It is updated after each repository, because a whole pass may take a week."""
         self._wanted: set[RepoId] = set()
         self._opened = False
-        """Whether the list of set-aside replicas must be read again, because the node has just entered service."""
+        """Whether the list of set-aside replicas must be read again, because the node has just
+        entered service."""
         self._all_wanted = False
         self._thorough_at = float("-inf")
         self._passed = (0, 0)
@@ -125,31 +132,41 @@ class Scrub:
         """Allows only one check or repair at a time for each repository."""
         self._denied: dict[RepoId, str] = {}
         self._again: dict[RepoId, tuple[float, float]] = {}
-        """Maps each repository whose check or repair failed to (time of the next attempt, pause after that attempt)."""
+        """Maps each repository whose check or repair failed to (time of the next attempt, pause
+        after that attempt)."""
 
     def state(self) -> ScrubState:
-        return replace(self._state, bytes_read=self._checker.pace.bytes, reports=tuple(self._reports))
+        return replace(
+            self._state, bytes_read=self._checker.pace.bytes, reports=tuple(self._reports)
+        )
 
     @property
     def last_repair(self) -> str:
-        """A one-line summary of the last repair for /health, or an empty string if nothing was repaired since startup."""
+        """A one-line summary of the last repair for /health, or an empty string if nothing was
+        repaired since startup."""
         report = next((report for report in reversed(self._reports) if not report.problem), None)
         if report is None:
             return ""
         at = datetime.fromtimestamp(report.ended_at_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        return f"{report.repository or 'the journal'} repaired at {at}: {', '.join(report.found)[:SHOWN_CHARS_MAX]}"
+        return (
+            f"{report.repository or 'the journal'} repaired at {at}: "
+            f"{', '.join(report.found)[:SHOWN_CHARS_MAX]}"
+        )
 
     def enter(self) -> None:
-        """Notifies the scrub that the node has entered service. Polling could miss a short rejoin that set replicas aside."""
+        """Notifies the scrub that the node has entered service.
+        Polling could miss a short rejoin that set replicas aside."""
         self._opened = True
         self._wake.set()
 
     async def leave(self, reason: str) -> None:
-        """Aborts running repairs, because this node is about to relearn its data. Running checks stop on their own."""
+        """Aborts running repairs, because this node is about to relearn its data.
+        Running checks stop on their own."""
         await self._repair.break_off()
 
     def begin(self, repository: RepoId | None) -> int:
-        """Schedules a check of one repository or all. Returns the number of the next pass, which runs all scheduled checks."""
+        """Schedules a check of one repository or all.
+        Returns the number of the next pass, which runs all scheduled checks."""
         if repository is None:
             self._all_wanted, self._thorough_at = True, float("-inf")
         else:
@@ -158,14 +175,16 @@ class Scrub:
         return self._state.run + 1
 
     async def examine(self, repository: RepoId) -> RepairPlan:
-        """Returns what is damaged in the repository, and what a repair would do. Nothing is set aside or repaired."""
+        """Returns what is damaged in the repository, and what a repair would do.
+        Nothing is set aside or repaired."""
         damages = await self._checker.damages(repository)
         findings = [] if damages else await self._checker.findings(repository)
         would = await self._repair.plan(repository, damages, findings)
         return RepairPlan((*map(str, damages), *map(str, findings)), would)
 
     async def repair(self, repository: RepoId) -> RepairReport:
-        """Raises ``NotAMember`` while the node rejoins, because no repair may run while the node relearns its data."""
+        """Raises ``NotAMember`` while the node rejoins, because no repair may run while the node
+        relearns its data."""
         self._replicas.check()
         async with self._locked(repository):
             self._replicas.check()
@@ -173,16 +192,20 @@ class Scrub:
             report = await self._one(repository, causes=(Cause.DAMAGED, Cause.INTERNAL_ERROR))
             return report or RepairReport(repository, (), (), "", now, self._env.clock.wall_ms())
 
-    # ------------------------------------------------------------ for requests that wait (``read_repair``)
+    # ----------------------------------------------------- for requests that wait (``read_repair``)
 
-    async def repair_findings(self, repository: RepoId, findings: Sequence[Finding]) -> RepairReport:
-        """Repairs damage found by another component. Counting and retries work as for damage found by the scrub itself."""
+    async def repair_findings(
+        self, repository: RepoId, findings: Sequence[Finding]
+    ) -> RepairReport:
+        """Repairs damage found by another component.
+        Counting and retries work as for damage found by the scrub itself."""
         report = await self._repair.run(repository, (), findings)
         self._note(repository, report)
         return report
 
     def denied(self, repository: RepoId, error: PermissionDenied) -> None:
-        """Handles a permission error, which is not damage. Raises an alarm, and rechecks until the permissions are fixed."""
+        """Handles a permission error, which is not damage.
+        Raises an alarm, and rechecks until the permissions are fixed."""
         log.warning("not scrubbed", repository=repository, reason=str(error))
         self._denied[repository] = str(error)
         self._alarms.record(repository, str(error))
@@ -203,14 +226,19 @@ class Scrub:
 
     async def run(self) -> None:
         interval_s = self._env.config.scrub_interval_s
-        due_at = self._env.clock.now() + self._env.entropy.uniform(interval_s)  # so that nodes do not all scrub at once
+        # So that nodes do not all scrub at once.
+        due_at = self._env.clock.now() + self._env.entropy.uniform(interval_s)
         await self._resume()
         while True:
             try:
                 if not self._replicas.open:
                     pass  # a rejoining node relearns its data (R4)
                 elif self._all_wanted or self._env.clock.now() >= due_at:
-                    requested, self._all_wanted, due_at = self._all_wanted, False, self._env.clock.now() + interval_s
+                    requested, self._all_wanted, due_at = (
+                        self._all_wanted,
+                        False,
+                        self._env.clock.now() + interval_s,
+                    )
                     await self._pass(None, requested=requested)
                 elif self._has_unlocated_damage and not self._waits(_FILE):
                     await self._pass(None)
@@ -221,11 +249,13 @@ class Scrub:
             except Exception:
                 log.exception("scrub failed")  # an internal error ends this pass, not the scrub
             waiting = self._wanted or self._all_wanted or self._has_unlocated_damage
-            await self._pause(self._begun, POLL_S if waiting else max(POLL_S, due_at - self._env.clock.now()))
+            await self._pause(
+                self._begun, POLL_S if waiting else max(POLL_S, due_at - self._env.clock.now())
+            )
 
     async def run_repairs(self) -> None:
-        """Handles reported damage, replicas that are set aside, and earlier failures. This work does not wait for a pass, which
-        may take hours. Runs until it is cancelled."""
+        """Handles reported damage, replicas that are set aside, and earlier failures. This work
+        does not wait for a pass, which may take hours. Runs until it is cancelled."""
         while True:
             try:
                 if self._replicas.open:
@@ -246,7 +276,8 @@ class Scrub:
         wake.clear()
 
     async def _resume(self) -> None:
-        """Checks the journal's file after an unclean shutdown, so that a damaged index is found early."""
+        """Checks the journal's file after an unclean shutdown, so that a damaged index is found
+        early."""
         try:
             if not self._storage.journal.integrity.untouched:
                 await self._file()
@@ -254,12 +285,14 @@ class Scrub:
             log.error("scrub interrupted", error=str(error))
 
     async def _resume_repairs(self) -> None:
-        """Resumes interrupted repairs once the node is in service, and repairs any damage found during startup or a rejoin. If
-        the journal cannot be read, tries again shortly."""
+        """Resumes interrupted repairs once the node is in service, and repairs any damage found
+        during startup or a rejoin. If the journal cannot be read, tries again shortly."""
         self._opened = False
         try:
             now = self._env.clock.now()
-            self._again |= dict.fromkeys(await self._storage.journal.integrity.aside(Cause.DAMAGED), (now, RETRY.first_s))
+            self._again |= dict.fromkeys(
+                await self._storage.journal.integrity.aside(Cause.DAMAGED), (now, RETRY.first_s)
+            )
         except Exception as error:
             self._opened = True
             if not isinstance(error, StorageError):
@@ -268,7 +301,8 @@ class Scrub:
 
     @property
     def _has_unlocated_damage(self) -> bool:
-        """Whether any reported damage cannot be attributed to a repository. If so, all repositories are checked."""
+        """Whether any reported damage cannot be attributed to a repository.
+        If so, all repositories are checked."""
         return any(damage.repository is None for damage in self._storage.journal.damages)
 
     def _waits(self, repository: RepoId) -> bool:
@@ -276,12 +310,18 @@ class Scrub:
 
     def _due(self) -> list[RepoId]:
         """Returns the repositories that are due for a retry and are not currently being checked."""
-        met = {damage.repository for damage in self._storage.journal.damages if damage.repository is not None}
+        met = {
+            damage.repository
+            for damage in self._storage.journal.damages
+            if damage.repository is not None
+        }
         due = {each for each in met | self._again.keys() if not self._waits(each)}
         if self._has_unlocated_damage:
             due.discard(_FILE)  # the journal's file is checked last
             self._begun.set()
-        return sorted(each for each in due if each not in self._locks or not self._locks[each].locked())
+        return sorted(
+            each for each in due if each not in self._locks or not self._locks[each].locked()
+        )
 
     async def _pass(self, repositories: set[RepoId] | None, *, requested: bool = False) -> None:
         """Checks the given repositories, or all of them if ``repositories`` is ``None``."""
@@ -290,7 +330,9 @@ class Scrub:
         self._checker.pace.waited_for = repositories is not None
         begun_at_ms = self._env.clock.wall_ms()
         run = self._state.run + 1
-        self._state = replace(self._state, run=run, running=True, repositories=0, skipped=0, begun_at_ms=begun_at_ms)
+        self._state = replace(
+            self._state, run=run, running=True, repositories=0, skipped=0, begun_at_ms=begun_at_ms
+        )
         try:
             if repositories is None:
                 await self._everything()
@@ -299,7 +341,8 @@ class Scrub:
                     await self._counted(repository)
         except Exception as error:
             if self._has_unlocated_damage:
-                self._later(_FILE)  # without this backoff, the scrub would restart a full pass every second
+                # Without this backoff, the scrub would restart a full pass every second.
+                self._later(_FILE)
             if not isinstance(error, NodeError | OSError):
                 raise
             log.error("scrub interrupted", error=str(error))
@@ -312,7 +355,11 @@ class Scrub:
         after = ""
         found = self._state.found
         begun = journal.identity.incarnation, journal.sequence
-        thorough = self._has_unlocated_damage or begun[0] != self._passed[0] or self._env.clock.now() >= self._thorough_at
+        thorough = (
+            self._has_unlocated_damage
+            or begun[0] != self._passed[0]
+            or self._env.clock.now() >= self._thorough_at
+        )
         whole = True
         try:
             changed = set() if thorough else await self._changed(self._passed[1])
@@ -321,9 +368,16 @@ class Scrub:
                     await self._counted(repository, fsck=thorough or repository in changed)
                 after = page[-1]
         except JournalDamaged as error:
-            log.error("scrub interrupted", error=str(error))  # cannot continue until the journal's file has been checked
+            # Cannot continue until the journal's file has been checked.
+            log.error("scrub interrupted", error=str(error))
             whole = False
-        if thorough or not whole or self._has_unlocated_damage or self._state.skipped or self._state.found > found:
+        if (
+            thorough
+            or not whole
+            or self._has_unlocated_damage
+            or self._state.skipped
+            or self._state.found > found
+        ):
             await self._file()
         if whole:
             self._passed = begun
@@ -331,7 +385,8 @@ class Scrub:
             self._thorough_at = self._env.clock.now() + THOROUGH_INTERVAL_S
         for damage in self._storage.journal.damages:
             if damage.repository is None:
-                self._storage.journal.repaired(damage)  # by now the pass has traced the damage to its repository
+                # By now the pass has traced the damage to its repository.
+                self._storage.journal.repaired(damage)
         if self._replicas.open:
             await scan_folders(self._env.config, self._storage, self._catalog, self._replicas)
         self.checked_at_ms = self._env.clock.wall_ms()
@@ -348,14 +403,17 @@ class Scrub:
 
     async def _counted(self, repository: RepoId, *, fsck: bool = True) -> None:
         """Checks one repository as part of a pass, and counts it."""
-        self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
+        self._state = replace(
+            self._state, repository=repository, repositories=self._state.repositories + 1
+        )
         if await self._guarded(repository, fsck=fsck, files=self._requested):
             self.checked_at_ms = self._env.clock.wall_ms()
         else:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
 
     async def _guarded(self, repository: RepoId, *, fsck: bool = True, files: bool = False) -> bool:
-        """Returns whether the check could be run. A check that could not be run is retried later."""
+        """Returns whether the check could be run.
+        A check that could not be run is retried later."""
         self._replicas.check()
         if self._storage.fence.unrestored(repository):
             return False
@@ -375,11 +433,17 @@ class Scrub:
             log.warning("not scrubbed", repository=repository, reason=str(error))
             # Each try reads the whole repository again, and git will probably fail again.
             interval_s = self._env.config.scrub_interval_s
-            self._later(repository, Backoff(RETRY.first_s, interval_s) if isinstance(error, GitLimitExceeded) else RETRY)
+            self._later(
+                repository,
+                Backoff(RETRY.first_s, interval_s)
+                if isinstance(error, GitLimitExceeded)
+                else RETRY,
+            )
         except (NodeError, OSError):
             raise
         except Exception:
-            # An internal error in one repository must not keep the scrub from checking the remaining ones.
+            # An internal error in one repository must not keep the scrub from checking the
+            # remaining ones.
             log.exception("scrub failed", repository=repository)
             self._later(repository)
         await asyncio.sleep(0)
@@ -394,7 +458,8 @@ class Scrub:
     async def _one(
         self, repository: RepoId, causes: Sequence[Cause] = (Cause.DAMAGED,), *, fsck: bool = True
     ) -> RepairReport | None:
-        """Checks and repairs a repository. An intact replica resumes service if it was set aside for one of ``causes``."""
+        """Checks and repairs a repository.
+        An intact replica resumes service if it was set aside for one of ``causes``."""
         damages = await self._checker.damages(repository)
         findings = [] if damages else await self._checker.findings(repository, fsck=fsck)
         if not damages and not findings:
@@ -407,13 +472,17 @@ class Scrub:
         return report
 
     async def _large_files(self, repository: RepoId) -> None:
-        """Verifies the repository's large files. The reconciler retries failed downloads by itself."""
-        report = await self._files.verify(await self._checker.register(repository), self._checker.pace.spend)
+        """Verifies the repository's large files.
+        The reconciler retries failed downloads by itself."""
+        report = await self._files.verify(
+            await self._checker.register(repository), self._checker.pace.spend
+        )
         if report:
             self._count(report)
 
     def _clean(self, repository: RepoId) -> None:
-        """Clears a repository's outdated damage reports. The damage was repaired, or existed only in memory."""
+        """Clears a repository's outdated damage reports.
+        The damage was repaired, or existed only in memory."""
         self._alarms.withdraw(repository, self._denied.pop(repository, ""))
         self._again.pop(repository, None)
         for damage in self._storage.journal.damages:
@@ -434,15 +503,17 @@ class Scrub:
         self._later(repository)
 
     def _later(self, repository: RepoId, backoff: Backoff = RETRY) -> None:
-        """Schedules a retry. A retry that is already scheduled is not postponed, even if another attempt has failed since."""
+        """Schedules a retry. A retry that is already scheduled is not postponed, even if another
+        attempt has failed since."""
         if not self._waits(repository):
             _, wait_s = self._again.get(repository, (0.0, backoff.first_s))
             self._again[repository] = (self._env.clock.now() + wait_s, backoff.after(wait_s))
 
     async def _file(self) -> None:
-        """Runs SQLite's integrity check, and rebuilds damaged indexes. Any other damage may have erased this node's promises,
-        so the file is rewritten. If the node is already rejoining, the check is repeated after the rejoin, because relearned
-        data must not be stored in a file that is being rewritten."""
+        """Runs SQLite's integrity check, and rebuilds damaged indexes. Any other damage may have
+        erased this node's promises, so the file is rewritten. If the node is already rejoining, the
+        check is repeated after the rejoin, because relearned data must not be stored in a file that
+        is being rewritten."""
         async with self._locked(_FILE):
             await self._check_journal_file()
 
@@ -465,7 +536,9 @@ class Scrub:
         else:
             log.warning("repaired", repository="", actions=["indexes rebuilt"])
         at_ms = self._env.clock.wall_ms()
-        self._note(_FILE, RepairReport("", (wrong,), ("indexes rebuilt",), problem, begun_at_ms, at_ms))
+        self._note(
+            _FILE, RepairReport("", (wrong,), ("indexes rebuilt",), problem, begun_at_ms, at_ms)
+        )
 
 
 _FILE = RepoId("")

@@ -1,4 +1,5 @@
-"""Finds the voters from which a repair can fetch intact data. All fetched data is verified before use."""
+"""Finds the voters from which a repair can fetch intact data.
+All fetched data is verified before use."""
 
 from contextlib import suppress
 from hashlib import sha256
@@ -37,13 +38,19 @@ def sources(config: Config, peers: Peers, register: Register) -> list[NodeId]:
 
 
 def history_sources(cluster: ClusterView, repository: RepoId) -> list[NodeId]:
-    """Returns the peers, likely voters first and suspected nodes last. Avoids the journal, whose rows may be damaged."""
+    """Returns the peers, likely voters first and suspected nodes last.
+    Avoids the journal, whose rows may be damaged."""
     likely = cluster.catalog.wanted(repository)
-    return sorted(cluster.nodes.others, key=lambda node: (node in cluster.peers.suspected, node not in likely))
+    return sorted(
+        cluster.nodes.others, key=lambda node: (node in cluster.peers.suspected, node not in likely)
+    )
 
 
-async def voters_at(journal: Journal, cluster: ClusterView, repository: RepoId, version: int) -> VoterSet:
-    """Returns the voters at ``version``, for verifying certificates (P12). All later history must be intact."""
+async def voters_at(
+    journal: Journal, cluster: ClusterView, repository: RepoId, version: int
+) -> VoterSet:
+    """Returns the voters at ``version``, for verifying certificates (P12).
+    All later history must be intact."""
     try:
         current = (await journal.load(repository, cluster.nodes.founders)).register.voters
     except JournalDamaged:
@@ -59,17 +66,23 @@ async def voters_at(journal: Journal, cluster: ClusterView, repository: RepoId, 
 
 
 async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet:
-    """Asks the peers for the voter set. If their answer is outdated, a repair may lose certificates, but never history."""
+    """Asks the peers for the voter set.
+    If their answer is outdated, a repair may lose certificates, but never history."""
     for peer in history_sources(cluster, repository) if cluster.nodes.from_list else ():
         with suppress(TransportError):
-            voters = (await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force
+            voters = (
+                await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)
+            ).in_force
             if voters:
                 return voters
     return await cluster.catalog.first_voters(repository) or cluster.nodes.founders
 
 
-async def history_up_to(peers: Peers, peer: NodeId, repository: RepoId, last: Position, count: int) -> tuple[HistoryEntry, ...]:
-    """Fetches unverified history up to ``last``. Returns fewer changes if they are large or the peer's history has gaps."""
+async def history_up_to(
+    peers: Peers, peer: NodeId, repository: RepoId, last: Position, count: int
+) -> tuple[HistoryEntry, ...]:
+    """Fetches unverified history up to ``last``.
+    Returns fewer changes if they are large or the peer's history has gaps."""
     while True:
         question = History(repository, last.version - count, count, with_packs=False)
         entries = (await peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)).entries
@@ -80,4 +93,7 @@ async def history_up_to(peers: Peers, peer: NodeId, repository: RepoId, last: Po
 
 def matches(inline: InlinePack, pack: PackRef) -> bool:
     """Whether these bytes have the checksums of ``pack``."""
-    return (sha256(inline.pack).hexdigest(), sha256(inline.index).hexdigest()) == (pack.sha256, pack.index_sha256)
+    return (sha256(inline.pack).hexdigest(), sha256(inline.index).hexdigest()) == (
+        pack.sha256,
+        pack.index_sha256,
+    )

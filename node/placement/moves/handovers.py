@@ -1,4 +1,5 @@
-"""The steps of a move: the new voters copy the repository, the old voters hand over, and the replaced voter drops its copy."""
+"""The steps of a move: the new voters copy the repository, the old voters hand over, and the
+replaced voter drops its copy."""
 
 import asyncio
 from contextlib import suppress
@@ -25,9 +26,11 @@ from node.replica.replicas import Replicas
 
 REQUEST_TIMEOUT_S = ANSWER_S + 10.0
 NEAR, ROUNDS_MAX = 8, 8
-"""Copying ends when the new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
+"""Copying ends when the new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX``
+attempts."""
 KEEP_S = 5.0
-"""How long a copy is kept after being prepared for a handover. The handover must be proposed within this time."""
+"""How long a copy is kept after being prepared for a handover.
+The handover must be proposed within this time."""
 
 log = structlog.get_logger()
 
@@ -37,10 +40,16 @@ class NotMoved(NodeError):
 
 
 class Handovers:
-    """Performs this node's handovers, and deletes the copies that it no longer needs. Methods raise ``NodeError``."""
+    """Performs this node's handovers, and deletes the copies that it no longer needs.
+    Methods raise ``NodeError``."""
 
     def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity, replicas: Replicas
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
+        replicas: Replicas,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -50,46 +59,78 @@ class Handovers:
         self._reader = Reader(env, cluster)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
-        """Returns the replica with an up-to-date voter set, which may share no node with the set that was known before."""
+        """Returns the replica with an up-to-date voter set, which may share no node with the set
+        that was known before."""
         replica = await self._replicas.get(repository)
         try:
             await self._reader.linearizable(replica)
         except ReadUnavailable:
             for peer in set(self._cluster.catalog.wanted(repository)) & self._cluster.peers.others:
                 with suppress(TransportError):
-                    status = await self._cluster.peers.request(peer, Query(repository), timeout_s=REQUEST_TIMEOUT_S)
+                    status = await self._cluster.peers.request(
+                        peer, Query(repository), timeout_s=REQUEST_TIMEOUT_S
+                    )
                     later = moved(replica.voters, status)
                     if later:
                         replica.follow(later)
             raise
         return replica
 
-    async def hand_over(self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False) -> None:
-        """Copies the repository and hands it over. A move is ``urgent`` if the old copy is lost or its node is draining."""
+    async def hand_over(
+        self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False
+    ) -> None:
+        """Copies the repository and hands it over.
+        A move is ``urgent`` if the old copy is lost or its node is draining."""
         config = self._env.config
-        if not self._cluster.catalog.complete:  # the list can be complete only from cluster level 2 on
+        # The list can be complete only from cluster level 2 on.
+        if not self._cluster.catalog.complete:
             raise NotMoved("the list of repositories is not complete")
         for node in sorted(set(new.nodes) - set(old.nodes)):
             await self._copy_to(node, repository, new, urgent)
-        request = Request(self._env.entropy.txn_id(), SYSTEM, config.me, self._env.clock.wall_ms(), handover=Handover(old, new))
+        request = Request(
+            self._env.entropy.txn_id(),
+            SYSTEM,
+            config.me,
+            self._env.clock.wall_ms(),
+            handover=Handover(old, new),
+        )
         replica = await self._replicas.get(repository)
-        outcome = await replica.submit(Submitted.timed(ChangeKind.HANDOVER, request, config.timing, self._env.clock.now()))
+        outcome = await replica.submit(
+            Submitted.timed(ChangeKind.HANDOVER, request, config.timing, self._env.clock.now())
+        )
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise NotMoved(outcome.reason)
         self._activity.transfers.handovers += 1
-        log.info("repository handed over", repository=repository, before=list(old.nodes), voters=list(new.nodes))
+        log.info(
+            "repository handed over",
+            repository=repository,
+            before=list(old.nodes),
+            voters=list(new.nodes),
+        )
 
     async def _copy_to(self, node: NodeId, repository: RepoId, new: VoterSet, urgent: bool) -> None:
         rounds = 0
         register = (await self._replicas.get(repository)).register
         size = sum(size_of(each.pack) for each in register.packs.values())
-        size += sum(each.file.size_bytes for each in register.files.values() if not each.file.upload)
+        size += sum(
+            each.file.size_bytes for each in register.files.values() if not each.file.upload
+        )
         holders = (self._env.config.me, *register.voters.others(self._env.config.me))
         while rounds < ROUNDS_MAX:
-            if self._cluster.nodes.version != new.nodes_version or register.voters.number >= new.number:
-                raise NotMoved("cannot finish the move: the node list or the voters have changed meanwhile")
+            if (
+                self._cluster.nodes.version != new.nodes_version
+                or register.voters.number >= new.number
+            ):
+                raise NotMoved(
+                    "cannot finish the move: the node list or the voters have changed meanwhile"
+                )
             message = MakeCopy(
-                repository, register.position, holders, size, urgent, await lost_here(self._storage, self._activity, register)
+                repository,
+                register.position,
+                holders,
+                size,
+                urgent,
+                await lost_here(self._storage, self._activity, register),
             )
             state = await self._cluster.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
             register = (await self._replicas.get(repository)).register
@@ -107,12 +148,16 @@ class Handovers:
         """Whether a client or a handover may rely on this node's copy."""
         transfers = self._activity.transfers
         recent = self._env.clock.now() - transfers.needed_at.get(repository, -KEEP_S) < KEEP_S
-        return recent or repository in transfers.incoming or self._cluster.locator.in_use(repository)
+        return (
+            recent or repository in transfers.incoming or self._cluster.locator.in_use(repository)
+        )
 
     async def release(self, repository: RepoId) -> bool:
-        """Deletes a non-voting copy if every voter has a complete copy (P13). Returns false if the copy is still needed.
+        """Deletes a non-voting copy if every voter has a complete copy (P13). Returns false if the
+        copy is still needed.
 
-        For ``gitquorum/access``, nothing is deleted. The method only confirms that a majority no longer needs this copy (P8).
+        For ``gitquorum/access``, nothing is deleted. The method only confirms that a majority no
+        longer needs this copy (P8).
         """
         replica = await self.current(repository)
         register = replica.register
@@ -121,9 +166,18 @@ class Handovers:
         if self._env.config.me in voters.nodes:
             return False
         question = CheckCopy(
-            repository, register.position, thorough=True, lost=await lost_here(self._storage, self._activity, register)
+            repository,
+            register.position,
+            thorough=True,
+            lost=await lost_here(self._storage, self._activity, register),
         )
-        lacks = [each for each in await asyncio.gather(*(self._lack(node, question, voters) for node in voters.nodes)) if each]
+        lacks = [
+            each
+            for each in await asyncio.gather(
+                *(self._lack(node, question, voters) for node in voters.nodes)
+            )
+            if each
+        ]
         if len(voters.nodes) - len(lacks) < (voters.majority if kept else len(voters.nodes)):
             raise NotMoved(f"the old copy cannot be deleted yet: {'; '.join(lacks)}")
         if kept:
@@ -142,5 +196,7 @@ class Handovers:
             state = await self._cluster.peers.request(node, question, timeout_s=REQUEST_TIMEOUT_S)
         except TransportError as error:
             return str(error)
-        missing = state.missing or ("" if state.voters == voters else "it knows a different voter set")
+        missing = state.missing or (
+            "" if state.voters == voters else "it knows a different voter set"
+        )
         return missing and f"{node}: {missing}"

@@ -1,7 +1,9 @@
-"""The receiving side of a move: copies a repository before this node votes on it, and reports whether a copy is complete.
+"""The receiving side of a move: copies a repository before this node votes on it, and reports
+whether a copy is complete.
 
-Copying starts with an ordinary catch-up (R2, K9). It then fetches skipped history (K10), large files (L1) and webhook cursors.
-The sender repeats its request until the copy is done, so neither node needs extra state to survive a restart.
+Copying starts with an ordinary catch-up (R2, K9). It then fetches skipped history (K10), large
+files (L1) and webhook cursors. The sender repeats its request until the copy is done, so neither
+node needs extra state to survive a restart.
 """
 
 import asyncio
@@ -22,14 +24,16 @@ from node.replica.transfer.moves import Incoming
 AT_ONCE = 2
 WAITING_MAX = 128
 ANSWER_S = 2.0
-"""The maximum time to delay the answer to a copy request. If the copy is unfinished, the sender repeats the request."""
+"""The maximum time to delay the answer to a copy request.
+If the copy is unfinished, the sender repeats the request."""
 STALL_S = 120.0
 """A copy job that makes no progress for this long releases its slot."""
 POLL = Backoff(0.02, 2.0)
 
 
 class IncomingCopies:
-    """Copies repositories to this node. ``copy_cursors`` fetches webhook cursors, and returns false if no node answers."""
+    """Copies repositories to this node.
+    ``copy_cursors`` fetches webhook cursors, and returns false if no node answers."""
 
     def __init__(
         self,
@@ -54,15 +58,22 @@ class IncomingCopies:
         self._activity.transfers.touch(repository)
         if (task := self._copying.get(repository)) is None:
             if len(self._copying) >= WAITING_MAX:
-                return _state(await self._replicas.get(repository), f"{WAITING_MAX} copies are already queued")
+                return _state(
+                    await self._replicas.get(repository), f"{WAITING_MAX} copies are already queued"
+                )
             task = self._copying[repository] = self._tasks.spawn(self._copy(message))
             task.add_done_callback(lambda _: self._copying.pop(repository))
         await asyncio.wait([task], timeout=ANSWER_S)
         replica = await self._replicas.get(repository)
-        return _state(replica, task.result()) if task.done() else _state(replica, "it is being copied", copying=True)
+        return (
+            _state(replica, task.result())
+            if task.done()
+            else _state(replica, "it is being copied", copying=True)
+        )
 
     async def check(self, sender: NodeId, message: CheckCopy) -> CopyState:
-        """Reports whether this node's copy is complete. An existing copy catches up, but no new copy is started."""
+        """Reports whether this node's copy is complete.
+        An existing copy catches up, but no new copy is started."""
         version = message.committed.version
         if not message.thorough:
             self._activity.transfers.touch(message.repository)
@@ -76,7 +87,8 @@ class IncomingCopies:
         return _state(replica, missing)
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
-        """Also checks old history and the files on disk, because another node may delete its copy if the check passes (P13)."""
+        """Also checks old history and the files on disk, because another node may delete its copy
+        if the check passes (P13)."""
         skipped = await self._storage.journal.skipped(replica.repository)
         if skipped and skipped.start < lost.versions[0]:
             return "it lacks old history that the replaced copy has"
@@ -84,7 +96,9 @@ class IncomingCopies:
             return "its files are not written yet"
         register = replica.disk_register
         if register.exists and (
-            absent := await self._storage.store.checker.verify_presence(register.name, register.needs(0).packs)
+            absent := await self._storage.store.checker.verify_presence(
+                register.name, register.needs(0).packs
+            )
         ):
             self._storage.damage_signs.add(register, absent[0].detail)
             return absent[0].detail
@@ -100,7 +114,9 @@ class IncomingCopies:
                 replica = await self._replicas.get(repository)
                 if not replica.has_copy and (refusal := self._no_room(message)):
                     return refusal
-                transfers.incoming[repository] = incoming = Incoming(lambda: replica.register, message.holders)
+                transfers.incoming[repository] = incoming = Incoming(
+                    lambda: replica.register, message.holders
+                )
                 replica.readers += 1
                 try:
                     return await self._download(replica, message, incoming)
@@ -118,7 +134,9 @@ class IncomingCopies:
         if store.free_bytes() - message.size_bytes < 2 * config.free_bytes_min:
             return "its disk has no room for it"
         if not message.urgent and store.used_share() > config.move_disk_share_max:
-            return f"its disk is more than {config.move_disk_share_max:.0%} full (move_disk_share_max)"
+            return (
+                f"its disk is more than {config.move_disk_share_max:.0%} full (move_disk_share_max)"
+            )
         return ""
 
     async def _download(self, replica: ReplicaHost, message: MakeCopy, incoming: Incoming) -> str:
@@ -129,8 +147,12 @@ class IncomingCopies:
         pause_s = POLL.first_s
         while missing := await shortfall(self._storage, replica, version, message.lost):
             if replica.applied >= version:
-                for file in await lacking_files(self._storage.store, replica.register, message.lost):
-                    if await self._storage.store.files.lacking([file]) and (problem := await self._activity.files.fetch(file)):
+                for file in await lacking_files(
+                    self._storage.store, replica.register, message.lost
+                ):
+                    if await self._storage.store.files.lacking([file]) and (
+                        problem := await self._activity.files.fetch(file)
+                    ):
                         return f"large file {file.sha256[:10]} cannot be downloaded ({problem})"
             if progress != (reached := (missing, replica.applied, incoming.received_bytes)):
                 progress = reached
@@ -139,7 +161,11 @@ class IncomingCopies:
                 return missing
             await asyncio.sleep(pause_s)
             pause_s = POLL.after(pause_s)
-        return "" if await self._copy_cursors(message.repository, message.holders) else "it lacks the webhook delivery cursors"
+        return (
+            ""
+            if await self._copy_cursors(message.repository, message.holders)
+            else "it lacks the webhook delivery cursors"
+        )
 
 
 def _state(replica: ReplicaHost, missing: str, *, copying: bool = False) -> CopyState:

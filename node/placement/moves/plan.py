@@ -1,4 +1,5 @@
-"""Chooses a repository's next handover by comparing its current and desired voters. Each handover changes one voter (P9)."""
+"""Chooses a repository's next handover by comparing its current and desired voters.
+Each handover changes one voter (P9)."""
 
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -27,20 +28,30 @@ _URGENCIES = {"gone": Urgency.REPAIR, "removed": Urgency.REPAIR, "draining": Urg
 
 
 def next_step(
-    voters: Sequence[NodeId], wanted: Sequence[NodeId], live: AbstractSet[NodeId], states: Mapping[NodeId, str], least: int
+    voters: Sequence[NodeId],
+    wanted: Sequence[NodeId],
+    live: AbstractSet[NodeId],
+    states: Mapping[NodeId, str],
+    least: int,
 ) -> NextVoters | None:
-    """Returns the next handover, or ``None`` if none is needed or possible now. Never goes below ``least`` voters."""
+    """Returns the next handover, or ``None`` if none is needed or possible now.
+    Never goes below ``least`` voters."""
 
     def urgency(node: NodeId) -> Urgency:
         return _URGENCIES.get(states.get(node, "removed"), Urgency.BALANCE)
 
     present = frozenset(voters)
     coming = [node for node in wanted if node not in present and node in live]
-    leaving = sorted(present.difference(wanted), key=lambda node: (node in live, urgency(node), node))
+    leaving = sorted(
+        present.difference(wanted), key=lambda node: (node in live, urgency(node), node)
+    )
     if 2 * len(present & live) <= len(present):
         return None
     if coming and len(present) < len(wanted) and (not leaving or leaving[0] in live):
-        return NextVoters(present.union(coming[: 2 if len(present) == 1 and len(wanted) > 2 else 1]), Urgency.REPAIR)
+        return NextVoters(
+            present.union(coming[: 2 if len(present) == 1 and len(wanted) > 2 else 1]),
+            Urgency.REPAIR,
+        )
     if not leaving:
         return None
     staying = present - {leaving[0]}

@@ -1,7 +1,9 @@
-"""Maintains this node's read replicas: non-voting copies of repositories whose home is in another region.
+"""Maintains this node's read replicas: non-voting copies of repositories whose home is in another
+region.
 
-A read replica is created like a future voter's copy, and then follows its voters by ordinary catch-up (R2), triggered by
-commits and heartbeats. The rebalancer's pass finds the copies that are missing or no longer wanted.
+A read replica is created like a future voter's copy, and then follows its voters by ordinary
+catch-up (R2), triggered by commits and heartbeats. The rebalancer's pass finds the copies that are
+missing or no longer wanted.
 """
 
 from collections.abc import Sequence
@@ -25,10 +27,16 @@ class ReadReplicas:
     """Creates this node's read replicas, and keeps them up to date."""
 
     def __init__(
-        self, config: Config, cluster: ClusterView, transfers: Transfers, replicas: Replicas, copies: IncomingCopies
+        self,
+        config: Config,
+        cluster: ClusterView,
+        transfers: Transfers,
+        replicas: Replicas,
+        copies: IncomingCopies,
     ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
-        """Listed repositories that their voters have not created yet. Each one is copied when a peer announces it."""
+        """Listed repositories that their voters have not created yet.
+        Each one is copied when a peer announces it."""
         self._config = config
         self._cluster = cluster
         self._transfers = transfers
@@ -36,7 +44,8 @@ class ReadReplicas:
         self._copies = copies
 
     def defers(self, replica: ReplicaHost) -> bool:
-        """Whether to leave the first copy of an announced repository to the rebalancer, which rate-limits such copies."""
+        """Whether to leave the first copy of an announced repository to the rebalancer, which
+        rate-limits such copies."""
         if (
             replica.voter.abstains is None
             or replica.has_copy
@@ -49,9 +58,12 @@ class ReadReplicas:
 
     async def copy(self, repository: RepoId) -> None:
         """Makes the first copy. Raises ``NodeError``."""
-        self.uncreated[repository] = None  # add the entry first, so that an announcement during the query removes it
+        # Add the entry first, so that an announcement during the query removes it.
+        self.uncreated[repository] = None
         try:
-            found = (await self._cluster.locator.find_all((repository,), sizes=True)).get(repository)
+            found = (await self._cluster.locator.find_all((repository,), sizes=True)).get(
+                repository
+            )
             if found is None:
                 raise NotMoved("cannot copy the repository: none of its voters answers")
         except BaseException:
@@ -60,21 +72,29 @@ class ReadReplicas:
         if not found.position.version:
             return
         self.uncreated.pop(repository, None)
-        holders = tuple(self._cluster.locator.ranked(repository, found.voters.others(self._config.me)))
+        holders = tuple(
+            self._cluster.locator.ranked(repository, found.voters.others(self._config.me))
+        )
         message = MakeCopy(repository, found.position, holders, found.size_bytes, urgent=False)
         while (state := await self._copies.make(message)).copying:
             pass
         if state.missing:
             raise NotMoved(f"{self._config.me}: {state.missing}")
-        await self.compare([Held(repository, state.committed, state.voters, found.exists)])  # fetch changes made meanwhile
+        # Fetch changes made meanwhile.
+        await self.compare([Held(repository, state.committed, state.voters, found.exists)])
 
     async def compare(self, copies: Sequence[Held]) -> bool:
-        """Fetches the changes that these copies have missed. Peers announce changes only to the copies that they know about.
-        Returns true if at least one voter of every repository answered."""
+        """Fetches the changes that these copies have missed. Peers announce changes only to the
+        copies that they know about. Returns true if at least one voter of every repository
+        answered."""
         found = await self._cluster.locator.find_all([each.repository for each in copies])
         for each in copies:
             location = found.get(each.repository)
             if location and location.position.version > each.position.version:
                 replica = await self._replicas.get(each.repository)
-                replica.catch_up(location.position.version, location.voters.others(self._config.me), location.position)
+                replica.catch_up(
+                    location.position.version,
+                    location.voters.others(self._config.me),
+                    location.position,
+                )
         return len(found) == len(copies)

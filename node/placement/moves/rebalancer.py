@@ -1,8 +1,10 @@
-"""Moves repositories to their target voters, adds and drops read replicas, and counts the remaining work.
+"""Moves repositories to their target voters, adds and drops read replicas, and counts the remaining
+work.
 
-A pass over the journal finds the work. It runs when the node or repository list, live nodes or voters change. The first
-live voter moves a repository, and the other voters take over after a timeout. Two nodes may safely try the same move, because
-a handover names the voter set that it replaces. No state is stored: after a restart, the next pass finds the remaining work.
+A pass over the journal finds the work. It runs when the node or repository list, live nodes or
+voters change. The first live voter moves a repository, and the other voters take over after a
+timeout. Two nodes may safely try the same move, because a handover names the voter set that it
+replaces. No state is stored: after a restart, the next pass finds the remaining work.
 """
 
 import asyncio
@@ -42,20 +44,25 @@ IDLE_PASS_S = 3600.0
 REST_SHARE = 20
 """After a pass, the rebalancer pauses for this multiple of the event loop time used by the pass."""
 UNPACED_S = 0.5
-"""A pass that has found no work after this long pauses after each page, so that scanning a long list does not slow clients."""
+"""A pass that has found no work after this long pauses after each page, so that scanning a long
+list does not slow clients."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
-"""While clients write, an optional move is followed by a pause this many times as long, but at most this many seconds."""
+"""While clients write, an optional move is followed by a pause this many times as long, but at most
+this many seconds."""
 STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
-"""How long a voter waits before taking over a move from a higher-ranked voter, which may just be pausing between moves."""
+"""How long a voter waits before taking over a move from a higher-ranked voter, which may just be
+pausing between moves."""
 RETRY = Backoff(1.0, 60.0)
 COPIES_MIN = 3
-"""The minimum size of a voter set while a node is marked as gone. The ``replicas`` setting overrides this minimum."""
+"""The minimum size of a voter set while a node is marked as gone.
+The ``replicas`` setting overrides this minimum."""
 
 log = structlog.get_logger()
 
 
 class _Job(NamedTuple):
-    """A repository to move. A parent sorts before its forks, because the forks link to the parent's packs."""
+    """A repository to move.
+    A parent sorts before its forks, because the forks link to the parent's packs."""
 
     urgency: Urgency
     rank: int
@@ -87,7 +94,8 @@ class _View:
         self._home_of = cluster.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
-        """Returns how many voters the repository needs. A gone node lowers that number only if enough voters remain."""
+        """Returns how many voters the repository needs.
+        A gone node lowers that number only if enough voters remain."""
         floor = COPIES_MIN if repository == ACCESS_REPOSITORY.key else self._voters or COPIES_MIN
         return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
 
@@ -96,10 +104,14 @@ class _View:
         active = sum(self.states.get(node) == "active" for node in voters.nodes)
         return active < max(len(voters.nodes), self._copies)
 
-    def step(self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]) -> NextVoters | None:
+    def step(
+        self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]
+    ) -> NextVoters | None:
         if voters.nodes_version > self.version:
             return None
-        return next_step(voters.nodes, wanted, self.live, self.states, self.least(repository, len(wanted)))
+        return next_step(
+            voters.nodes, wanted, self.live, self.states, self.least(repository, len(wanted))
+        )
 
 
 @dataclass(slots=True)
@@ -140,7 +152,8 @@ class Rebalancer:
         self._queue: list[_Job] = []
         self._queued = asyncio.Event()
         self._working: set[RepoId] = set()
-        """The families that are being moved. A family is a repository and its forks; its members move one at a time."""
+        """The families that are being moved.
+        A family is a repository and its forks; its members move one at a time."""
         self._failures = BoundedDict[RepoId, _Failure](4 * QUEUE_MAX)
         self._warnings = Throttle("repository not moved")
         self._listed_at = env.clock.now()
@@ -167,7 +180,11 @@ class Rebalancer:
             while True:
                 changed.clear()
                 again_at = math.inf
-                if self._replicas.open and self._cluster.catalog.complete and self._cluster.nodes.from_list:
+                if (
+                    self._replicas.open
+                    and self._cluster.catalog.complete
+                    and self._cluster.nodes.from_list
+                ):
                     try:
                         again_at = await self._pass()
                     except NodeError:  # /health and the scrub already report journal errors
@@ -194,7 +211,8 @@ class Rebalancer:
                 if held.voters is None:
                     tally.counts["copies"] += 1
                 elif not (
-                    self._storage.fence.unrestored(held.repository) or self._cluster.catalog.is_abandoned(held.repository)
+                    self._storage.fence.unrestored(held.repository)
+                    or self._cluster.catalog.is_abandoned(held.repository)
                 ):
                     self._inspect(held, held.voters, view, tally)
             if len(tally.jobs) > 2 * QUEUE_MAX:
@@ -213,25 +231,35 @@ class Rebalancer:
         if tally.followed_regions:
             tally.again_at = min(tally.again_at, self._compare_at)
         tally.counts.update(copies=restoring, under_replicated=restoring)
-        self._transfers.progress = Progress(view.version, incoming=dict(tally.incoming), problem=tally.problem, **tally.counts)
+        self._transfers.progress = Progress(
+            view.version, incoming=dict(tally.incoming), problem=tally.problem, **tally.counts
+        )
         self._queue = heapq.nsmallest(QUEUE_MAX, tally.jobs)
         self._queued.set()
         await asyncio.sleep(max(PASS_S, REST_SHARE * busy_s))
         return 0.0 if restoring else tally.again_at
 
     async def _pages(self, view: _View) -> AsyncIterator[list[Held]]:
-        """Yields this node's copies and its missing read replicas. Also yields repositories that are listed with this node as
-        an initial voter, but do not exist yet. They may still be created, so they must also be moved off a leaving node.
+        """Yields this node's copies and its missing read replicas. Also yields repositories that
+        are listed with this node as an initial voter, but do not exist yet. They may still be
+        created, so they must also be moved off a leaving node.
 
-        The whole list is read only if the cluster has several regions: any repository may then need a read replica here."""
+        The whole list is read only if the cluster has several regions: any repository may then need
+        a read replica here."""
         journal = self._storage.journal
         catalog = self._cluster.catalog
         me = self._env.config.me
         after = ""
         one_region = len(self._cluster.nodes.regions) == 1
-        if one_region:  # list uncreated repositories first, so that one created during the scan is not missed
-            async for first, ids in catalog.by_first_voters(lambda each: me in each.nodes and view.are_at_risk(each)):
-                yield [Held(repository, ORIGIN, first, False) for repository in await journal.without_history(ids)]
+        # List uncreated repositories first, so that one created during the scan is not missed.
+        if one_region:
+            async for first, ids in catalog.by_first_voters(
+                lambda each: me in each.nodes and view.are_at_risk(each)
+            ):
+                yield [
+                    Held(repository, ORIGIN, first, False)
+                    for repository in await journal.without_history(ids)
+                ]
         while True:
             rows = {each.repository: each for each in await journal.held(after, PAGE)}
             listed = [] if one_region else catalog.ids(after, PAGE)
@@ -242,7 +270,9 @@ class Rebalancer:
                 if (row and row.position.version) or (listing := catalog.get(repository)) is None:
                     continue
                 voters = row.voters if row else None
-                if (not voters and me in listing.voters.nodes) or me in catalog.read_replicas(repository):
+                if (not voters and me in listing.voters.nodes) or me in catalog.read_replicas(
+                    repository
+                ):
                     page.append(Held(repository, ORIGIN, voters or listing.voters, False))
             yield [each for each in page if last is None or each.repository <= last]
             if last is None:
@@ -271,7 +301,9 @@ class Rebalancer:
         if held.exists:
             counts["voting"] += repository != ACCESS_REPOSITORY.key
             counts["without_quorum"] += len(live) < self._cluster.nodes.quorum(repository, voters)
-            counts["under_replicated"] += live[0] == me and len(live) < view.least(repository, len(wanted))
+            counts["under_replicated"] += live[0] == me and len(live) < view.least(
+                repository, len(wanted)
+            )
         if live[0] == me:
             tally.incoming.update(node for node in wanted if node not in voters.nodes)
         rank = live.index(me)
@@ -279,8 +311,11 @@ class Rebalancer:
         if step:
             optional = step.urgency is Urgency.BALANCE and len(live) == len(voters.nodes)
             due_at = self._listed_at + rank * (OPTIONAL_STEP_IN_S if optional else STEP_IN_S)
-            self._plan(job._replace(urgency=step.urgency, rank=rank, optional=optional), due_at, tally)
-        elif len(live) < voters.majority and set(wanted) != set(voters.nodes):  # this node may have missed handovers
+            self._plan(
+                job._replace(urgency=step.urgency, rank=rank, optional=optional), due_at, tally
+            )
+        elif len(live) < voters.majority and set(wanted) != set(voters.nodes):
+            # This node may have missed handovers.
             self._plan(job._replace(urgency=Urgency.BALANCE), 0.0, tally)
 
     def _inspect_read_replica(self, held: Held, job: _Job, tally: _Tally) -> None:
@@ -300,7 +335,9 @@ class Rebalancer:
         if failure := self._failures.get(job.repository):
             due_at = max(due_at, failure.retry_at)
             if failure.pause_s > RETRY.first_s:  # a first failure is usually a lost race
-                tally.problem = f"{reference_in(self._cluster.catalog.lists, job.repository)}: {failure.reason}"
+                tally.problem = (
+                    f"{reference_in(self._cluster.catalog.lists, job.repository)}: {failure.reason}"
+                )
         if due_at <= self._env.clock.now():
             tally.jobs.append(job)
         else:
@@ -314,7 +351,11 @@ class Rebalancer:
         while True:
             pause_s = self._balance_at - clock.now()
             paused = pause_s > 0 and transfers.clients_wait()
-            free = (each for each in self._queue if each.family not in self._working and not (paused and each.optional))
+            free = (
+                each
+                for each in self._queue
+                if each.family not in self._working and not (paused and each.optional)
+            )
             job = next(free, None)
             if job is None:
                 self._queued.clear()
@@ -341,7 +382,8 @@ class Rebalancer:
                 await asyncio.sleep(min(clock.now() - began_at, PASS_S))
 
     async def _do(self, job: _Job) -> None:
-        """Runs one job. First recomputes the action, because the situation may have changed since the job was queued."""
+        """Runs one job. First recomputes the action, because the situation may have changed since
+        the job was queued."""
         repository = job.repository
         replica = await self._replicas.get(repository)
         if replica.votes:
@@ -351,11 +393,15 @@ class Rebalancer:
                 step := view.step(repository, voters, self._cluster.catalog.wanted(repository))
             ):
                 new = voters.successor(step.nodes, view.version)
-                await self.handovers.hand_over(repository, voters, new, urgent=step.urgency is not Urgency.BALANCE)
+                await self.handovers.hand_over(
+                    repository, voters, new, urgent=step.urgency is not Urgency.BALANCE
+                )
         elif self._cluster.catalog.keeps_read_replica(repository):
             if not replica.has_copy:
                 await self._read_replicas.copy(repository)
-        elif replica.has_copy and self._env.config.me not in self._cluster.catalog.wanted(repository):
+        elif replica.has_copy and self._env.config.me not in self._cluster.catalog.wanted(
+            repository
+        ):
             voters = replica.voters
             if await self.handovers.release(repository) and repository == ACCESS_REPOSITORY.key:
                 self._access_released = voters
@@ -364,6 +410,10 @@ class Rebalancer:
         earlier = self._failures.get(repository)
         ours = not isinstance(error, NodeError)
         pause_s = RETRY.after(earlier.pause_s) if earlier else RETRY.first_s
-        self._failures[repository] = _Failure(self._env.clock.now() + pause_s, pause_s, str(error)[:500])
+        self._failures[repository] = _Failure(
+            self._env.clock.now() + pause_s, pause_s, str(error)[:500]
+        )
         if (earlier or ours) and self._warnings.admits():
-            log.warning("repository not moved", repository=repository, reason=str(error), exc_info=ours)
+            log.warning(
+                "repository not moved", repository=repository, reason=str(error), exc_info=ours
+            )

@@ -1,8 +1,9 @@
 """The acceptor record, and the only functions that may change it.
 
-Each function takes the current record and returns the new one, or the reason for a refusal. The journal runs them *inside* the
-transaction that writes the result. So every write re-reads the record and checks its conditions again (node/protocol/RULES.md,
-"Voters"), whatever happened while a prepare waited for objects.
+Each function takes the current record and returns the new one, or the reason for a refusal. The
+journal runs them *inside* the transaction that writes the result. So every write re-reads the
+record and checks its conditions again (node/protocol/RULES.md, "Voters"), whatever happened while a
+prepare waited for objects.
 
 This module knows nothing of requests, answers or votes. See ``voter.py`` and ``coordinator.py``.
 """
@@ -17,7 +18,8 @@ from node.protocol.model.register import Register
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """The last value that this voter accepted. ``change`` is ``None`` for "no change at this base" (V4)."""
+    """The last value that this voter accepted.
+    ``change`` is ``None`` for "no change at this base" (V4)."""
 
     ballot: Ballot
     base: Position
@@ -32,8 +34,9 @@ class Accepted:
 class AcceptorRecord:
     """The durable voting state of one repository.
 
-    Invariants: ``accepted.base.version <= committed.version`` and ``accepted.ballot <= promised``. Also, ``promised``, the
-    accepted ballot and ``committed`` never decrease. An accepted ballot is never erased, only replaced by a higher one (V5).
+    Invariants: ``accepted.base.version <= committed.version`` and ``accepted.ballot <= promised``.
+    Also, ``promised``, the accepted ballot and ``committed`` never decrease. An accepted ballot is
+    never erased, only replaced by a higher one (V5).
     """
 
     promised: Ballot = NO_BALLOT
@@ -43,9 +46,13 @@ class AcceptorRecord:
     def __post_init__(self) -> None:
         if self.accepted is not None:
             if self.accepted.base.version > self.committed.version:
-                raise ValueError("invariant violated: the accepted base is ahead of the committed version")
+                raise ValueError(
+                    "invariant violated: the accepted base is ahead of the committed version"
+                )
             if self.accepted.ballot > self.promised:
-                raise ValueError("invariant violated: the accepted ballot is higher than the promised ballot")
+                raise ValueError(
+                    "invariant violated: the accepted ballot is higher than the promised ballot"
+                )
 
     @property
     def accepted_ballot(self) -> Ballot:
@@ -59,15 +66,21 @@ class AcceptorRecord:
         return self.accepted.change
 
     def at(self, committed: Position) -> "AcceptorRecord":
-        """Returns a copy of this record with a new committed position. The commit may not be in the journal yet (J1)."""
+        """Returns a copy of this record with a new committed position.
+        The commit may not be in the journal yet (J1)."""
         return AcceptorRecord(self.promised, self.accepted, committed)
 
     def updated(self, written: "AcceptorRecord") -> "AcceptorRecord":
-        """Returns this record merged with ``written``, the result of a journal write. The merge never moves backwards, because
-        results may arrive out of order, and the node may know of a commit that is not in the journal yet (J1)."""
+        """Returns this record merged with ``written``, the result of a journal write. The merge
+        never moves backwards, because results may arrive out of order, and the node may know of a
+        commit that is not in the journal yet (J1)."""
         if written.promised < self.promised:
             return self
-        return written.at(self.committed) if written.committed.version < self.committed.version else written
+        return (
+            written.at(self.committed)
+            if written.committed.version < self.committed.version
+            else written
+        )
 
 
 class WriteVerdict(Enum):
@@ -76,14 +89,17 @@ class WriteVerdict(Enum):
     DONE = "done"
     """The record changed, durably."""
     REPEATED = "repeated"
-    """The record already had this value. Nothing was written, and the same answer may be sent again."""
+    """The record already had this value.
+    Nothing was written, and the same answer may be sent again."""
     REFUSED = "refused"
-    """The write was refused because a higher ballot was promised, or because the disk failed. After a disk failure, the
-    returned record shows no higher promise, and the stored record is unknown until the node restarts."""
+    """The write was refused because a higher ballot was promised, or because the disk failed. After
+    a disk failure, the returned record shows no higher promise, and the stored record is unknown
+    until the node restarts."""
     MOVED = "moved"
     """The base is not the committed position, so the caller must check the request again."""
     DIVERGENT = "divergent"
-    """A ballot has two values, or a version has two digests. The node raises an alarm and stops voting on the repository."""
+    """A ballot has two values, or a version has two digests.
+    The node raises an alarm and stops voting on the repository."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +142,8 @@ class AcceptOp:
 
 @dataclass(frozen=True, slots=True)
 class CommitOp:
-    """Commits the decided ``change`` as the next version (C4, V3, R2). Leaves ``promised`` and ``accepted`` unchanged."""
+    """Commits the decided ``change`` as the next version (C4, V3, R2).
+    Leaves ``promised`` and ``accepted`` unchanged."""
 
     repository: RepoId
     change: Change
@@ -144,7 +161,8 @@ class CommitOp:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOp:
-    """Skips ahead to the decided ``change``, whose result is ``register`` (K9). Keeps ``promised`` and ``accepted``."""
+    """Skips ahead to the decided ``change``, whose result is ``register`` (K9).
+    Keeps ``promised`` and ``accepted``."""
 
     repository: RepoId
     change: Change
@@ -158,7 +176,8 @@ class SnapshotOp:
 
 @dataclass(frozen=True, slots=True)
 class RejoinOp:
-    """After history is restored, adopts the record that a majority reported (R4). Lowers no ballot, and sends no vote."""
+    """After history is restored, adopts the record that a majority reported (R4).
+    Lowers no ballot, and sends no vote."""
 
     repository: RepoId
     promised: Ballot
@@ -168,11 +187,18 @@ class RejoinOp:
     def on(self, record: AcceptorRecord) -> tuple[AcceptorRecord, WriteVerdict]:
         accepted = record.accepted
         if self.accepted is not None and self.accepted.ballot >= record.accepted_ballot:
-            if accepted is not None and self.accepted.ballot == accepted.ballot and self.accepted != accepted:
+            if (
+                accepted is not None
+                and self.accepted.ballot == accepted.ballot
+                and self.accepted != accepted
+            ):
                 return record, WriteVerdict.DIVERGENT
             if self.accepted.base.version > record.committed.version:
                 return record, WriteVerdict.MOVED
-            if self.accepted.base.version == record.committed.version and self.accepted.base != record.committed:
+            if (
+                self.accepted.base.version == record.committed.version
+                and self.accepted.base != record.committed
+            ):
                 return record, WriteVerdict.DIVERGENT
             accepted = self.accepted
         promised = max(record.promised, self.promised, accepted.ballot if accepted else NO_BALLOT)

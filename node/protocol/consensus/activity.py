@@ -1,4 +1,5 @@
-"""Tells a slow round from a silent one, by the keepalives that its coordinator and its voters exchange (C14).
+"""Tells a slow round from a silent one, by the keepalives that its coordinator and its voters
+exchange (C14).
 
 Everything here affects only liveness. A keepalive proves nothing, and any of them may be lost.
 """
@@ -16,11 +17,14 @@ class Activity:
 
     def __init__(self, reach: Reach, timing: Timing) -> None:
         self.delay_s = 0.0
-        """How much longer every short wait lasts, because the voters are distant or short of CPU time."""
+        """How much longer every short wait lasts, because the voters are distant or short of CPU
+        time."""
         self.keepalive_at = math.inf
         self._reach = reach
         self._timing = timing
-        self._began_at = self._answered_at = self._quorum_at = self._excused_at = self._extended_at = -math.inf
+        self._began_at = self._answered_at = self._quorum_at = self._excused_at = (
+            self._extended_at
+        ) = -math.inf
         self.answer_s = 0.0
         """How long the latest promise or vote took."""
         self._working: dict[NodeId, float] = {}
@@ -33,12 +37,15 @@ class Activity:
     def begin(self, now: float, extra_s: float = 0.0) -> None:
         """Starts to watch a new ballot. The voters count as working for the first ``extra_s``.
 
-        Distant voters get one more interval before the first keepalive. Otherwise a round trip alone would make every round
-        look slow, and the node that takes the next push would not claim early (C13). Any later, the keepalive would miss the
-        shortest waits of rivals and voters (C7, C11)."""
+        Distant voters get one more interval before the first keepalive. Otherwise a round trip
+        alone would make every round look slow, and the node that takes the next push would not
+        claim early (C13). Any later, the keepalive would miss the shortest waits of rivals and
+        voters (C7, C11)."""
         self._excused_at = now + extra_s if extra_s else -math.inf
         self._began_at = self._answered_at = now
-        self.keepalive_at = now + self._timing.keepalive_s + min(self.delay_s, self._timing.keepalive_s)
+        self.keepalive_at = (
+            now + self._timing.keepalive_s + min(self.delay_s, self._timing.keepalive_s)
+        )
         self._working = {}
 
     def on_answer(self, now: float) -> None:
@@ -51,9 +58,12 @@ class Activity:
         self._working[voter] = now
 
     def silent(self, answered: Container[NodeId], now: float) -> list[NodeId]:
-        """Returns the peers that may lack the request. Sending it again to a voter that is working would only add work."""
+        """Returns the peers that may lack the request.
+        Sending it again to a voter that is working would only add work."""
         missing = (peer for peer in self._reach.peers if peer not in answered)
-        return [peer for peer in missing if now >= self._working.get(peer, -math.inf) + self._trusted_s]
+        return [
+            peer for peer in missing if now >= self._working.get(peer, -math.inf) + self._trusted_s
+        ]
 
     def awaited(self, answered: Container[NodeId], needed: int) -> list[NodeId]:
         """Returns the peers whose answer is missing, or none if only this node's own work is."""
@@ -64,34 +74,54 @@ class Activity:
         return now >= self._began_at + self._timing.keepalive_s
 
     def heard_at(self, answered: Container[NodeId], needed: int, now: float) -> float:
-        """Returns the last time at which ``needed`` voters had answered or were working. This node is never silent."""
-        times = [now if peer in answered else self._working.get(peer, -math.inf) for peer in self._reach.peers]
+        """Returns the last time at which ``needed`` voters had answered or were working.
+        This node is never silent."""
+        times = [
+            now if peer in answered else self._working.get(peer, -math.inf)
+            for peer in self._reach.peers
+        ]
         times = sorted((now, *times), reverse=True)
-        return max(times[needed - 1], min(now, self._excused_at)) if needed <= len(times) else -math.inf
+        return (
+            max(times[needed - 1], min(now, self._excused_at))
+            if needed <= len(times)
+            else -math.inf
+        )
 
     def progresses(self, answered: Container[NodeId], needed: int, now: float) -> bool:
-        return self.is_slow(now) and now < self.heard_at(answered, needed, now) + self._timing.prepare_s
+        return (
+            self.is_slow(now)
+            and now < self.heard_at(answered, needed, now) + self._timing.prepare_s
+        )
 
     def extends(self, heard_at: float) -> bool:
-        """Returns whether the deadlines restart at ``heard_at``. They do so at most once per keepalive interval."""
+        """Returns whether the deadlines restart at ``heard_at``.
+        They do so at most once per keepalive interval."""
         if heard_at < self._extended_at + self._timing.keepalive_s:
             return False
         self._extended_at = heard_at
         return True
 
     def keeps_alive(self, answered: Container[NodeId], needed: int, now: float) -> bool:
-        """Schedules the next keepalive, and returns whether to send one now. A coordinator stops asking for time if its quorum
-        is silent, or if it is much slower than peers that could do without it."""
+        """Schedules the next keepalive, and returns whether to send one now. A coordinator stops
+        asking for time if its quorum is silent, or if it is much slower than peers that could do
+        without it."""
         timing = self._timing
         if now < self.keepalive_at:
             return False
         if self.awaited(answered, needed):
-            alive = now < max(self.heard_at(answered, needed, now), self._quorum_at) + self._trusted_s
+            alive = (
+                now < max(self.heard_at(answered, needed, now), self._quorum_at) + self._trusted_s
+            )
         elif self._reach.has_spare:
             alive = now < self._answered_at + 2 * self.answer_s + self._trusted_s
         else:
-            alive = now < self._answered_at + timing.limit_s / 2  # the peers may reach a voter that this node cannot
-        self.keepalive_at = now + (timing.keepalive_s if alive or now < self._began_at + self._trusted_s else timing.resend_s)
+            # The peers may reach a voter that this node cannot.
+            alive = now < self._answered_at + timing.limit_s / 2
+        self.keepalive_at = now + (
+            timing.keepalive_s
+            if alive or now < self._began_at + self._trusted_s
+            else timing.resend_s
+        )
         return alive
 
     # ------------------------------------------------------------ another node's ballot
@@ -102,12 +132,18 @@ class Activity:
 
     @property
     def rival_until(self) -> float:
-        """Until this time, a rival's round counts as working, and this node does not interrupt it."""
+        """Until this time, a rival's round counts as working, and this node does not interrupt
+        it."""
         return self._rival_heard_at + self._trusted_s
 
     def is_distant(self, rival: NodeId) -> bool:
-        """Whether a long round trip extends the wait for this rival's turn or answer. The voters are not silent meanwhile."""
-        return bool(self.delay_s) and rival in self._reach.peers and self._reach.alive >= self._reach.quorum
+        """Whether a long round trip extends the wait for this rival's turn or answer.
+        The voters are not silent meanwhile."""
+        return (
+            bool(self.delay_s)
+            and rival in self._reach.peers
+            and self._reach.alive >= self._reach.quorum
+        )
 
     def rival_within(self, silence_s: float, now: float) -> bool:
         return now < self._rival_heard_at + silence_s

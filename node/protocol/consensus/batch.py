@@ -1,8 +1,8 @@
 """Group commit: combines the requests that wait for one repository into one change, in order (C1).
 
-Requests that are invalid on their own (stale old values, bad names, conflicts) are rejected here, before any prepare, and leave
-the batch. After the prepare the batch has one outcome. Pushes share a change, and so do uploads. Any other request gets its own
-change.
+Requests that are invalid on their own (stale old values, bad names, conflicts) are rejected here,
+before any prepare, and leave the batch. After the prepare the batch has one outcome. Pushes share a
+change, and so do uploads. Any other request gets its own change.
 """
 
 from collections.abc import Sequence
@@ -25,12 +25,14 @@ from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
-"""The approximate limit on the JSON size of a batch's ref updates, so that a prepare or promise fits in one envelope."""
+"""The approximate limit on the JSON size of a batch's ref updates, so that a prepare or promise
+fits in one envelope."""
 
 HEAD = RefName("HEAD")
 
 UPDATE_BYTES = 220
-"""The size of a ref update as JSON, excluding the ref's name. The entry for a large file is smaller."""
+"""The size of a ref update as JSON, excluding the ref's name.
+The entry for a large file is smaller."""
 
 _SHARED = (ChangeKind.UPDATE, ChangeKind.UPLOAD)
 
@@ -44,23 +46,30 @@ class Pending:
     """The ID of the current attempt. The first attempt uses ``submitted.request.txn``."""
     tries: int = 1
     alone: bool = False
-    """Whether the request gets a change of its own, because it is large or its batch was voted down."""
+    """Whether the request gets a change of its own, because it is large or its batch was voted
+    down."""
     answered: bool = False
-    """Whether the client was already told ``unknown``. If so, the final outcome is recorded but not sent."""
+    """Whether the client was already told ``unknown``.
+    If so, the final outcome is recorded but not sent."""
     rejections: tuple[tuple[RefName, str], ...] = ()
     withdrawn: bool = False
-    """Whether the request must not be proposed again, because its client has left or lost its right."""
+    """Whether the request must not be proposed again, because its client has left or lost its
+    right."""
     delegated_in: int = 0
     """The most recent round in which this node delegated the request to the round's owner."""
 
     @property
     def from_peer(self) -> bool:
-        """Whether another voter has delegated the request to this node. Only that voter may try it again (C10)."""
+        """Whether another voter has delegated the request to this node.
+        Only that voter may try it again (C10)."""
         return self.submitted.in_round is not None
 
     def writes_first(self, me: NodeId) -> bool:
-        """Whether the coordinator must have this request in its journal before any peer receives it (C15)."""
-        return self.submitted.write_first or (self.submitted.request.node != me and not self.from_peer)
+        """Whether the coordinator must have this request in its journal before any peer receives it
+        (C15)."""
+        return self.submitted.write_first or (
+            self.submitted.request.node != me and not self.from_peer
+        )
 
     @classmethod
     def of(cls, submitted: Submitted) -> "Pending":
@@ -69,14 +78,22 @@ class Pending:
         return cls(submitted, TxnId(f"{txn}.{tries}") if tries > 1 else txn, tries)
 
     def again(self, *, alone: bool = False) -> "Pending":
-        """Returns the same request with a new id, for a new change. The old change must be known to be aborted (C6)."""
+        """Returns the same request with a new id, for a new change.
+        The old change must be known to be aborted (C6)."""
         tries = self.tries + 1
-        return replace(self, txn=TxnId(f"{self.submitted.request.txn}.{tries}"), tries=tries, alone=alone, rejections=())
+        return replace(
+            self,
+            txn=TxnId(f"{self.submitted.request.txn}.{tries}"),
+            tries=tries,
+            alone=alone,
+            rejections=(),
+        )
 
 
 @dataclass(slots=True)
 class Batch:
-    """The result of ``form``: the change, the requests in it, and the requests rejected before any vote."""
+    """The result of ``form``: the change, the requests in it, and the requests rejected before any
+    vote."""
 
     change: Change | None = None
     included: list[Pending] = field(default_factory=list)
@@ -85,7 +102,8 @@ class Batch:
 
 
 def form(register: Register, queue: Sequence[Pending]) -> Batch:
-    """Combine requests from ``queue`` into a change of ``register``, in order of arrival, until the change is full."""
+    """Combine requests from ``queue`` into a change of ``register``, in order of arrival, until the
+    change is full."""
     batch = Batch()
     draft = Draft(register.refs, register.head)
     requests: list[Request] = []
@@ -109,9 +127,14 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
         change_bytes += UPDATE_BYTES * len(asked.request.lfs.adds) if asked.request.lfs else 0
         inline_bytes += asked.inline_bytes
         full = len(requests) >= REQUESTS_PER_CHANGE_MAX or change_bytes > CHANGE_BYTES_MAX
-        # If two first pushes use different object formats, the later push is deferred to the next change and refused then.
-        rivals = register.takes_any_format and register.refuses_packs([p for r in (*requests, asked.request) for p in r.packs])
-        if requests and (full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind or rivals):
+        # If two first pushes use different object formats, the later push is deferred to the next
+        # change and refused then.
+        rivals = register.takes_any_format and register.refuses_packs(
+            [p for r in (*requests, asked.request) for p in r.packs]
+        )
+        if requests and (
+            full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind or rivals
+        ):
             batch.left += queue[n:]
             break
         request = _fit(register, draft, pending, batch)
@@ -124,9 +147,18 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
     return batch
 
 
-def _change(register: Register, kind: ChangeKind, requests: tuple[Request, ...], name: str = "") -> Change:
+def _change(
+    register: Register, kind: ChangeKind, requests: tuple[Request, ...], name: str = ""
+) -> Change:
     """Builds a change, including the digest of the register's value after the change (K6)."""
-    parts = register.repository, register.position, kind, requests, name, register.voters if name else None
+    parts = (
+        register.repository,
+        register.position,
+        kind,
+        requests,
+        name,
+        register.voters if name else None,
+    )
     return Change(*parts, register.value_after(Change(*parts)))
 
 
@@ -139,8 +171,13 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     elif creates and register.exists:
         batch.rejected.append((pending, Reason.REPOSITORY_EXISTS.sentence(register.name)))
         return
-    elif (creates or asked.kind is ChangeKind.DELETE) and asked.after not in (None, register.deleted_at_version):
-        batch.rejected.append((pending, "a repository of this name was deleted a moment ago, try again"))
+    elif (creates or asked.kind is ChangeKind.DELETE) and asked.after not in (
+        None,
+        register.deleted_at_version,
+    ):
+        batch.rejected.append(
+            (pending, "a repository of this name was deleted a moment ago, try again")
+        )
         return
     elif not creates and not register.exists and asked.kind not in ADMINISTRATIVE:
         batch.rejected.append((pending, Reason.REPOSITORY_ABSENT.sentence()))
@@ -148,7 +185,9 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     if request is None:
         return
     change = _change(register, asked.kind, (request,), asked.name)
-    if (asked.kind in MAINTENANCE or asked.kind is ChangeKind.LOCK) and (reason := register.refuses(change)):
+    if (asked.kind in MAINTENANCE or asked.kind is ChangeKind.LOCK) and (
+        reason := register.refuses(change)
+    ):
         batch.rejected.append((pending, reason))
     else:
         batch.change = change
@@ -156,19 +195,24 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
 
 
 def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
-    """Applies the acceptable part of a push to the draft, and returns it. Adds a rejected push to ``batch.rejected``."""
+    """Applies the acceptable part of a push to the draft, and returns it.
+    Adds a rejected push to ``batch.rejected``."""
     asked = pending.submitted
     if not register.exists:
         batch.rejected.append((pending, Reason.REPOSITORY_ABSENT.sentence()))
         return None
     if asked.after not in (None, register.deleted_at_version):
-        batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
+        batch.rejected.append(
+            (pending, "the repository was deleted and created again meanwhile: push again")
+        )
         return None
     reason = register.refuses_format(asked.request)
     if reason:
         batch.rejected.append((pending, reason))
         return None
-    is_outdated = asked.request.marked != register.marked or asked.request.dropped != register.dropped
+    is_outdated = (
+        asked.request.marked != register.marked or asked.request.dropped != register.dropped
+    )
     if is_outdated and (asked.request.updates or asked.request.packs):
         batch.rejected.append((pending, Reason.GC_BEGAN.sentence()))
         return None
@@ -181,13 +225,18 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     for update in fitting:
         draft.apply(update)
     head = asked.request.head if HEAD not in dict(refused) else None
-    request = replace(asked.request, txn=pending.txn, updates=tuple(fitting), head=head or draft.head_after())
+    request = replace(
+        asked.request, txn=pending.txn, updates=tuple(fitting), head=head or draft.head_after()
+    )
     draft.point_head(request.head)
     return request
 
 
-def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[list[RefUpdate], list[tuple[RefName, str]]]:
-    """Splits a push into accepted and refused updates. Checks deletions first (so ``a/b`` can replace ``a``) and HEAD last."""
+def _sift(
+    draft: Draft, request: Request, judged_head: RefName | None
+) -> tuple[list[RefUpdate], list[tuple[RefName, str]]]:
+    """Splits a push into accepted and refused updates.
+    Checks deletions first (so ``a/b`` can replace ``a``) and HEAD last."""
     trial = draft.copy()
     fitting: list[RefUpdate] = []
     refused: list[tuple[RefName, str]] = []

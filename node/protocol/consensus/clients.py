@@ -2,12 +2,16 @@
 
 A request waits in one of three places:
 
-- In the queue, until it is part of a change. Nothing was sent yet, so it can be refused at any time.
-- In a ``Doubt``. Its change was proposed, and the outcome is uncertain. A client that has waited long enough gets ``unknown``.
-  The doubt stays until history or a blocking set determines the outcome (C5, C6).
-- In a ``PendingAnswer``. Its change is decided. The answer waits a moment so that it can name all voters.
+- In the queue, until it is part of a change. Nothing was sent yet, so it can be refused at any
+  time.
+- In a ``Doubt``. Its change was proposed, and the outcome is uncertain. A client that has waited
+  long enough gets ``unknown``. The doubt stays until history or a blocking set determines the
+  outcome (C5, C6).
+- In a ``PendingAnswer``. Its change is decided. The answer waits a moment so that it can name all
+  voters.
 
-The coordinator reports what happens to each change. The only effects that this module returns are answers to clients.
+The coordinator reports what happens to each change. The only effects that this module returns are
+answers to clients.
 """
 
 from collections.abc import Callable
@@ -30,9 +34,12 @@ from node.protocol.model.register import Register
 from node.protocol.timing import Timing
 
 QUEUE_MAX = 1024
-"""The maximum number of requests that may wait for one repository. Further requests are refused at once."""
+"""The maximum number of requests that may wait for one repository.
+Further requests are refused at once."""
 
-_LATE = Reason.WAITED_TOO_LONG.worded("waited too long for other changes of this repository; nothing was sent")
+_LATE = Reason.WAITED_TOO_LONG.worded(
+    "waited too long for other changes of this repository; nothing was sent"
+)
 _FULL = Reason.OVERLOADED.worded(f"{QUEUE_MAX} requests are already waiting for this repository")
 
 T = TypeVar("T")
@@ -40,7 +47,8 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Doubt:
-    """A change proposed by this node whose outcome is not certain yet. The doubt can persist across many ballots and owners."""
+    """A change proposed by this node whose outcome is not certain yet.
+    The doubt can persist across many ballots and owners."""
 
     change: Change
     pendings: list[Pending]
@@ -48,12 +56,14 @@ class Doubt:
     """The first proposal of this change. Clients are shown the votes on this proposal."""
     reason: str = ""
     fruitless: bool = False
-    """Whether the change was abandoned because no quorum answered. If so, an immediate retry would not help."""
+    """Whether the change was abandoned because no quorum answered.
+    If so, an immediate retry would not help."""
 
 
 @dataclass(slots=True)
 class PendingAnswer:
-    """An answer to the clients of a decided change, delayed briefly to collect the remaining votes."""
+    """An answer to the clients of a decided change, delayed briefly to collect the remaining
+    votes."""
 
     proposal: Proposal
     pendings: list[Pending]
@@ -88,7 +98,8 @@ class Clients:
 
     @property
     def shared(self) -> bool:
-        """Whether any undecided request may be delegated to another voter, or was received from another voter (C9)."""
+        """Whether any undecided request may be delegated to another voter, or was received from
+        another voter (C9)."""
         pendings = chain(self._queue, self.doubt.pendings if self.doubt else ())
         return any(each.submitted.may_delegate or each.from_peer for each in pendings)
 
@@ -105,7 +116,9 @@ class Clients:
         self._queue.append(pending)
         return []
 
-    def refuse(self, pending: Pending, reason: str, kind: OutcomeKind = OutcomeKind.ABORTED) -> Answer:
+    def refuse(
+        self, pending: Pending, reason: str, kind: OutcomeKind = OutcomeKind.ABORTED
+    ) -> Answer:
         """Refuses a request that has not been sent to any voter."""
         told = refusal(kind, pending, reason, self._reach.voters, self._reach.quorum)
         return Answer(pending.submitted.request.txn, told)
@@ -116,19 +129,28 @@ class Clients:
         return [self.refuse(pending, reason) for pending in queue]
 
     def fail_fast(self) -> list[Answer]:
-        """Refuses requests that cannot reach their quorum, before anything is sent (C8). The quorum is never reduced, but a
-        handover needs only a majority (P10)."""
+        """Refuses requests that cannot reach their quorum, before anything is sent (C8). The quorum
+        is never reduced, but a handover needs only a majority (P10)."""
         reach = self._reach
         if reach.alive >= reach.quorum:
             return []
-        gone = ", ".join(f"{node} unreachable" for node in reach.voters.others(reach.me) if node in reach.suspected)
-        reason = Reason.NO_QUORUM.worded(f"quorum not reachable ({reach.alive}/{reach.quorum}): {gone}; nothing was sent")
+        gone = ", ".join(
+            f"{node} unreachable"
+            for node in reach.voters.others(reach.me)
+            if node in reach.suspected
+        )
+        reason = Reason.NO_QUORUM.worded(
+            f"quorum not reachable ({reach.alive}/{reach.quorum}): {gone}; nothing was sent"
+        )
         majority = reach.alive >= reach.voters.majority
-        self._queue, hopeless = _split(self._queue, lambda each: majority and each.submitted.kind is ChangeKind.HANDOVER)
+        self._queue, hopeless = _split(
+            self._queue, lambda each: majority and each.submitted.kind is ChangeKind.HANDOVER
+        )
         return [self.refuse(pending, reason) for pending in hopeless]
 
     def put_back(self, pending: Pending) -> None:
-        """Returns a request to the front of the queue, because its change cannot be proposed yet."""
+        """Returns a request to the front of the queue, because its change cannot be proposed
+        yet."""
         self._queue.insert(0, pending)
 
     def take(self, wanted: Callable[[Pending], bool]) -> list[Pending]:
@@ -137,34 +159,45 @@ class Clients:
         return taken
 
     def withdraw(self, txn: TxnId) -> list[Answer]:
-        """Refuses a queued request whose client has left. If it is in doubt, it is refused when it returns to the queue."""
+        """Refuses a queued request whose client has left.
+        If it is in doubt, it is refused when it returns to the queue."""
         for pending in chain(self._queue, self.doubt.pendings if self.doubt else ()):
             pending.withdrawn |= pending.submitted.request.txn == txn
         return self._refuse_withdrawn()
 
     def _refuse_withdrawn(self) -> list[Answer]:
         taken = self.take(lambda each: each.withdrawn)
-        return [self.refuse(pending, "the request was withdrawn; nothing was sent") for pending in taken]
+        return [
+            self.refuse(pending, "the request was withdrawn; nothing was sent") for pending in taken
+        ]
 
     def proposes(self, txn: TxnId) -> bool:
         """Whether the request is part of the change in doubt."""
-        return self.doubt is not None and any(each.submitted.request.txn == txn for each in self.doubt.pendings)
+        return self.doubt is not None and any(
+            each.submitted.request.txn == txn for each in self.doubt.pendings
+        )
 
     def retry(self, pending: Pending) -> list[Answer]:
         """Queues a retry of a request that was delegated but not committed."""
         return self.add(pending) + self._refuse_withdrawn() + self.fail_fast()
 
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
-        """Forms the next change from the queue, and refuses requests that cannot be part of it (C1)."""
+        """Forms the next change from the queue, and refuses requests that cannot be part of it
+        (C1)."""
         least_s = self._timing.prepare_s * 0.2
         answers = self._refuse_withdrawn()
-        fresh, late = _split(self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s)
+        fresh, late = _split(
+            self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s
+        )
         answers += (self.refuse(each, _LATE) for each in late)
-        for pending in fresh:  # a batch uses its earliest deadline, and a large request needs its own deadline
+        # A batch uses its earliest deadline, and a large request needs its own deadline.
+        for pending in fresh:
             pending.alone |= pending.submitted.request.update_count > self._timing.updates_in_time
         batch = form(register, fresh)
         self._queue = batch.left
-        answers += (self.refuse(pending, reason, OutcomeKind.REJECTED) for pending, reason in batch.rejected)
+        answers += (
+            self.refuse(pending, reason, OutcomeKind.REJECTED) for pending, reason in batch.rejected
+        )
         return batch, answers
 
     # ------------------------------------------------------------ the change in doubt
@@ -173,20 +206,25 @@ class Clients:
         self.doubt = Doubt(change, pendings, proposal)
 
     def on_not_accepted(self) -> None:
-        """Requeues the requests of a change that was never sent and never accepted, not even by this node."""
+        """Requeues the requests of a change that was never sent and never accepted, not even by
+        this node."""
         if self.doubt is not None:
-            self._queue = [each if each.from_peer else each.again() for each in self.doubt.pendings] + self._queue
+            self._queue = [
+                each if each.from_peer else each.again() for each in self.doubt.pendings
+            ] + self._queue
             self.doubt = None
 
     def on_given_up(self, proposal: Proposal) -> None:
-        """Records that ``proposal`` missed its quorum. The outcome is uncertain until the voters accept "no change" (C5)."""
+        """Records that ``proposal`` missed its quorum.
+        The outcome is uncertain until the voters accept "no change" (C5)."""
         if self.doubt is not None:
             self.doubt.reason = shortfall(proposal, self._reach)
             self.doubt.fruitless = True
 
     def on_committed(self, event: Committed, counted: Proposal | None, now: float) -> list[Answer]:
-        """Resolves the change in doubt by comparing it with the change committed at ``base.version + 1`` (C6). If this node
-        has just decided the committed change, ``counted`` is the winning proposal, and the answer waits for more votes."""
+        """Resolves the change in doubt by comparing it with the change committed at
+        ``base.version + 1`` (C6). If this node has just decided the committed change, ``counted``
+        is the winning proposal, and the answer waits for more votes."""
         doubt = self.doubt
         self.grant_time(self._queue, now)
         if doubt is None or event.change.base.version < doubt.change.base.version:
@@ -194,25 +232,45 @@ class Clients:
         if event.change.base.version > doubt.change.base.version:
             return self._skipped(doubt)
         if event.change.position != doubt.change.position:
-            doubt.reason = doubt.reason or f"another change took its place at version {event.register.position.version}"
+            doubt.reason = (
+                doubt.reason
+                or f"another change took its place at version {event.register.position.version}"
+            )
             self.grant_time(doubt.pendings, now)
             return self.on_aborted(now)
         self.doubt = None
-        answer_at = now + self._timing.grace_s if counted and event.change.kind is not ChangeKind.HANDOVER else now
-        self._pending_answers.append(PendingAnswer(counted or doubt.proposal, doubt.pendings, event.certificate, answer_at))
+        answer_at = (
+            now + self._timing.grace_s
+            if counted and event.change.kind is not ChangeKind.HANDOVER
+            else now
+        )
+        self._pending_answers.append(
+            PendingAnswer(counted or doubt.proposal, doubt.pendings, event.certificate, answer_at)
+        )
         return []
 
     def _skipped(self, doubt: Doubt) -> list[Answer]:
-        """Answers ``unknown``, because a snapshot skipped the deciding version (K9). No proposal can settle the doubt now."""
+        """Answers ``unknown``, because a snapshot skipped the deciding version (K9).
+        No proposal can settle the doubt now."""
         self.doubt = None
-        reason = f"this node has skipped version {doubt.change.position.version}, which determines the outcome"
-        return [self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
+        reason = (
+            f"this node has skipped version {doubt.change.position.version}, "
+            "which determines the outcome"
+        )
+        return [
+            self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason)
+            for each in doubt.pendings
+            if not each.answered
+        ]
 
     def grant_time(self, pendings: list[Pending], now: float) -> None:
-        """Extends the requests' deadlines, but not beyond each client's own limit. A quorum was working at ``now`` (C14)."""
+        """Extends the requests' deadlines, but not beyond each client's own limit.
+        A quorum was working at ``now`` (C14)."""
         for pending in pendings:
             submitted = pending.submitted
-            deadline_at = min(now + self._timing.of(submitted.request).prepare_s, submitted.patient_until)
+            deadline_at = min(
+                now + self._timing.of(submitted.request).prepare_s, submitted.patient_until
+            )
             if deadline_at > submitted.deadline_at:
                 pending.submitted = replace(submitted, deadline_at=deadline_at)
 
@@ -220,14 +278,15 @@ class Clients:
         self.grant_time(self._queue + self.doubt.pendings if self.doubt else self._queue, now)
 
     def on_yes(self, sender: NodeId, vote: Vote) -> None:
-        """Records a further yes vote, so that the answer for an already decided change can name that voter."""
+        """Records a further yes vote, so that the answer for an already decided change can name
+        that voter."""
         for answer in self._pending_answers:
             if vote.ballot == answer.proposal.ballot:
                 answer.proposal.yes[sender] = vote
 
     def on_aborted(self, now: float) -> list[Answer]:
-        """Handles the confirmed abort of the change in doubt. Requests that may still succeed are tried again as a new change
-        with a new id, within their deadline (C1, C6)."""
+        """Handles the confirmed abort of the change in doubt. Requests that may still succeed are
+        tried again as a new change with a new id, within their deadline (C1, C6)."""
         doubt = self.doubt
         self.doubt = None
         if doubt is None:
@@ -235,15 +294,23 @@ class Clients:
         refused_by_vote = bool(doubt.proposal.noes)
         hopeful = not doubt.fruitless or (refused_by_vote and len(doubt.pendings) > 1)
         again, over = _split(
-            doubt.pendings, lambda each: hopeful and not (each.answered or each.from_peer) and each.submitted.deadline_at > now
+            doubt.pendings,
+            lambda each: (
+                hopeful
+                and not (each.answered or each.from_peer)
+                and each.submitted.deadline_at > now
+            ),
         )
         self._queue = [pending.again(alone=refused_by_vote) for pending in again] + self._queue
-        return [self._answer(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason) for each in over] + self.fail_fast()
+        return [
+            self._answer(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason) for each in over
+        ] + self.fail_fast()
 
     # ------------------------------------------------------------ time
 
     def on_time(self, now: float, why_queued: Callable[[], str]) -> list[Answer]:
-        """Returns the answers that are due. ``why_queued`` describes what the queued requests are waiting for."""
+        """Returns the answers that are due.
+        ``why_queued`` describes what the queued requests are waiting for."""
         answers = self._answer_decided(now) if self._pending_answers else []
         if self._queue:
             answers += self._refuse_late(now, why_queued)
@@ -263,7 +330,9 @@ class Clients:
         return times
 
     def _answer_decided(self, now: float) -> list[Answer]:
-        due, self._pending_answers = _split(self._pending_answers, lambda answer: answer.due(self._reach, now))
+        due, self._pending_answers = _split(
+            self._pending_answers, lambda answer: answer.due(self._reach, now)
+        )
         return [
             self._answer(OutcomeKind.COMMITTED, pending, answer.proposal, "", answer.certificate)
             for answer in due
@@ -271,24 +340,40 @@ class Clients:
         ]
 
     def _refuse_late(self, now: float, why_queued: Callable[[], str]) -> list[Answer]:
-        late, self._queue = _split(self._queue, lambda pending: now >= pending.submitted.deadline_at)
+        late, self._queue = _split(
+            self._queue, lambda pending: now >= pending.submitted.deadline_at
+        )
         return [self.refuse(pending, why_queued()) for pending in late]
 
     def _admit_doubt(self, now: float) -> list[Answer]:
-        """Answers ``unknown`` to each client whose change is still in doubt after the abort deadline."""
+        """Answers ``unknown`` to each client whose change is still in doubt after the abort
+        deadline."""
         answers: list[Answer] = []
         if self.doubt is not None:
             for pending in self.doubt.pendings:
-                if not pending.answered and now >= pending.submitted.deadline_at + self._timing.abort_s:
+                if (
+                    not pending.answered
+                    and now >= pending.submitted.deadline_at + self._timing.abort_s
+                ):
                     pending.answered = True
                     reason = self.doubt.reason or shortfall(self.doubt.proposal, self._reach)
-                    answers.append(self._answer(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason))
-            # A delegated request needs no second answer: its sender resolves an unknown outcome by itself.
-            self.doubt.pendings = [each for each in self.doubt.pendings if not (each.answered and each.from_peer)]
+                    answers.append(
+                        self._answer(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason)
+                    )
+            # A delegated request needs no second answer: its sender resolves an unknown outcome by
+            # itself.
+            self.doubt.pendings = [
+                each for each in self.doubt.pendings if not (each.answered and each.from_peer)
+            ]
         return answers
 
     def _answer(
-        self, kind: OutcomeKind, pending: Pending, proposal: Proposal, reason: str, certificate: Certificate | None = None
+        self,
+        kind: OutcomeKind,
+        pending: Pending,
+        proposal: Proposal,
+        reason: str,
+        certificate: Certificate | None = None,
     ) -> Answer:
         told = outcome(kind, pending, proposal, self._reach, reason=reason, certificate=certificate)
         return Answer(pending.submitted.request.txn, told)

@@ -1,21 +1,31 @@
-"""The coordinator drives one repository's changes to a decision on this node (C1–C15, P1–P3, and the settling part of R1).
+"""The coordinator drives one repository's changes to a decision on this node (C1–C15, P1–P3, and
+the settling part of R1).
 
-One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change found by its claim,
-or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
+One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a
+change found by its claim, or "no change" to abort or settle. ``coordinator_states.py`` has the
+transition table; only ``_move`` writes ``state``.
 
-Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
-Requests that were delegated to another node wait in ``delegations.py``. ``activity.py`` tells slow voters from silent ones,
-and ``turns.py`` times the pauses after a lost round.
+Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome
+reported to each client. Requests that were delegated to another node wait in ``delegations.py``.
+``activity.py`` tells slow voters from silent ones, and ``turns.py`` times the pauses after a lost
+round.
 Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
 
-The machine tracks the newest known incarnation of each node, and ignores votes and promises from older incarnations. If such
-votes or promises are already part of an unfinished count, they are dropped from it (R4).
+The machine tracks the newest known incarnation of each node, and ignores votes and promises from
+older incarnations. If such votes or promises are already part of an unfinished count, they are
+dropped from it (R4).
 """
 
 import math
 from collections.abc import Container, Iterable
 
-from node.protocol.consensus.acceptor import Accepted, AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
+from node.protocol.consensus.acceptor import (
+    Accepted,
+    AcceptOp,
+    AcceptorRecord,
+    PromiseOp,
+    WriteVerdict,
+)
 from node.protocol.consensus.activity import Activity
 from node.protocol.consensus.batch import Pending
 from node.protocol.consensus.clients import Clients
@@ -62,7 +72,17 @@ from node.protocol.events import (
     Withdrawn,
     Written,
 )
-from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportRequest, Vote, VoteKind
+from node.protocol.messages import (
+    Abort,
+    Claim,
+    Commit,
+    Prepare,
+    Promise,
+    Refused,
+    TransportRequest,
+    Vote,
+    VoteKind,
+)
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.handover import Readiness, abstention
@@ -75,12 +95,20 @@ from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
 
 _BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
-_UNDER_WAY = (State.CLAIMING, State.LEARNING, State.STAGING, State.ISSUING, State.PREPARING, State.ABORTING)
+_UNDER_WAY = (
+    State.CLAIMING,
+    State.LEARNING,
+    State.STAGING,
+    State.ISSUING,
+    State.PREPARING,
+    State.ABORTING,
+)
 _ROUND_ENDED = "this node does not own that round any more; nothing was sent"
 
 
 class Coordinator:
-    """Coordinates one repository's changes on this node. ``spread`` is a per-node value in [0, 1) for jitter in pauses."""
+    """Coordinates one repository's changes on this node.
+    ``spread`` is a per-node value in [0, 1) for jitter in pauses."""
 
     def __init__(
         self,
@@ -110,7 +138,8 @@ class Coordinator:
         self._early_claims = EarlyClaims(timing)
         self._intake: Intake | None = None
         self._busy_until = -math.inf
-        """Until this time, this node delegates its requests to the owner of the round instead of claiming one (C9)."""
+        """Until this time, this node delegates its requests to the owner of the round instead of
+        claiming one (C9)."""
         self._incarnation = incarnation
         self._incarnations = incarnations
         self._departed = departed
@@ -118,16 +147,19 @@ class Coordinator:
         self._readiness: Readiness | None = None
         self._settling = False
         self._ending: int | None = None
-        """While a transaction lookup is ending all rounds (C12), the last round that this node claimed before the lookup."""
+        """While a transaction lookup is ending all rounds (C12), the last round that this node
+        claimed before the lookup."""
         self._ballot = record.promised
-        """The ballot of the latest attempt in this node's round, or else the last promised ballot."""
+        """The ballot of the latest attempt in this node's round, or else the last promised
+        ballot."""
         self._seen_round = record.promised.round
         self._promises = Promises()
         self._claim_sent = False
         self._claim_deadline_at = 0.0
         self._claim_resend_at = 0.0
         self._disk_refuses = False
-        """Whether this node's journal has refused a write, and accepted nothing since. Such a node writes first (C15)."""
+        """Whether this node's journal has refused a write, and accepted nothing since.
+        Such a node writes first (C15)."""
         self._learn_to = 0
         self._found: Accepted | None = None
         self._proposal: Proposal | None = None
@@ -193,28 +225,45 @@ class Coordinator:
 
     @property
     def busy(self) -> bool:
-        """Whether any work is queued, in doubt or in progress. If so, this object must stay in memory."""
+        """Whether any work is queued, in doubt or in progress.
+        If so, this object must stay in memory."""
         resting = self.state in (State.IDLE, State.OWNING, State.SET_ASIDE)
-        return self._clients.waiting or self._delegations.waiting or self._settling or self._ending is not None or not resting
+        return (
+            self._clients.waiting
+            or self._delegations.waiting
+            or self._settling
+            or self._ending is not None
+            or not resting
+        )
 
     @property
     def _needs_round(self) -> bool:
         """Whether anything waits for this node to own a round."""
-        return self._clients.undecided or self._settling or self._delegations.recalling or self._ending is not None
+        return (
+            self._clients.undecided
+            or self._settling
+            or self._delegations.recalling
+            or self._ending is not None
+        )
 
     @property
     def last_round(self) -> int:
-        """No round that this node has claimed is higher than this one. All its future claims use higher rounds."""
+        """No round that this node has claimed is higher than this one.
+        All its future claims use higher rounds."""
         return self._ballot.round
 
     @property
     def last_ballot(self) -> Ballot:
-        """No ballot that this node has sent is higher than this one. It may not be in the journal yet (C15)."""
+        """No ballot that this node has sent is higher than this one.
+        It may not be in the journal yet (C15)."""
         return self._ballot
 
     def progresses(self, now: float) -> bool:
-        """Whether a round is known to be working, so that waiting for its change is worthwhile (C14)."""
-        return (self.state in _UNDER_WAY and self._activity.progresses(*self._tally(), now)) or self._rival_may_decide(now)
+        """Whether a round is known to be working, so that waiting for its change is worthwhile
+        (C14)."""
+        return (
+            self.state in _UNDER_WAY and self._activity.progresses(*self._tally(), now)
+        ) or self._rival_may_decide(now)
 
     def waits_for(self, txn: TxnId) -> str:
         """Describes what a request is waiting for, for its client."""
@@ -224,13 +273,20 @@ class Coordinator:
             return f"{owner}, which is coordinating this repository"
         if self.state in _BETWEEN_CLAIMS:
             return "another node's change to this repository"
-        if proposal is not None and proposal.kind is ProposalKind.NEW and not self._clients.proposes(txn):
+        if (
+            proposal is not None
+            and proposal.kind is ProposalKind.NEW
+            and not self._clients.proposes(txn)
+        ):
             return "an earlier change to this repository"
         awaited = self._activity.awaited(*self._tally())
         return f"the vote of {' or '.join(awaited)}" if awaited else "this node's disk"
 
     def __repr__(self) -> str:
-        return f"<Coordinator {self.register.repository} {self.state.name} {self._proposal or self._ballot}>"
+        return (
+            f"<Coordinator {self.register.repository} {self.state.name} "
+            f"{self._proposal or self._ballot}>"
+        )
 
     # ------------------------------------------------------------ work
 
@@ -239,30 +295,46 @@ class Coordinator:
         pending = Pending.of(event)
         if event.in_round is not None and not self._admit(pending, event.in_round):
             return
-        self._early_claims.on_submitted(None if self.state in _BETWEEN_CLAIMS else self.last_round, now)
+        self._early_claims.on_submitted(
+            None if self.state in _BETWEEN_CLAIMS else self.last_round, now
+        )
         rival = self.record.in_doubt is not None and self.record.accepted_ballot.node != self.me
         if rival:
             self._early_claims.on_contention(now)
         if event.may_delegate and (rival or self._delegations.waiting):
             self._busy_until = now + self._timing.busy_s
         if self.state is State.SET_ASIDE:
-            self._out.append(clients.refuse(pending, "this replica is set aside; another node can take the write"))
+            self._out.append(
+                clients.refuse(
+                    pending, "this replica is set aside; another node can take the write"
+                )
+            )
         elif self._abstains is not None:
             self._out.append(clients.refuse(pending, self._abstains.sentence()))
         else:
             if self.state in (State.IDLE, State.OWNING) and not clients.undecided:
-                self._turns.losses = 0  # earlier contention is over and must not delay a new request
+                # Earlier contention is over and must not delay a new request.
+                self._turns.losses = 0
             self._out += clients.add(pending)
         self._out += clients.fail_fast()
 
     def _admit(self, pending: Pending, in_round: int) -> bool:
-        """Returns whether a delegated request may enter the queue, and otherwise refuses the request (C10). The refusal says
-        ``aborted`` only if this node has certainly not processed a duplicate of the request."""
+        """Returns whether a delegated request may enter the queue, and otherwise refuses the
+        request (C10). The refusal says ``aborted`` only if this node has certainly not processed a
+        duplicate of the request."""
         intake = self._intake
-        if intake is None or not intake.first_round <= in_round <= self._ballot.round or pending.txn in intake.taken:
+        if (
+            intake is None
+            or not intake.first_round <= in_round <= self._ballot.round
+            or pending.txn in intake.taken
+        ):
             reason = "this node may have received the request before"
             self._out.append(self._clients.refuse(pending, reason, OutcomeKind.UNKNOWN))
-        elif in_round != self._ballot.round or self.state in _BETWEEN_CLAIMS or len(intake.taken) >= INTAKE_MAX:
+        elif (
+            in_round != self._ballot.round
+            or self.state in _BETWEEN_CLAIMS
+            or len(intake.taken) >= INTAKE_MAX
+        ):
             self._out.append(self._clients.refuse(pending, _ROUND_ENDED))
         else:
             intake.taken.add(pending.txn)
@@ -270,17 +342,24 @@ class Coordinator:
         return False
 
     def _work(self, now: float) -> None:
-        """Proposes pending work if this node owns the round. Otherwise delegates it to the owner, or claims a new round."""
+        """Proposes pending work if this node owns the round.
+        Otherwise delegates it to the owner, or claims a new round."""
         if self.state is State.OWNING and self._ending == self.last_round:
             self._pause(now)  # another voter's delegation for this round may still be in transit
         if self.state is State.OWNING and self._ending is not None:
-            self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
+            self._issue(
+                ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now
+            )
         if self.state is State.OWNING and self._delegations.recalling:
-            self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
+            self._issue(
+                ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now
+            )
         if self.state is State.OWNING and self._clients.queued:
             self._issue_next(now)
         if self.state is State.OWNING and self._settling:
-            self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
+            self._issue(
+                ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now
+            )
         if self.state not in _BETWEEN_CLAIMS:
             return
         rival_works = now < self._activity.rival_until
@@ -288,7 +367,9 @@ class Coordinator:
             self._delegate_queued(now)
         if self.state is State.IDLE and rival_works and self._needs_round:
             self._pause(now)
-        if self.state is State.WAITING and now < self._turns.pause_end(self.record, self._seen_round):
+        if self.state is State.WAITING and now < self._turns.pause_end(
+            self.record, self._seen_round
+        ):
             return
         if not self._needs_round:
             if self.state is State.WAITING:
@@ -299,8 +380,9 @@ class Coordinator:
             self._turns.resume_at = now + self._timing.resend_s
 
     def _delegate_queued(self, now: float) -> None:
-        """Delegates the queued requests to the owner of the round (C9). Pauses instead if this node has accepted no proposal
-        from that round yet. A promise alone does not show that the owner's claim succeeded, or on which version."""
+        """Delegates the queued requests to the owner of the round (C9). Pauses instead if this node
+        has accepted no proposal from that round yet. A promise alone does not show that the owner's
+        claim succeeded, or on which version."""
         owner = self.record.promised
         if owner.node not in self._reach.peers or owner.set_number != self.register.voters.number:
             return
@@ -310,7 +392,8 @@ class Coordinator:
             self._pause(now)
 
     def _claim_early(self, now: float) -> None:
-        """Claims a round for a push that has not arrived yet, unless the repository is in use (C13)."""
+        """Claims a round for a push that has not arrived yet, unless the repository is in use
+        (C13)."""
         idle = self.state is State.IDLE and not self.busy and self.record.in_doubt is None
         idle = idle and now >= self._activity.rival_until
         able = self._abstains is None and self._reach.alive >= self._reach.quorum
@@ -320,12 +403,16 @@ class Coordinator:
             self._early_claims.on_claimed(self.last_round)
 
     def _claim(self, now: float) -> None:
-        """Promise a new highest round locally, and ask the peers for their promises meanwhile (C2, C15). The round number grows
-        by one more for each lost claim. So if two nodes claim at once, the node that has lost more often wins (C7)."""
+        """Promise a new highest round locally, and ask the peers for their promises meanwhile (C2,
+        C15). The round number grows by one more for each lost claim. So if two nodes claim at once,
+        the node that has lost more often wins (C7)."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
-        self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
-        self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._turns.losses
+        # Each voter set has its own rounds (P11).
+        self._seen_round = max(self._seen_round, self.register.voters.first_round)
+        self._seen_round = (
+            max(self._seen_round, self.record.promised.round) + 1 + self._turns.losses
+        )
         self._ballot = Ballot(self._seen_round, self.me, 0)
         if self._intake is None or len(self._intake.taken) >= INTAKE_MAX // 2:
             self._intake = Intake(self._seen_round)
@@ -348,16 +435,27 @@ class Coordinator:
                 return
             deadline_at = min(pending.submitted.deadline_at for pending in batch.included)
             write_first = any(each.writes_first(self.me) for each in batch.included)
-            proposal = self._issue(ProposalKind.NEW, batch.change.base, batch.change, deadline_at, now, write_first=write_first)
+            proposal = self._issue(
+                ProposalKind.NEW,
+                batch.change.base,
+                batch.change,
+                deadline_at,
+                now,
+                write_first=write_first,
+            )
             self._clients.on_proposed(batch.change, batch.included, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
-        """Whether a majority of the new voters has caught up to the base version (P3). The queue waits briefly for that."""
+        """Whether a majority of the new voters has caught up to the base version (P3).
+        The queue waits briefly for that."""
         readiness = self._readiness
         base = self.register.position
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
-            # The old voters must write the last commit, and then the new ones. Each takes about as long as a vote.
-            within_s = min(self._timing.ready_s + 3 * self._activity.answer_s, self._timing.limit_s / 4)
+            # The old voters must write the last commit, and then the new ones. Each takes about as
+            # long as a vote.
+            within_s = min(
+                self._timing.ready_s + 3 * self._activity.answer_s, self._timing.limit_s / 4
+            )
             readiness = self._readiness = Readiness(pending.txn, base, new, now + within_s)
             self._out.append(CheckReadiness(new, base, within_s))
         if readiness.reached:
@@ -367,7 +465,8 @@ class Coordinator:
         else:
             self._readiness = None
             reason = Reason.NO_QUORUM.worded(
-                f"too few of the new voters have caught up ({len(readiness.ready)}/{new.majority}); nothing was sent"
+                "too few of the new voters have caught up "
+                f"({len(readiness.ready)}/{new.majority}); nothing was sent"
             )
             self._out.append(self._clients.refuse(pending, reason))
             self._issue_next(now)
@@ -383,17 +482,29 @@ class Coordinator:
         *,
         write_first: bool = False,
     ) -> Proposal:
-        """Start the next attempt. Late votes for the previous attempt are dropped from now on (C4). The peers normally write
-        while this node does (C15)."""
+        """Start the next attempt. Late votes for the previous attempt are dropped from now on (C4).
+        The peers normally write while this node does (C15)."""
         self._ballot = self._ballot.next_attempt()
         self._move(Trigger.ISSUE)
         position = change.position if change else base
         resend_at = now + self._timing.resend_s
         voters = self.register.voters
         # A majority decides a handover, whatever the quorum (P10).
-        quorum = voters.majority if change and change.kind is ChangeKind.HANDOVER else self._reach.quorum
+        quorum = (
+            voters.majority if change and change.kind is ChangeKind.HANDOVER else self._reach.quorum
+        )
         self._readiness = None
-        proposal = Proposal(kind, self._ballot, base, change, quorum, deadline_at, resend_at, position, voters=voters)
+        proposal = Proposal(
+            kind,
+            self._ballot,
+            base,
+            change,
+            quorum,
+            deadline_at,
+            resend_at,
+            position,
+            voters=voters,
+        )
         self._proposal = proposal
         self._activity.begin(now, self._timing.extra_s(change))
         self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))
@@ -407,12 +518,21 @@ class Coordinator:
 
     # ------------------------------------------------------------ claims
 
-    def _on_promise(self, sender: NodeId, promise: Promise, known: Incarnations, now: float) -> None:
+    def _on_promise(
+        self, sender: NodeId, promise: Promise, known: Incarnations, now: float
+    ) -> None:
         if self.state is not State.CLAIMING or promise.ballot != self._ballot:
             self._note(f"promise of {sender} at {promise.ballot} is late")
             unused = self.state is State.OWNING and promise.ballot == self._ballot
-            if unused and (found := promise.accepted) and found.change and found.base == self.register.position:
-                self._settling = True  # an early claim has interrupted that change, and no request may come to end it (C13)
+            if (
+                unused
+                and (found := promise.accepted)
+                and found.change
+                and found.base == self.register.position
+            ):
+                # An early claim has interrupted that change, and no request may come to end it
+                # (C13).
+                self._settling = True
         elif promise.voters != self.register.voters.digest:
             self._out.append(Alarm(f"{sender} promises for another voter set"))
         elif self._fresh(sender, promise.incarnation, known):
@@ -420,8 +540,8 @@ class Coordinator:
             self._add_promise(sender, promise, now)
 
     def _add_promise(self, sender: NodeId, promise: Promise, now: float) -> None:
-        """Ends the claim once a majority has promised. That must include this node, or it could claim the same round again
-        after a crash, and use one ballot for two values (C2)."""
+        """Ends the claim once a majority has promised. That must include this node, or it could
+        claim the same round again after a crash, and use one ballot for two values (C2)."""
         self._promises.add(sender, promise)
         if self.me in self._promises and len(self._promises) >= self.register.voters.majority:
             self._activity.on_quorum(now)
@@ -430,7 +550,8 @@ class Coordinator:
             self._learn(now)
 
     def _learn(self, now: float) -> None:
-        """Catch up to the highest version that the promises report as committed. Then examine their accepted records (C3)."""
+        """Catch up to the highest version that the promises report as committed.
+        Then examine their accepted records (C3)."""
         highest = self._promises.highest()
         here = self.register.position
         clash = self._promises.clash(here)
@@ -439,12 +560,19 @@ class Coordinator:
         elif highest.version > here.version:
             self._learn_to = highest.version
             self._move(Trigger.BEHIND)
-            self._out.append(CatchUp(highest.version, self._promises.at_least(highest.version), known_committed=highest))
+            self._out.append(
+                CatchUp(
+                    highest.version,
+                    self._promises.at_least(highest.version),
+                    known_committed=highest,
+                )
+            )
         else:
             self._examine(now)
 
     def _examine(self, now: float) -> None:
-        """If the highest accepted ballot has a change, finish it. Otherwise propose "no change" if a doubt remains (C3)."""
+        """If the highest accepted ballot has a change, finish it.
+        Otherwise propose "no change" if a doubt remains (C3)."""
         here = self.register.position
         top = self._promises.top(here)
         if top is not None and top.change is not None:
@@ -459,18 +587,26 @@ class Coordinator:
         self._found = found
         holders, packs = self._promises.objects_of(found.change.position.digest)
         self._move(Trigger.FOUND)
-        self._out.append(StageObjects(found.change, tuple(node for node in holders if node != self.me), packs))
+        self._out.append(
+            StageObjects(found.change, tuple(node for node in holders if node != self.me), packs)
+        )
 
     def _on_staged(self, event: ObjectsStaged, now: float) -> None:
         found = self._found.change if self._found else None
-        if self.state is not State.STAGING or found is None or found.position.digest != event.digest:
+        if (
+            self.state is not State.STAGING
+            or found is None
+            or found.position.digest != event.digest
+        ):
             return
         if event.problem:
             # No reachable node still has the objects, so propose nothing and claim again (C3).
             self._note(f"objects of the found change: {event.problem}")
             self._pause(now)
         else:
-            self._issue(ProposalKind.FOUND, found.base, found, now + self._timing.of(found).prepare_s, now)
+            self._issue(
+                ProposalKind.FOUND, found.base, found, now + self._timing.of(found).prepare_s, now
+            )
 
     # ------------------------------------------------------------ votes
 
@@ -488,7 +624,8 @@ class Coordinator:
                 self._on_refused(sender, refused, now)
 
     def _fresh(self, sender: NodeId, incarnation: int, known: Incarnations) -> bool:
-        """Merge ``known`` into the known incarnations. Return whether the sender answered from its newest incarnation (R4)."""
+        """Merge ``known`` into the known incarnations.
+        Return whether the sender answered from its newest incarnation (R4)."""
         if not known and not self._incarnations and incarnation == FIRST:
             return True
         self._record_incarnations(merged(known, ((sender, incarnation),)))
@@ -498,7 +635,8 @@ class Coordinator:
         return incarnation >= latest
 
     def _record_incarnations(self, table: Incarnations) -> None:
-        """Record newer incarnations, and drop the promises and votes that came from older incarnations (R4)."""
+        """Record newer incarnations, and drop the promises and votes that came from older
+        incarnations (R4)."""
         known = merged(self._incarnations, table)
         if known == self._incarnations:
             return
@@ -512,7 +650,11 @@ class Coordinator:
         if vote.kind is VoteKind.YES and vote.incarnation >= newest(self._incarnations, sender):
             self._clients.on_yes(sender, vote)
         proposal = self._proposal
-        if proposal is None or vote.ballot != proposal.ballot or vote.none != (proposal.change is None):
+        if (
+            proposal is None
+            or vote.ballot != proposal.ballot
+            or vote.none != (proposal.change is None)
+        ):
             self._note(f"vote of {sender} at {vote.ballot} is late")
         elif vote.voters != self.register.voters.digest:
             self._out.append(Alarm(f"{sender} votes for another voter set"))
@@ -532,10 +674,13 @@ class Coordinator:
             proposal.others[sender] = vote.reason or vote.kind.value
             if vote.committed.version > self.register.position.version:
                 self._extend_deadlines(now)  # the voters work, and this node is catching up (C14)
-                self._out.append(CatchUp(vote.committed.version, (sender,), known_committed=vote.committed))
+                self._out.append(
+                    CatchUp(vote.committed.version, (sender,), known_committed=vote.committed)
+                )
 
     def _count(self, now: float) -> None:
-        """Count the votes. If they suffice, commit or finish the abort. If a new change cannot win, abandon it (C4, C5)."""
+        """Count the votes. If they suffice, commit or finish the abort.
+        If a new change cannot win, abandon it (C4, C5)."""
         proposal = self._proposal
         if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
             return
@@ -547,19 +692,28 @@ class Coordinator:
         if verdict is Verdict.WON and self.state is State.PREPARING:
             assert proposal.change is not None
             self._move(Trigger.QUORUM)
-            self._out.append(Decide(proposal.change, proposal.ballot, proposal.quorum, proposal.signed_votes(self.me)))
+            self._out.append(
+                Decide(
+                    proposal.change,
+                    proposal.ballot,
+                    proposal.quorum,
+                    proposal.signed_votes(self.me),
+                )
+            )
         elif verdict is Verdict.WON:
             self._blocked(now)
         elif verdict is Verdict.LOST and proposal.kind is ProposalKind.NEW:
             self._give_up(proposal, now)
 
     def _give_up(self, proposal: Proposal, now: float) -> None:
-        """Abort a change by proposing "no change". The change must have originated in this process and in this round (C5)."""
+        """Abort a change by proposing "no change". The change must have originated in this process
+        and in this round (C5)."""
         self._clients.on_given_up(proposal)
         self._issue(ProposalKind.NONE, proposal.base, None, now + self._timing.prepare_s, now)
 
     def _blocked(self, now: float) -> None:
-        """Called when a blocking set accepts "no change". Every lower-ballot change on this base is now certainly aborted."""
+        """Called when a blocking set accepts "no change". Every lower-ballot change on this base is
+        now certainly aborted."""
         self._move(Trigger.BLOCKED)
         self._proposal = None
         self._settling = False
@@ -567,7 +721,11 @@ class Coordinator:
         self._extend_deadlines(now)
         for change in self._promises.changes_on(self.register.position):
             self._out.append(
-                Aborted(change, f"settled by {self.me}: no change was accepted by a blocking set at {self._ballot}")
+                Aborted(
+                    change,
+                    f"settled by {self.me}: no change was accepted by a blocking set "
+                    f"at {self._ballot}",
+                )
             )
         self._out += self._clients.on_aborted(now)
         self._out += self._delegations.on_round_ended()
@@ -580,12 +738,16 @@ class Coordinator:
             self._note(f"refusal of {sender} at {refused.ballot} is late")
         elif (moved := refused.moved) and moved.voters.number > self.register.voters.number:
             holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
-            self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
+            self._out.append(
+                CatchUp(moved.committed.version, holders, known_committed=moved.committed)
+            )
         elif refused.promised.set_number > self.register.voters.number:
-            self._note(f"{sender} has promised for a later set")  # do not outbid it: a resend will be answered "moved" (P11)
+            # Do not outbid it: a resend will be answered "moved" (P11).
+            self._note(f"{sender} has promised for a later set")
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
-            if self._activity.delay_s:  # between distant voters, a few lost claims would use up the deadline (C14)
+            # Between distant voters, a few lost claims would use up the deadline (C14).
+            if self._activity.delay_s:
                 self._extend_deadlines(now)
             self._pause(now)
         elif self._proposal is not None and refused.reason:
@@ -601,21 +763,39 @@ class Coordinator:
     def _on_written(self, event: Written, now: float) -> None:
         self.record = self.record.updated(event.record)
         if isinstance(event.op, PromiseOp | AcceptOp):
-            refused = event.verdict is WriteVerdict.REFUSED and event.record.promised <= event.op.ballot
+            refused = (
+                event.verdict is WriteVerdict.REFUSED and event.record.promised <= event.op.ballot
+            )
             self._disk_refuses = refused or (self._disk_refuses and isinstance(event.op, PromiseOp))
         if event.verdict is WriteVerdict.DIVERGENT:
             self._alarm(f"{event.op.repository}: one ballot or one version has two values")
-        elif isinstance(event.op, PromiseOp) and event.op.ballot == self._ballot and self.state is State.CLAIMING:
+        elif (
+            isinstance(event.op, PromiseOp)
+            and event.op.ballot == self._ballot
+            and self.state is State.CLAIMING
+        ):
             self._on_own_promise(event, now)
-        elif isinstance(event.op, AcceptOp) and self._proposal is not None and event.op.ballot == self._proposal.ballot:
+        elif (
+            isinstance(event.op, AcceptOp)
+            and self._proposal is not None
+            and event.op.ballot == self._proposal.ballot
+        ):
             self._on_own_acceptance(event, self._proposal, now)
         elif isinstance(event.op, PromiseOp | AcceptOp) and event.verdict is WriteVerdict.DONE:
             self._early_claims.on_rival(event.op.ballot, now)
             self._on_foreign(event.op.ballot, now)
 
     def _on_foreign(self, ballot: Ballot, now: float) -> None:
-        """Pauses if this node's voter has promised a higher round to another node, as more attempts would be refused (C6)."""
-        owning = self.state in (State.OWNING, State.PREPARING, State.ABORTING, State.CLAIMING, State.LEARNING, State.STAGING)
+        """Pauses if this node's voter has promised a higher round to another node, as more attempts
+        would be refused (C6)."""
+        owning = self.state in (
+            State.OWNING,
+            State.PREPARING,
+            State.ABORTING,
+            State.CLAIMING,
+            State.LEARNING,
+            State.STAGING,
+        )
         if ballot > self._ballot and not ballot.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, ballot.round)
             self._delegations.on_progress(now)
@@ -642,7 +822,8 @@ class Coordinator:
             staged=True,
         )
         if newest(self._incarnations, self.me) > self._incarnation:
-            self._pause(now)  # a newer incarnation of this node exists, so this process's messages no longer count
+            # A newer incarnation of this node exists, so this process's messages no longer count.
+            self._pause(now)
             return
         self._add_promise(self.me, own, now)
         if self.state is State.CLAIMING and not self._claim_sent:
@@ -650,22 +831,34 @@ class Coordinator:
             self._send_claim(now)
 
     def _send_claim(self, now: float) -> None:
-        """Send the claim to peers that have not promised. A repeated claim gets the same promise (V1)."""
-        timing = self._timing.of(self.record.in_doubt)  # the promises may include the change in doubt
-        self._claim_sent, self._claim_resend_at = True, now + timing.resend_s + self._activity.delay_s
+        """Send the claim to peers that have not promised.
+        A repeated claim gets the same promise (V1)."""
+        # The promises may include the change in doubt.
+        timing = self._timing.of(self.record.in_doubt)
+        self._claim_sent, self._claim_resend_at = (
+            True,
+            now + timing.resend_s + self._activity.delay_s,
+        )
         register = self.register
         committed = register.position if register.voters.number else UNSET
-        claim = Claim(register.repository, register.voters.digest, self._ballot, timing.prepare_s, committed)
+        claim = Claim(
+            register.repository, register.voters.digest, self._ballot, timing.prepare_s, committed
+        )
         self._out += (Send(peer, claim) for peer in self._activity.silent(self._promises, now))
 
     def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
         if event.verdict is WriteVerdict.MOVED:
             return  # a commit has moved the base; ``_on_committed`` will handle that commit next
         if event.verdict is WriteVerdict.REFUSED:
-            # If the change was neither sent nor accepted here, its requests can join the next change. After a disk error,
-            # the change may still be on this node's disk, so it stays in doubt.
+            # If the change was neither sent nor accepted here, its requests can join the next
+            # change. After a disk error, the change may still be on this node's disk, so it stays
+            # in doubt.
             unsent = self.state is State.ISSUING
-            if unsent and event.record.promised > proposal.ballot and proposal.kind is ProposalKind.NEW:
+            if (
+                unsent
+                and event.record.promised > proposal.ballot
+                and proposal.kind is ProposalKind.NEW
+            ):
                 self._clients.on_not_accepted()
             self._pause(now)
             return
@@ -684,9 +877,13 @@ class Coordinator:
         left_s = max(proposal.deadline_at - now, resend_s + self._activity.delay_s)
         message: TransportRequest
         if proposal.change is None:
-            message = Abort(repository, voters, proposal.ballot, proposal.base, proposal.quorum, left_s)
+            message = Abort(
+                repository, voters, proposal.ballot, proposal.base, proposal.quorum, left_s
+            )
         else:
-            message = Prepare(repository, voters, proposal.ballot, proposal.change, proposal.quorum, left_s)
+            message = Prepare(
+                repository, voters, proposal.ballot, proposal.change, proposal.quorum, left_s
+            )
         proposal.resend_at = now + resend_s + self._activity.delay_s
         self._out += (Send(peer, message) for peer in peers)
 
@@ -710,17 +907,23 @@ class Coordinator:
             else:
                 self._pause(now)
         elif self.state is State.OWNING:
-            self._pause(now)  # another node decided a change, which proves that it owns a higher round
+            # Another node decided a change, which proves that it owns a higher round.
+            self._pause(now)
         self._out += self._clients.on_committed(event, counted, now)
         if event.register.voters != before:
             self._on_other_voters(now)
         if self.state is State.LEARNING and event.register.position.version >= self._learn_to:
             self._examine(now)
-        elif self.state is State.STAGING and self._found is not None and self._found.base != event.register.position:
+        elif (
+            self.state is State.STAGING
+            and self._found is not None
+            and self._found.base != event.register.position
+        ):
             self._pause(now)
 
     def _on_other_voters(self, now: float) -> None:
-        """Handle a new voter set. The old voters' promises are void, so this node no longer owns its round (P1, P2)."""
+        """Handle a new voter set.
+        The old voters' promises are void, so this node no longer owns its round (P1, P2)."""
         if self.state not in _BETWEEN_CLAIMS:
             self._pause(now)
             self._turns.resume_at = now
@@ -731,25 +934,36 @@ class Coordinator:
             self._ending = None
             self._out += self._clients.refuse_queue(self._abstains.sentence())
 
-    def _decided(self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet) -> None:
-        """Send the commit to the peers (C4). Clients wait neither for the peers nor for this node's journal (J1)."""
+    def _decided(
+        self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet
+    ) -> None:
+        """Send the commit to the peers (C4).
+        Clients wait neither for the peers nor for this node's journal (J1)."""
         self._move(Trigger.DECIDED)
         self._turns.losses = 0
         if certificate is not None:
             commit = Commit(self.register.repository, voters.digest, proposal.position, certificate)
             peers = self._reach.peers
             if voters != self.register.voters:
-                peers += (node for node in voters.others(self.me) if node not in self.register.voters.nodes)
+                peers += (
+                    node
+                    for node in voters.others(self.me)
+                    if node not in self.register.voters.nodes
+                )
             self._out += (Send(peer, commit) for peer in peers)
 
     # ------------------------------------------------------------ time
 
     def _on_keepalive(self, event: Keepalive, now: float) -> None:
-        """Notes that a voter is working on this node's ballot, or that a later round of another node is working (C14)."""
+        """Notes that a voter is working on this node's ballot, or that a later round of another
+        node is working (C14)."""
         ballot = event.ballot
         if ballot == self._ballot and event.sender != ballot.node:
             self._activity.on_working(event.sender, now)
-        elif event.sender == ballot.node != self.me and ballot.set_number == self.register.voters.number:
+        elif (
+            event.sender == ballot.node != self.me
+            and ballot.set_number == self.register.voters.number
+        ):
             if ballot < self.record.promised and not ballot.owned_by_same(self.record.promised):
                 return
             self._seen_round = max(self._seen_round, ballot.round)
@@ -762,10 +976,13 @@ class Coordinator:
 
     @property
     def _waits_for_distant_rival(self) -> bool:
-        return self.state in _BETWEEN_CLAIMS and self._activity.is_distant(self.record.promised.node)
+        return self.state in _BETWEEN_CLAIMS and self._activity.is_distant(
+            self.record.promised.node
+        )
 
     def _tally(self) -> tuple[Container[NodeId], int]:
-        """Returns the voters that have granted the current claim or proposal, and how many must do so."""
+        """Returns the voters that have granted the current claim or proposal, and how many must do
+        so."""
         if self.state is State.CLAIMING and self._claim_sent:
             return self._promises, self.register.voters.majority
         if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
@@ -773,30 +990,39 @@ class Coordinator:
         return (), 1
 
     def _keep_alive(self, now: float) -> None:
-        """While a quorum is working on a slow ballot, extends all deadlines, and asks the other voters to wait too (C14)."""
+        """While a quorum is working on a slow ballot, extends all deadlines, and asks the other
+        voters to wait too (C14)."""
         answered, needed = self._tally()
         self._extend_deadlines(self._activity.heard_at(answered, needed, now))
         if self._activity.keeps_alive(answered, needed, now):
             self._out.append(SendKeepalive(tuple(self._reach.peers), self._ballot))
 
     def _extend_deadlines(self, heard_at: float) -> None:
-        """Restarts the deadlines at a time when a quorum was working. No client waits beyond its own limit (C14)."""
+        """Restarts the deadlines at a time when a quorum was working.
+        No client waits beyond its own limit (C14)."""
         if not self._activity.extends(heard_at):
             return
         self._clients.on_working(heard_at)
         self._delegations.on_working(heard_at)
         if self.state is State.CLAIMING:
-            self._claim_deadline_at = max(self._claim_deadline_at, heard_at + self._timing.of(self.record.in_doubt).prepare_s)
+            self._claim_deadline_at = max(
+                self._claim_deadline_at, heard_at + self._timing.of(self.record.in_doubt).prepare_s
+            )
         proposal = self._proposal
         doubt = self._clients.doubt
         if proposal is not None and doubt is not None and doubt.proposal is proposal:
-            proposal.deadline_at = max((proposal.deadline_at, *(each.submitted.deadline_at for each in doubt.pendings)))
+            proposal.deadline_at = max(
+                (proposal.deadline_at, *(each.submitted.deadline_at for each in doubt.pendings))
+            )
 
     def _on_time(self, now: float) -> None:
         if self.state in _UNDER_WAY and self._activity.is_slow(now):
             self._keep_alive(now)
-        elif (self._readiness is not None and self._clients.queued) or self._waits_for_distant_rival:
-            self._extend_deadlines(now)  # this node has not asked the voters, so they are not silent
+        elif (
+            self._readiness is not None and self._clients.queued
+        ) or self._waits_for_distant_rival:
+            # This node has not asked the voters, so they are not silent.
+            self._extend_deadlines(now)
         self._out += self._clients.on_time(now, self._why_queued)
         self._out += self._delegations.on_time(now)
         if self.state in (State.CLAIMING, State.LEARNING):
@@ -814,9 +1040,10 @@ class Coordinator:
             self._resend(proposal, now)
 
     def _resend(self, proposal: Proposal, now: float) -> None:
-        """Resends the proposal to peers that have not voted. A "no" vote on a new change is final. Aborts and changes found by
-        a claim are different: this node never abandons them while it owns the round. So they are also resent to peers that
-        voted "no", for example because the objects were unreachable."""
+        """Resends the proposal to peers that have not voted. A "no" vote on a new change is final.
+        Aborts and changes found by a claim are different: this node never abandons them while it
+        owns the round. So they are also resent to peers that voted "no", for example because the
+        objects were unreachable."""
         if now >= proposal.resend_at:
             if now >= proposal.deadline_at:
                 proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
@@ -825,7 +1052,8 @@ class Coordinator:
             self._send(proposal, self._activity.silent({*proposal.yes, *proposal.noes}, now), now)
 
     def _resend_now(self, now: float) -> None:
-        """A suspected voter was not sent the request. Between distant voters, the next resend may follow the deadline (C8)."""
+        """A suspected voter was not sent the request.
+        Between distant voters, the next resend may follow the deadline (C8)."""
         self._claim_resend_at = min(self._claim_resend_at, now)
         if self._proposal is not None:
             self._proposal.resend_at = min(self._proposal.resend_at, now)
@@ -835,20 +1063,30 @@ class Coordinator:
         needed = self.register.voters.majority
         if self.state is State.CLAIMING:
             return Reason.NO_QUORUM.worded(
-                f"this node could not claim the repository from a majority ({promised}/{needed}); nothing was sent"
+                f"this node could not claim the repository from a majority ({promised}/{needed}); "
+                "nothing was sent"
             )
         return Reason.WAITED_TOO_LONG.worded(
-            "waited too long for other changes of this repository, or for another node's turn; nothing was sent"
+            "waited too long for other changes of this repository, or for another node's turn; "
+            "nothing was sent"
         )
 
     def _wake(self, now: float) -> None:
         wishes = [*self._clients.deadlines, *self._delegations.deadlines]
         if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
             new = self._proposal.kind is ProposalKind.NEW
-            wishes.append(min(self._proposal.deadline_at, self._proposal.resend_at) if new else self._proposal.resend_at)
+            wishes.append(
+                min(self._proposal.deadline_at, self._proposal.resend_at)
+                if new
+                else self._proposal.resend_at
+            )
         if self.state is State.CLAIMING:
             sent = self._claim_sent
-            wishes.append(min(self._claim_deadline_at, self._claim_resend_at) if sent else self._claim_deadline_at)
+            wishes.append(
+                min(self._claim_deadline_at, self._claim_resend_at)
+                if sent
+                else self._claim_deadline_at
+            )
         if self.state is State.LEARNING:
             wishes.append(self._claim_deadline_at + self._timing.prepare_s)
         if self.state in _UNDER_WAY:
@@ -861,10 +1099,13 @@ class Coordinator:
             self._out.append(Wake(max(now, min(wishes))))
 
     def _pause(self, now: float) -> None:
-        """Backs off after losing a round or a claim (C6, C7). Without work or contention there is no pause, or a rival's
-        unused early claim would delay the next request (C13)."""
+        """Backs off after losing a round or a claim (C6, C7). Without work or contention there is
+        no pause, or a rival's unused early claim would delay the next request (C13)."""
         self._move(Trigger.LOST)
-        self._out += (self._clients.refuse(each, _ROUND_ENDED) for each in self._clients.take(lambda each: each.from_peer))
+        self._out += (
+            self._clients.refuse(each, _ROUND_ENDED)
+            for each in self._clients.take(lambda each: each.from_peer)
+        )
         self._proposal = None
         self._readiness = None
         self._found = None

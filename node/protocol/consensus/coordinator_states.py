@@ -21,7 +21,8 @@ class State(Enum):
     OWNING = "owning"
     """The coordinator owns the round, and no change is in flight."""
     ISSUING = "issuing"
-    """The next proposal is not sent yet. This lasts only if the node must accept it durably first (C15)."""
+    """The next proposal is not sent yet.
+    This lasts only if the node must accept it durably first (C15)."""
     PREPARING = "preparing"
     """Counting votes for a change."""
     ABORTING = "aborting"

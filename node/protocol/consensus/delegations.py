@@ -1,7 +1,9 @@
-"""At a busy repository, a voter delegates its requests to the owner of the round instead of taking turns (C9–C11).
+"""At a busy repository, a voter delegates its requests to the owner of the round instead of taking
+turns (C9–C11).
 
-``Delegations`` runs on the sender, and ``Intake`` on the owner. Only one node at a time may propose a request. The sender takes
-a request back only if the owner reports that it will never commit the request, or after ending the owner's round (a *recall*).
+``Delegations`` runs on the sender, and ``Intake`` on the owner. Only one node at a time may propose
+a request. The sender takes a request back only if the owner reports that it will never commit the
+request, or after ending the owner's round (a *recall*).
 """
 
 from dataclasses import dataclass, field, replace
@@ -19,7 +21,8 @@ from node.protocol.model.ids import Ballot, NodeId, TxnId
 from node.protocol.timing import Timing
 
 INTAKE_MAX = 2048
-"""How many delegated requests a round's owner tracks. It refuses any more, so that another node claims the next round."""
+"""How many delegated requests a round's owner tracks.
+It refuses any more, so that another node claims the next round."""
 
 
 @dataclass(slots=True)
@@ -38,10 +41,12 @@ class Outstanding:
     owner: NodeId
     recall_at: float
     recall_by: float
-    """The upper limit for ``recall_at``, in case the owner proposes other changes but has not received this request."""
+    """The upper limit for ``recall_at``, in case the owner proposes other changes but has not
+    received this request."""
     recalled: bool = False
     committed: Outcome | None = None
-    """The outcome found in history. It is only a fallback, because the owner's answer also includes the votes and reasons."""
+    """The outcome found in history.
+    It is only a fallback, because the owner's answer also includes the votes and reasons."""
 
     @property
     def due_at(self) -> float:
@@ -50,7 +55,8 @@ class Outstanding:
 
 
 class Delegations:
-    """The requests that one coordinator has delegated. Methods return the effects that are due, in order."""
+    """The requests that one coordinator has delegated.
+    Methods return the effects that are due, in order."""
 
     def __init__(self, clients: Clients, reach: Reach, activity: Activity, timing: Timing) -> None:
         self._activity = activity
@@ -65,24 +71,40 @@ class Delegations:
 
     @property
     def recalling(self) -> bool:
-        """Whether any request is being recalled, which requires this node to end the owner's round."""
+        """Whether any request is being recalled, which requires this node to end the owner's
+        round."""
         return any(each.recalled for each in self._delegated)
 
     def send(self, owner: Ballot, now: float) -> list[DelegateToOwner]:
-        """Delegates the queued requests to the owner of this ballot's round. No request goes to the same round twice (C9)."""
+        """Delegates the queued requests to the owner of this ballot's round.
+        No request goes to the same round twice (C9)."""
         if self.recalling or len(self._delegated) >= QUEUE_MAX:
             return []
         taken = self._clients.take(
-            lambda each: each.submitted.may_delegate and each.delegated_in < owner.round and not (each.alone or each.withdrawn)
+            lambda each: (
+                each.submitted.may_delegate
+                and each.delegated_in < owner.round
+                and not (each.alone or each.withdrawn)
+            )
         )
         for pending in taken:
             recall_at = self._recall_at(now) + self._timing.extra_s(pending.submitted.request)
             pending.delegated_in = owner.round
-            self._delegated.append(Outstanding(pending, owner.node, recall_at, max(recall_at, now + self._timing.prepare_s)))
-        return [DelegateToOwner(owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)) for each in taken]
+            self._delegated.append(
+                Outstanding(
+                    pending, owner.node, recall_at, max(recall_at, now + self._timing.prepare_s)
+                )
+            )
+        return [
+            DelegateToOwner(
+                owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)
+            )
+            for each in taken
+        ]
 
     def on_progress(self, now: float) -> None:
-        """Postpones recalling the delegated requests, because another node is still proposing changes."""
+        """Postpones recalling the delegated requests, because another node is still proposing
+        changes."""
         for each in self._delegated:
             if not each.committed:
                 each.recall_at = max(each.recall_at, min(self._recall_at(now), each.recall_by))
@@ -98,7 +120,8 @@ class Delegations:
         self.on_progress(now)
 
     def withdraw(self, txn: TxnId) -> None:
-        """Recalls a request whose client has left, because the owner would otherwise still propose it."""
+        """Recalls a request whose client has left, because the owner would otherwise still propose
+        it."""
         for each in self._delegated:
             if each.pending.submitted.request.txn == txn:
                 each.recalled = each.pending.withdrawn = True
@@ -106,14 +129,20 @@ class Delegations:
     def owner_of(self, txn: TxnId) -> NodeId | None:
         """Returns the node to which this request is delegated, unless it is being recalled."""
         return next(
-            (each.owner for each in self._delegated if each.pending.submitted.request.txn == txn and not each.recalled), None
+            (
+                each.owner
+                for each in self._delegated
+                if each.pending.submitted.request.txn == txn and not each.recalled
+            ),
+            None,
         )
 
     def _recall_at(self, now: float) -> float:
         return max(now + self._timing.recall_s + self._activity.delay_s, self._activity.rival_until)
 
     def on_returned(self, event: Returned) -> list[Answer]:
-        """Handles the owner's answer. Recalls the request unless the answer reports a final outcome for the current attempt."""
+        """Handles the owner's answer.
+        Recalls the request unless the answer reports a final outcome for the current attempt."""
         delegated = next((each for each in self._delegated if each.pending.txn == event.txn), None)
         if delegated is None:
             return []
@@ -125,7 +154,9 @@ class Delegations:
         self._delegated.remove(delegated)
         if outcome.kind is not OutcomeKind.ABORTED or pending.answered:
             return [Answer(pending.submitted.request.txn, outcome)]
-        return self._clients.retry(pending.again(alone=any(vote.vote == "refused" for vote in outcome.votes)))
+        return self._clients.retry(
+            pending.again(alone=any(vote.vote == "refused" for vote in outcome.votes))
+        )
 
     def on_committed(self, event: Committed, now: float) -> None:
         """Records the outcome of each delegated request that is part of the committed change."""
@@ -138,16 +169,20 @@ class Delegations:
                     each.committed = self._from_history(each.pending, request, event)
 
     def on_skipped(self) -> list[Answer]:
-        """Stops waiting for the delegated requests, because a snapshot skipped versions that may contain them (K9)."""
+        """Stops waiting for the delegated requests, because a snapshot skipped versions that may
+        contain them (K9)."""
         delegated = self._delegated
         self._delegated = []
         reason = "this node has skipped the versions that determine the outcome"
         return [
-            self._answer(each, OutcomeKind.UNKNOWN, reason) for each in delegated if each.committed or not each.pending.answered
+            self._answer(each, OutcomeKind.UNKNOWN, reason)
+            for each in delegated
+            if each.committed or not each.pending.answered
         ]
 
     def on_round_ended(self) -> list[Answer]:
-        """Takes back the delegated requests, because changes from earlier rounds can no longer commit (C11)."""
+        """Takes back the delegated requests, because changes from earlier rounds can no longer
+        commit (C11)."""
         delegated, self._delegated, answers = self._delegated, [], list[Answer]()
         for each in delegated:
             if each.committed or each.pending.answered:
@@ -168,38 +203,57 @@ class Delegations:
                 answers.append(Answer(each.pending.submitted.request.txn, each.committed))
             elif each.recalled and not each.pending.answered and now >= self._unknown_at(each):
                 each.pending.answered = True
-                answers.append(self._answer(each, OutcomeKind.UNKNOWN, "no majority has settled it yet"))
+                answers.append(
+                    self._answer(each, OutcomeKind.UNKNOWN, "no majority has settled it yet")
+                )
         return answers
 
     @property
     def deadlines(self) -> list[float]:
         """Returns the times at which ``on_time`` has work to do."""
         return [
-            self._unknown_at(each) if each.recalled else each.due_at for each in self._delegated if not each.pending.answered
+            self._unknown_at(each) if each.recalled else each.due_at
+            for each in self._delegated
+            if not each.pending.answered
         ]
 
     def _unknown_at(self, delegated: Outstanding) -> float:
         return delegated.pending.submitted.deadline_at + self._timing.abort_s
 
     def _answer(self, delegated: Outstanding, kind: OutcomeKind, reason: str) -> Answer:
-        """Returns the committed outcome if the request was found in history. Otherwise returns an outcome of ``kind``."""
+        """Returns the committed outcome if the request was found in history.
+        Otherwise returns an outcome of ``kind``."""
         pending = delegated.pending
         reach = self._reach
-        told = refusal(kind, pending, f"it was delegated to {delegated.owner}, and {reason}", reach.voters, reach.quorum)
-        return Answer(pending.submitted.request.txn, delegated.committed or replace(told, sent=True))
+        told = refusal(
+            kind,
+            pending,
+            f"it was delegated to {delegated.owner}, and {reason}",
+            reach.voters,
+            reach.quorum,
+        )
+        return Answer(
+            pending.submitted.request.txn, delegated.committed or replace(told, sent=True)
+        )
 
     def _from_history(self, pending: Pending, request: Request, event: Committed) -> Outcome:
         certificate = event.certificate
         applied = {update.ref for update in request.updates}
-        refused = [update.ref for update in pending.submitted.request.updates if update.ref not in applied]
+        refused = [
+            update.ref for update in pending.submitted.request.updates if update.ref not in applied
+        ]
         return Outcome(
             OutcomeKind.COMMITTED,
             pending.txn,
             certificate.quorum if certificate else self._reach.quorum,
             len(self._reach.voters.nodes),
-            tuple(VoterReport(vote.node, "yes") for vote in certificate.votes) if certificate else (),
+            tuple(VoterReport(vote.node, "yes") for vote in certificate.votes)
+            if certificate
+            else (),
             position=event.change.position,
             change=event.change,
             certificate=certificate,
-            rejections=tuple((ref, "it conflicts with another change; fetch, and push again") for ref in refused),
+            rejections=tuple(
+                (ref, "it conflicts with another change; fetch, and push again") for ref in refused
+            ),
         )

@@ -1,4 +1,5 @@
-"""The outcome that a client gets. Outcomes are values, not errors. ``unknown`` is never reported as "failed"."""
+"""The outcome that a client gets. Outcomes are values, not errors.
+``unknown`` is never reported as "failed"."""
 
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -11,29 +12,35 @@ from node.protocol.unset import UNSET, Unset
 
 
 class OutcomeKind(Enum):
-    """How a request ended: with one of the three outcomes of a vote, or with a rejection before any vote."""
+    """How a request ended: with one of the three outcomes of a vote, or with a rejection before any
+    vote."""
 
     COMMITTED = "committed"
     """The change is on a quorum of disks, and will not be lost."""
     ABORTED = "aborted"
     """The change will certainly never appear, so a retry is safe."""
     UNKNOWN = "unknown"
-    """The change may or may not appear, and is being settled. Look up the transaction to learn the result."""
+    """The change may or may not appear, and is being settled.
+    Look up the transaction to learn the result."""
     REJECTED = "rejected"
-    """The request was refused before any vote, because of a stale old value, an invalid name or a conflict."""
+    """The request was refused before any vote, because of a stale old value, an invalid name or a
+    conflict."""
 
 
 @dataclass(frozen=True, slots=True)
 class VoterReport:
-    """One voter's response to a transaction, for display: ``yes``, ``no``, ``no answer``, ``lagging`` …, and the reason."""
+    """One voter's response to a transaction, for display: ``yes``, ``no``, ``no answer``,
+    ``lagging`` …, and the reason."""
 
     node: NodeId
     vote: str
     reason: str = ""
     after_ms: float | None = None
-    """The time from the first request to the voter's reply. The runtime adds the times (``replica/transactions/times.py``)."""
+    """The time from the first request to the voter's reply.
+    The runtime adds the times (``replica/transactions/times.py``)."""
     held_ms: float | None = None
-    """The part of ``after_ms`` that the request spent at the voter. The rest was spent in transit."""
+    """The part of ``after_ms`` that the request spent at the voter.
+    The rest was spent in transit."""
     disk_ms: float | None = None
     """The part of ``held_ms`` that the voter spent waiting for its journal."""
     after_decision: bool = False
@@ -44,15 +51,17 @@ class VoterReport:
 
 
 DELEGATED = 10**15
-"""A flag that marks a delegated request, which may commit at any later version (C12). The request's base is the sender's
-version plus this flag. The flag is part of the number, so a client cannot drop it without changing the base. The sum is exact
-in JSON, and fits the 16-digit limit of ``tx show``."""
+"""A flag that marks a delegated request, which may commit at any later version (C12). The request's
+base is the sender's version plus this flag. The flag is part of the number, so a client cannot drop
+it without changing the base. The sum is exact in JSON, and fits the 16-digit limit of
+``tx show``."""
 
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The repository version on which a transaction was proposed. The next committed change determines the outcome (C6). That
-    rule does not apply if the ``DELEGATED`` flag was added to the version."""
+    """The repository version on which a transaction was proposed. The next committed change
+    determines the outcome (C6). That rule does not apply if the ``DELEGATED`` flag was added to the
+    version."""
 
     repository: RepoId
     version: int
@@ -73,16 +82,20 @@ class Outcome:
     change: Change | None = None
     certificate: Certificate | None = None
     reason: str = ""
-    """A short lower-case explanation, for example ``quorum not reached (1/2): node-2 no answer``."""
+    """A short lower-case explanation, for example
+    ``quorum not reached (1/2): node-2 no answer``."""
     rejections: tuple[tuple[RefName, str], ...] = ()
-    """Why each refused ref was refused. A committed outcome may also have rejections, if the push was not atomic."""
+    """Why each refused ref was refused.
+    A committed outcome may also have rejections, if the push was not atomic."""
     sent: bool = True
-    """Whether anything was sent to a voter. If false for an aborted request, the request was refused immediately (C8)."""
+    """Whether anything was sent to a voter.
+    If false for an aborted request, the request was refused immediately (C8)."""
     base: Base | None = None
-    """The base of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
+    """The base of ``txn``, if the outcome is unknown.
+    The runtime adds it (``replica/waiting_clients.py``)."""
     reason_code: str | Unset = UNSET
-    """The code of ``reason``. It is set if that is a ``Sentence``, and stays if plain text replaces it. Older nodes drop this
-    field and the next (U2)."""
+    """The code of ``reason``. It is set if that is a ``Sentence``, and stays if plain text replaces
+    it. Older nodes drop this field and the next (U2)."""
     ref_codes: tuple[tuple[RefName, str], ...] | Unset = UNSET
     """The codes of those ``rejections`` that have one, set in the same way."""
 
@@ -90,10 +103,16 @@ class Outcome:
         if isinstance(self.reason, Sentence):
             object.__setattr__(self, "reason_code", self.reason.reason.value)
             object.__setattr__(self, "reason", str(self.reason))
-        codes = {ref: text.reason.value for ref, text in self.rejections if isinstance(text, Sentence)}
+        codes = {
+            ref: text.reason.value for ref, text in self.rejections if isinstance(text, Sentence)
+        }
         if codes:
-            object.__setattr__(self, "ref_codes", tuple((dict(self.ref_codes or ()) | codes).items()))
-            object.__setattr__(self, "rejections", tuple((ref, str(text)) for ref, text in self.rejections))
+            object.__setattr__(
+                self, "ref_codes", tuple((dict(self.ref_codes or ()) | codes).items())
+            )
+            object.__setattr__(
+                self, "rejections", tuple((ref, str(text)) for ref, text in self.rejections)
+            )
 
     def as_received(self) -> "Outcome":
         """Adds the codes that are missing because an older node has sent the outcome."""
@@ -104,7 +123,11 @@ class Outcome:
 
         if self.reason_code or self.ref_codes:
             return self
-        return replace(self, reason=coded(self.reason), rejections=tuple((ref, coded(text)) for ref, text in self.rejections))
+        return replace(
+            self,
+            reason=coded(self.reason),
+            rejections=tuple((ref, coded(text)) for ref, text in self.rejections),
+        )
 
     def with_reason(self, reason: str, kind: OutcomeKind | None = None) -> "Outcome":
         """Returns the outcome with a different reason, to which the present code does not apply."""
@@ -121,14 +144,18 @@ class Outcome:
         return from_code(self.reason_code)
 
     def code_of(self, ref: str) -> Reason | None:
-        """Like ``code``, for a refused ref. A ref without a rejection of its own shares the reason of the request."""
+        """Like ``code``, for a refused ref.
+        A ref without a rejection of its own shares the reason of the request."""
         if any(refused == ref for refused, _ in self.rejections):
-            return from_code(next((code for refused, code in self.ref_codes or () if refused == ref), None))
+            return from_code(
+                next((code for refused, code in self.ref_codes or () if refused == ref), None)
+            )
         return self.code
 
     @property
     def moved(self) -> bool:
-        """Whether the request was aborted because this node is not a voter. The request may then be forwarded to a voter."""
+        """Whether the request was aborted because this node is not a voter.
+        The request may then be forwarded to a voter."""
         return not self.sent and self.code in (Reason.NO_VOTER, Reason.SUPERSEDED)
 
     @property

@@ -1,6 +1,7 @@
 """The promises that a claim has collected, and what the coordinator derives from them (C3).
 
-The promises count only once a majority of the voters has promised. The coordinator checks that; this module decides nothing.
+The promises count only once a majority of the voters has promised. The coordinator checks that;
+this module decides nothing.
 """
 
 from node.protocol.consensus.acceptor import Accepted
@@ -18,7 +19,8 @@ class Promises:
         self._of: dict[NodeId, Promise] = {}
 
     def add(self, node: NodeId, promise: Promise) -> None:
-        """Add a promise. If any promise reports a newer epoch of some node, drop that node's outdated promise (R4)."""
+        """Add a promise. If any promise reports a newer epoch of some node, drop that node's
+        outdated promise (R4)."""
         self._of[node] = promise
         if promise.seen:
             told = [(sender, each) for sender, held in self._of.items() for each in held.seen or ()]
@@ -28,7 +30,9 @@ class Promises:
 
     def drop_older(self, table: Incarnations) -> None:
         """Drop the promises from incarnations older than those in ``table`` (R4)."""
-        for node in older(((node, promise.incarnation) for node, promise in self._of.items()), table):
+        for node in older(
+            ((node, promise.incarnation) for node, promise in self._of.items()), table
+        ):
             del self._of[node]
 
     def __len__(self) -> int:
@@ -42,31 +46,52 @@ class Promises:
 
     def highest(self) -> Position:
         """The highest committed position in the promises. There must be at least one promise."""
-        return max((promise.committed for promise in self._of.values()), key=lambda position: position.version)
+        return max(
+            (promise.committed for promise in self._of.values()),
+            key=lambda position: position.version,
+        )
 
     def clash(self, here: Position) -> Position | None:
-        """Return a reported committed position with the same version as ``here`` but a different digest, or ``None``."""
+        """Return a reported committed position with the same version as ``here`` but a different
+        digest, or ``None``."""
         committed = (promise.committed for promise in self._of.values())
-        return next((position for position in committed if position.version == here.version and position != here), None)
+        return next(
+            (
+                position
+                for position in committed
+                if position.version == here.version and position != here
+            ),
+            None,
+        )
 
     def at_least(self, version: int) -> tuple[NodeId, ...]:
         """Nodes whose committed version is at least ``version``."""
-        return tuple(node for node, promise in self._of.items() if promise.committed.version >= version)
+        return tuple(
+            node for node, promise in self._of.items() if promise.committed.version >= version
+        )
 
     def top(self, base: Position) -> Accepted | None:
-        """Return the highest-ballot record accepted on ``base`` (P5). The coordinator must finish that proposal first (C3)."""
+        """Return the highest-ballot record accepted on ``base`` (P5).
+        The coordinator must finish that proposal first (C3)."""
         records = (promise.accepted for promise in self._of.values())
         accepted = (record for record in records if record is not None and record.base == base)
         return max(accepted, key=lambda record: record.ballot, default=None)
 
     def changes_on(self, base: Position) -> tuple[Change, ...]:
         """Every change that was accepted on ``base``, at any ballot."""
-        accepted = (promise.accepted for promise in self._of.values() if promise.accepted is not None)
-        return tuple(dict.fromkeys(a.change for a in accepted if a.change is not None and a.base == base))
+        accepted = (
+            promise.accepted for promise in self._of.values() if promise.accepted is not None
+        )
+        return tuple(
+            dict.fromkeys(a.change for a in accepted if a.change is not None and a.base == base)
+        )
 
     def objects_of(self, digest: Digest) -> tuple[tuple[NodeId, ...], tuple[InlinePack, ...]]:
-        """Find the accepted change that leads to ``digest``. Return the nodes that staged the change, and its small packs."""
-        carriers = [(node, promise) for node, promise in self._of.items() if _carries(promise, digest)]
+        """Find the accepted change that leads to ``digest``.
+        Return the nodes that staged the change, and its small packs."""
+        carriers = [
+            (node, promise) for node, promise in self._of.items() if _carries(promise, digest)
+        ]
         holders = tuple(node for node, promise in carriers if promise.staged)
         packs = {pack.sha256: pack for _, promise in carriers for pack in promise.packs}
         return holders, tuple(packs.values())

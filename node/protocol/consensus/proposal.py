@@ -1,7 +1,7 @@
 """One ballot's proposal and its tally, and the reports that clients get about it.
 
-Votes for a ``Proposal`` count only until this node issues a higher ballot (C4). ``clients.py`` keeps the
-proposal longer, to report the votes.
+Votes for a ``Proposal`` count only until this node issues a higher ballot (C4). ``clients.py``
+keeps the proposal longer, to report the votes.
 """
 
 from dataclasses import dataclass, field
@@ -23,11 +23,13 @@ class ProposalKind(Enum):
     """What is proposed at a ballot, and why."""
 
     NEW = "new"
-    """A change that this process first proposed in the current round. It may be aborted at its deadline (C5)."""
+    """A change that this process first proposed in the current round.
+    It may be aborted at its deadline (C5)."""
     FOUND = "found"
     """A change found by a claim. It is never aborted, and never replaced by "no change" (C3)."""
     NONE = "none"
-    """A "no change" proposal, which aborts one of this node's changes or settles a change whose outcome is in doubt."""
+    """A "no change" proposal, which aborts one of this node's changes or settles a change whose
+    outcome is in doubt."""
 
 
 @dataclass(slots=True)
@@ -43,25 +45,32 @@ class Proposal:
     resend_at: float
     position: Position
     yes: dict[NodeId, Vote | None] = field(default_factory=dict)
-    """The voters that accepted durably. This node's own entry is ``None``, because its vote is signed with the decision."""
+    """The voters that accepted durably.
+    This node's own entry is ``None``, because its vote is signed with the decision."""
     noes: dict[NodeId, str] = field(default_factory=dict)
     others: dict[NodeId, str] = field(default_factory=dict)
     """Replies that are neither yes nor no: lagging, behind-coordinator or already-committed."""
     durable: bool = False
     """Whether this node has written its own acceptance. Nothing is decided before that (C4)."""
     voters: VoterSet | None = None
-    """The voters that were asked. The set is stored here because clients may be answered after a handover has replaced it."""
+    """The voters that were asked.
+    The set is stored here because clients may be answered after a handover has replaced it."""
 
     def verdict(self, reach: Reach) -> Verdict:
-        """Tally the votes. An abort needs votes from a blocking set, not from the configured quorum (RULES.md, Terms)."""
+        """Tally the votes. An abort needs votes from a blocking set, not from the configured quorum
+        (RULES.md, Terms)."""
         return tally(reach.voters, self.needed(reach), self.yes, self.noes, reach.suspected)
 
     def needed(self, reach: Reach) -> int:
         return reach.voters.blocking if self.kind is ProposalKind.NONE else self.quorum
 
     def drop_older(self, me: NodeId, incarnation: int, table: Incarnations) -> None:
-        """Drop the yes votes, including this node's own, from incarnations older than those in ``table`` (R4)."""
-        answered = ((node, incarnation if node == me else vote.incarnation if vote else 0) for node, vote in self.yes.items())
+        """Drop the yes votes, including this node's own, from incarnations older than those in
+        ``table`` (R4)."""
+        answered = (
+            (node, incarnation if node == me else vote.incarnation if vote else 0)
+            for node, vote in self.yes.items()
+        )
         for node in older(answered, table):
             del self.yes[node]
 
@@ -74,7 +83,9 @@ class Proposal:
 
     def reports(self, reach: Reach) -> tuple[VoterReport, ...]:
         """Return each voter's response, for display."""
-        return tuple(self._report(node, reach.suspected) for node in (self.voters or reach.voters).nodes)
+        return tuple(
+            self._report(node, reach.suspected) for node in (self.voters or reach.voters).nodes
+        )
 
     def _report(self, node: NodeId, suspected: frozenset[NodeId]) -> VoterReport:
         if node in self.yes:
@@ -86,21 +97,30 @@ class Proposal:
         return VoterReport(node, "no answer", "unreachable" if node in suspected else "")
 
     def __repr__(self) -> str:
-        return f"<Proposal {self.kind.name} {self.ballot} {len(self.yes)} yes {len(self.noes)} no of {self.quorum}>"
+        return (
+            f"<Proposal {self.kind.name} {self.ballot} {len(self.yes)} yes {len(self.noes)} no "
+            f"of {self.quorum}>"
+        )
 
 
 def shortfall(proposal: Proposal, reach: Reach) -> str:
-    """Describe a missed quorum, as in ``quorum not reached (1/2): node-2 no answer, node-3 refused: disk full``."""
+    """Describe a missed quorum, as in ``quorum not reached (1/2): node-2 no answer, node-3 refused:
+    disk full``."""
     missing = [str(report) for report in proposal.reports(reach) if report.vote != "yes"]
     return Reason.NO_QUORUM.worded(
-        f"quorum not reached ({len(proposal.yes)}/{proposal.quorum}): {', '.join(missing) or 'nobody refused'}"
+        f"quorum not reached ({len(proposal.yes)}/{proposal.quorum}): "
+        f"{', '.join(missing) or 'nobody refused'}"
     )
 
 
-def refusal(kind: OutcomeKind, pending: Pending, reason: str, voters: VoterSet, quorum: int) -> Outcome:
+def refusal(
+    kind: OutcomeKind, pending: Pending, reason: str, voters: VoterSet, quorum: int
+) -> Outcome:
     """The outcome of a request that was not part of any proposal: nothing was sent."""
     count = len(voters.nodes)
-    return Outcome(kind, pending.txn, quorum, count, reason=reason, rejections=pending.rejections, sent=False)
+    return Outcome(
+        kind, pending.txn, quorum, count, reason=reason, rejections=pending.rejections, sent=False
+    )
 
 
 def outcome(

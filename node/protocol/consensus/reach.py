@@ -1,4 +1,5 @@
-"""One voter's current view of a repository's voters: how many votes a change needs, and which peers are reachable.
+"""One voter's current view of a repository's voters: how many votes a change needs, and which peers
+are reachable.
 
 The coordinator keeps it up to date, and ``clients.py`` reads the same object.
 """
@@ -11,7 +12,8 @@ from node.protocol.model.quorum import VoterSet
 
 @dataclass(slots=True)
 class Reach:
-    """A repository's voters and their reachability. Suspected peers are not waited for, but never lower the quorum (C8)."""
+    """A repository's voters and their reachability.
+    Suspected peers are not waited for, but never lower the quorum (C8)."""
 
     me: NodeId
     voters: VoterSet
@@ -26,7 +28,9 @@ class Reach:
     @property
     def peers(self) -> list[NodeId]:
         """The other voters, without those that are suspected."""
-        return [node for node in self.voters.nodes if node != self.me and node not in self.suspected]
+        return [
+            node for node in self.voters.nodes if node != self.me and node not in self.suspected
+        ]
 
     @property
     def has_spare(self) -> bool:

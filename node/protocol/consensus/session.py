@@ -1,7 +1,7 @@
 """One request in progress at a voter, and the table of its transitions.
 
-A session begins when a claim, prepare, abort or commit arrives, and ends with its one answer. ``node/protocol/STATES.md``
-shows this table as a diagram; ``voter.py`` fires the triggers.
+A session begins when a claim, prepare, abort or commit arrives, and ends with its one answer.
+``node/protocol/STATES.md`` shows this table as a diagram; ``voter.py`` fires the triggers.
 """
 
 from collections.abc import Mapping
@@ -18,13 +18,16 @@ class Phase(Enum):
     ARRIVED = "arrived"
     """The request has not been examined yet."""
     HELD = "held"
-    """Another node's claim is delayed so that a recent change can be decided first. A claim is delayed only once (C7)."""
+    """Another node's claim is delayed so that a recent change can be decided first.
+    A claim is delayed only once (C7)."""
     PROMISING = "promising"
     """The promise is being written (V1)."""
     CATCHING_UP = "catching up"
-    """This node's history ends before the request's base, so the request waits for catch-up (V2, V3)."""
+    """This node's history ends before the request's base, so the request waits for catch-up (V2,
+    V3)."""
     INFERRING = "inferring"
-    """The request builds on this node's accepted change, so that change must be committed. It takes effect next (V2)."""
+    """The request builds on this node's accepted change, so that change must be committed.
+    It takes effect next (V2)."""
     STAGING = "staging"
     """The change's objects are being downloaded and checked (V2)."""
     ACCEPTING = "accepting"
@@ -89,4 +92,7 @@ class VoterSession:
         self.phase = TRANSITIONS[self.phase][trigger]
 
     def __repr__(self) -> str:
-        return f"<VoterSession {self.request} {type(self.message).__name__} of {self.sender} {self.phase.name}>"
+        return (
+            f"<VoterSession {self.request} {type(self.message).__name__} of {self.sender} "
+            f"{self.phase.name}>"
+        )

@@ -1,7 +1,8 @@
 """Why a replica is set aside: it casts no votes and serves no reads until the cause is removed.
 
-Causes are ordered by how hard they are to remove. The first reason is kept, because later ones usually follow from it. Only a
-reason that is harder to remove replaces it, so that fixing the easier problem does not put the replica back into service.
+Causes are ordered by how hard they are to remove. The first reason is kept, because later ones
+usually follow from it. Only a reason that is harder to remove replaces it, so that fixing the
+easier problem does not put the replica back into service.
 """
 
 from dataclasses import dataclass
@@ -9,23 +10,28 @@ from enum import IntEnum
 
 
 class Cause(IntEnum):
-    """Why a replica is set aside. The journal stores ``DAMAGED``, ``INTERNAL_ERROR`` and ``HISTORY`` by name."""
+    """Why a replica is set aside.
+    The journal stores ``DAMAGED``, ``INTERNAL_ERROR`` and ``HISTORY`` by name."""
 
     CLOSED = 1
     """The in-memory replica is closed. The next request loads a new one."""
     NOT_APPLIED = 2
-    """A committed change cannot be written to disk. The node replays the journal at its next start."""
+    """A committed change cannot be written to disk.
+    The node replays the journal at its next start."""
     DAMAGED = 3
     """The stored data differs from what was written. The node repairs it without an operator."""
     INTERNAL_ERROR = 4
-    """The program raised an unexpected exception. An operator can clear this by requesting a repair."""
+    """The program raised an unexpected exception.
+    An operator can clear this by requesting a repair."""
     HISTORY = 5
-    """Two different values were seen for one ballot or version, or a promise was lowered. A repair cannot clear this cause."""
+    """Two different values were seen for one ballot or version, or a promise was lowered.
+    A repair cannot clear this cause."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetAside:
-    """The reason that a replica is set aside. It is also the event that notifies the voter and the coordinator."""
+    """The reason that a replica is set aside.
+    It is also the event that notifies the voter and the coordinator."""
 
     cause: Cause
     detail: str

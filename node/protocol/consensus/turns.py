@@ -1,4 +1,5 @@
-"""A coordinator that has lost its round pauses before it claims again, so that its rival gets a turn (C6, C7).
+"""A coordinator that has lost its round pauses before it claims again, so that its rival gets a
+turn (C6, C7).
 
 The pauses affect only liveness. Without them, two nodes could preempt each other forever.
 """
@@ -19,7 +20,9 @@ LOSSES_MAX = 10
 class Turns:
     """The pauses of one coordinator. ``spread`` is a per-node value in [0, 1) that adds jitter."""
 
-    def __init__(self, reach: Reach, clients: Clients, activity: Activity, timing: Timing, spread: float) -> None:
+    def __init__(
+        self, reach: Reach, clients: Clients, activity: Activity, timing: Timing, spread: float
+    ) -> None:
         self.losses = 0
         """How many rounds and claims were lost in a row."""
         self.resume_at = 0.0
@@ -40,7 +43,8 @@ class Turns:
         self.resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
 
     def pause_end(self, record: AcceptorRecord, seen_round: int) -> float:
-        """Returns when the pause ends. A live rival gets time to finish its turn, and more if a large change is in doubt."""
+        """Returns when the pause ends.
+        A live rival gets time to finish its turn, and more if a large change is in doubt."""
         timing = self._timing
         reach = self._reach
         activity = self._activity
@@ -50,18 +54,28 @@ class Turns:
         extra_s = timing.extra_s(record.in_doubt)
         if timing.turn_s and not extra_s and self._turn_is_over(record, seen_round):
             return -math.inf
-        return max(self.resume_at + timing.turn_s + extra_s + activity.delay_s, activity.rival_until)
+        return max(
+            self.resume_at + timing.turn_s + extra_s + activity.delay_s, activity.rival_until
+        )
 
     def _turn_is_over(self, record: AcceptorRecord, seen_round: int) -> bool:
-        """Whether the owner of the highest round has had its turn. The turn ends when this node accepts a client change from
-        the owner, because a new claim would then finish that change instead of undoing it. If the quorum is larger than a
-        majority, the turn lasts until the change is decided, because voting may then take longer than a claim."""
+        """Whether the owner of the highest round has had its turn. The turn ends when this node
+        accepts a client change from the owner, because a new claim would then finish that change
+        instead of undoing it. If the quorum is larger than a majority, the turn lasts until the
+        change is decided, because voting may then take longer than a claim."""
         accepted = record.accepted
         promised = record.promised
         if self._reach.quorum > self._reach.voters.majority and record.in_doubt is not None:
             return False
         if self._clients.doubt and self._clients.shared:
-            return False  # the owner's next commit settles the doubt, and the requests can then be delegated (C9)
-        if accepted is None or accepted.change is None or accepted.ballot != promised or promised.round < seen_round:
+            # The owner's next commit settles the doubt, and the requests can then be delegated
+            # (C9).
+            return False
+        if (
+            accepted is None
+            or accepted.change is None
+            or accepted.ballot != promised
+            or promised.round < seen_round
+        ):
             return False
         return promised.attempt > 1 or accepted.change.requests[0].node == promised.node

@@ -1,17 +1,28 @@
-"""The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6, C7, C14, R1, P1).
+"""The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6,
+C7, C14, R1, P1).
 
-Each request is a session with its own phase; ``session.py`` has the transition table. The voter asks the journal for a
-conditional write and acts on the result, so the journal's transaction decides what becomes durable (``acceptor.py``). For
-example, a claim may be promised while an older prepare is waiting for objects. That prepare then cannot undo the promise.
+Each request is a session with its own phase; ``session.py`` has the transition table. The voter
+asks the journal for a conditional write and acts on the result, so the journal's transaction
+decides what becomes durable (``acceptor.py``). For example, a claim may be promised while an older
+prepare is waiting for objects. That prepare then cannot undo the promise.
 
-The voter has no access to clocks, disks, sockets or keys. ``node/replica/host.py`` performs its effects, in order.
+The voter has no access to clocks, disks, sockets or keys. ``node/replica/host.py`` performs its
+effects, in order.
 
-Every promise and vote carries this node's incarnation (R4). A node has no ``Voter`` while it is rejoining (``rejoin.py``).
+Every promise and vote carries this node's incarnation (R4). A node has no ``Voter`` while it is
+rejoining (``rejoin.py``).
 """
 
 import math
 
-from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, PromiseOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.acceptor import (
+    AcceptOp,
+    AcceptorRecord,
+    CommitOp,
+    PromiseOp,
+    SnapshotOp,
+    WriteVerdict,
+)
 from node.protocol.consensus.session import Phase, VoterSession, VoterTrigger
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.effects import (
@@ -28,7 +39,16 @@ from node.protocol.effects import (
     Wake,
     Write,
 )
-from node.protocol.events import Committed, Decided, Event, Keepalive, ObjectsStaged, Requested, Suspected, Written
+from node.protocol.events import (
+    Committed,
+    Decided,
+    Event,
+    Keepalive,
+    ObjectsStaged,
+    Requested,
+    Suspected,
+    Written,
+)
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -52,7 +72,8 @@ from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
 
 SESSIONS_MAX = 256
-"""The maximum number of pending requests per repository. Further requests are answered ``lagging``, and are resent later."""
+"""The maximum number of pending requests per repository.
+Further requests are answered ``lagging``, and are resent later."""
 
 JOURNAL_REFUSED = "its journal refused the write"
 
@@ -60,7 +81,8 @@ _WRITING = (Phase.PROMISING, Phase.ACCEPTING)
 
 
 class Voter:
-    """One repository's voter on this node. ``spread``, in [0, 1), adds a per-node jitter to its timers (R1)."""
+    """One repository's voter on this node.
+    ``spread``, in [0, 1), adds a per-node jitter to its timers (R1)."""
 
     def __init__(
         self,
@@ -86,11 +108,13 @@ class Voter:
         self._spread = spread
         self._sessions: dict[int, VoterSession] = {}
         self._staged: dict[Digest, tuple[Change, Ballot]] = {}
-        """The staged changes that may still be committed, each with the highest ballot at which it was prepared. An abort
-        discards only changes with a lower ballot (V4), because a pending write may still accept a change with a higher one."""
+        """The staged changes that may still be committed, each with the highest ballot at which it
+        was prepared. An abort discards only changes with a lower ballot (V4), because a pending
+        write may still accept a change with a higher one."""
         self._suspected: frozenset[NodeId] = frozenset()
         self._held: dict[tuple[int, NodeId], float] = {}
-        """When each delayed claim is released, by round and node. A duplicate claim does not extend the delay (C7)."""
+        """When each delayed claim is released, by round and node.
+        A duplicate claim does not extend the delay (C7)."""
         self._accepted_at = now
         self._settle_at = self._next_settle(now)
         self._kept_alive_at = -math.inf
@@ -124,7 +148,8 @@ class Voter:
         return out
 
     def status(self, applied: int, set_aside: str = "") -> Status:
-        """Return the reply to a read's query (R5). The reply does not count if this node is no longer a voter (P7)."""
+        """Return the reply to a read's query (R5).
+        The reply does not count if this node is no longer a voter (P7)."""
         record = self.record
         voters = self.register.voters
         if self.abstains is Reason.SUPERSEDED:
@@ -144,7 +169,10 @@ class Voter:
 
     def __repr__(self) -> str:
         doubt = "in doubt" if self.record.in_doubt else "settled"
-        return f"<Voter {self.register.repository} {self.register.position} promised {self.record.promised} {doubt}>"
+        return (
+            f"<Voter {self.register.repository} {self.register.position} promised "
+            f"{self.record.promised} {doubt}>"
+        )
 
     # ------------------------------------------------------------ requests
 
@@ -153,12 +181,16 @@ class Voter:
         wait_s = self._timing.of(message.change if isinstance(message, Prepare) else None).prepare_s
         if not isinstance(message, Commit):
             wait_s = min(max(message.deadline_s, 0.0), wait_s)
-        session = VoterSession(event.request, event.sender, message, now + wait_s, event.obstacle, arrived_at=now)
+        session = VoterSession(
+            event.request, event.sender, message, now + wait_s, event.obstacle, arrived_at=now
+        )
         self._sessions[session.request] = session
         if self.aside:
             self._refuse(session, f"set aside: {self.aside}")
         elif len(self._sessions) > SESSIONS_MAX and not isinstance(message, Claim):
-            self._too_late(session, f"too many requests are waiting on this node (at most {SESSIONS_MAX})")
+            self._too_late(
+                session, f"too many requests are waiting on this node (at most {SESSIONS_MAX})"
+            )
         else:
             self._examine(session, now)
 
@@ -178,7 +210,8 @@ class Voter:
                 self._check_commit(session, session.message)
 
     def _check_other_set(self, session: VoterSession) -> None:
-        """Handle a request for another voter set (P1). Answer ``moved`` if this voter is ahead, or catch up if it is behind."""
+        """Handle a request for another voter set (P1).
+        Answer ``moved`` if this voter is ahead, or catch up if it is behind."""
         message = session.message
         register = self.register
         ballot = message.certificate.ballot if isinstance(message, Commit) else message.ballot
@@ -188,15 +221,24 @@ class Voter:
                 self._end(session)
             else:
                 moved = Moved(register.position, register.voters)
-                self._answer(session, Refused(message.repository, ballot, ballot, "the voters have changed", moved))
-        elif ballot.set_number == register.voters.number or committed.version <= register.position.version:
+                self._answer(
+                    session,
+                    Refused(message.repository, ballot, ballot, "the voters have changed", moved),
+                )
+        elif (
+            ballot.set_number == register.voters.number
+            or committed.version <= register.position.version
+        ):
             self._out.append(Alarm(f"{session.sender} names another voter set"))
             self._refuse(session, "the voter set differs")
-        elif isinstance(message, Commit):  # the commit's certificate could not be checked, so it must not be stored
+        elif isinstance(message, Commit):
+            # The commit's certificate could not be checked, so it must not be stored.
             self._lag(session, committed)
             self._end(session)
         elif len(self._sessions) > SESSIONS_MAX:
-            self._too_late(session, f"too many requests are waiting on this node (at most {SESSIONS_MAX})")
+            self._too_late(
+                session, f"too many requests are waiting on this node (at most {SESSIONS_MAX})"
+            )
         else:
             self._grow(session, committed)
 
@@ -213,8 +255,9 @@ class Voter:
             self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))
 
     def _hold_until(self, claim: Ballot) -> float:
-        """Return the time until which the claim must wait, so that an undecided change can finish first (C7). A claim waits
-        only once. Return 0 (no delay) if the node that proposed the change also sent the claim, or is suspected to be down."""
+        """Return the time until which the claim must wait, so that an undecided change can finish
+        first (C7). A claim waits only once. Return 0 (no delay) if the node that proposed the
+        change also sent the claim, or is suspected to be down."""
         accepted = self.record.accepted
         if accepted is None or self.record.in_doubt is None:
             return 0.0
@@ -241,11 +284,18 @@ class Voter:
         return self.record.in_doubt is None or dead or now >= session.held_until
 
     def _check_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
-        """Validate a prepare or an abort. The journal repeats these checks when it writes the acceptance (V2, V4)."""
+        """Validate a prepare or an abort.
+        The journal repeats these checks when it writes the acceptance (V2, V4)."""
         record = self.record
         ballot = message.ballot
         change = message.change if isinstance(message, Prepare) else None
-        base = change.base if change else message.base if isinstance(message, Abort) else record.committed
+        base = (
+            change.base
+            if change
+            else message.base
+            if isinstance(message, Abort)
+            else record.committed
+        )
         position = self.register.position
         if ballot < record.promised:
             self._refuse(session)
@@ -253,20 +303,40 @@ class Voter:
             self._repeat(session, base, change)
         elif position.version > base.version:
             already = change is not None and change.position == position
-            self._vote(session, VoteKind.ALREADY_COMMITTED if already else VoteKind.BEHIND_COORDINATOR)
+            self._vote(
+                session, VoteKind.ALREADY_COMMITTED if already else VoteKind.BEHIND_COORDINATOR
+            )
         elif position.version == base.version and position != base:
             self._diverged(session, f"{session.sender} stands at {base}, this node at {position}")
         elif position.version < base.version:
             self._grow(session, base)
-        elif change is not None and (reason := session.obstacle or self._objection(change, message.quorum)):
+        elif change is not None and (
+            reason := session.obstacle or self._objection(change, message.quorum)
+        ):
             self._vote(session, VoteKind.NO, reason)
-        elif change is not None and (change.packs or change.files) and change.position.digest not in self._staged:
+        elif (
+            change is not None
+            and (change.packs or change.files)
+            and change.position.digest not in self._staged
+        ):
             assert isinstance(message, Prepare)
             session.move(VoterTrigger.STAGE)
-            self._out.append(StageObjects(change, (*message.holders, session.sender), message.packs))
-        elif change is not None and change.value and change.value != self.register.value_after(change):
-            # The change carries a digest of the resulting value. A mismatch means that the replicas have diverged (K6).
-            self._out.append(Alarm(f"{session.sender} and this node have different refs or packs at version {base.version}"))
+            self._out.append(
+                StageObjects(change, (*message.holders, session.sender), message.packs)
+            )
+        elif (
+            change is not None
+            and change.value
+            and change.value != self.register.value_after(change)
+        ):
+            # The change carries a digest of the resulting value. A mismatch means that the replicas
+            # have diverged (K6).
+            self._out.append(
+                Alarm(
+                    f"{session.sender} and this node have different refs or packs at "
+                    f"version {base.version}"
+                )
+            )
             self._vote(session, VoteKind.NO, "its refs or packs differ")
         else:
             if change is not None and (staged := self._staged.get(change.position.digest)):
@@ -281,7 +351,8 @@ class Voter:
         return self.register.refuses(change)
 
     def _repeat(self, session: VoterSession, base: Position, change: Change | None) -> None:
-        """Repeat the vote for a ballot that is already accepted. A different value at that ballot raises an alarm."""
+        """Repeat the vote for a ballot that is already accepted.
+        A different value at that ballot raises an alarm."""
         held = self.record.accepted
         assert held is not None
         if held.base == base and held.change == change:
@@ -290,7 +361,8 @@ class Voter:
             self._diverged(session, f"{session.sender} uses ballot {held.ballot} for two values")
 
     def _grow(self, session: VoterSession, base: Position) -> None:
-        """Catch up to a later base. If this node's accepted change leads to that base, treat the change as committed (V2)."""
+        """Catch up to a later base.
+        If this node's accepted change leads to that base, treat the change as committed (V2)."""
         own = self.record.in_doubt
         if own is not None and own.base == self.register.position and own.position == base:
             session.move(VoterTrigger.INFER)
@@ -299,12 +371,15 @@ class Voter:
             self._lag(session, base)
 
     def _check_commit(self, session: VoterSession, commit: Commit) -> None:
-        """Handle a commit (V3). The certificate's ballot need not match the ballot in this node's accepted record."""
+        """Handle a commit (V3).
+        The certificate's ballot need not match the ballot in this node's accepted record."""
         position = self.register.position
         own = self.record.in_doubt
         if commit.position.version <= position.version:
             if commit.position.version == position.version and commit.position != position:
-                self._diverged(session, f"{session.sender} committed {commit.position}, this node {position}")
+                self._diverged(
+                    session, f"{session.sender} committed {commit.position}, this node {position}"
+                )
                 return
             self._out.append(CheckHistory(commit.certificate))
             self._end(session)
@@ -315,7 +390,8 @@ class Voter:
             self._lag(session, commit.position)
 
     def _lag(self, session: VoterSession, committed: Position) -> None:
-        """Catch up to ``committed``, unless this voter is already accepting the change that produces that position."""
+        """Catch up to ``committed``, unless this voter is already accepting the change that
+        produces that position."""
         session.move(VoterTrigger.LAG)
         for other in self._in_phase(Phase.ACCEPTING):
             if isinstance(other.message, Prepare) and other.message.change.position == committed:
@@ -331,7 +407,9 @@ class Voter:
                 self._on_promise_written(event)
             case AcceptOp():
                 self._on_accept_written(event, event.op, now)
-            case CommitOp(change=change) | SnapshotOp(change=change) if event.verdict is WriteVerdict.DIVERGENT:
+            case CommitOp(change=change) | SnapshotOp(change=change) if (
+                event.verdict is WriteVerdict.DIVERGENT
+            ):
                 self._alarm(f"version {change.position.version} has two digests")
 
     def _on_promise_written(self, event: Written) -> None:
@@ -351,7 +429,10 @@ class Voter:
                 self._drop_stages(op.base, op.ballot)
         lagging = self._in_phase(Phase.CATCHING_UP)
         for session in self._in_phase(Phase.ACCEPTING):
-            if not isinstance(session.message, Prepare | Abort) or session.message.ballot != op.ballot:
+            if (
+                not isinstance(session.message, Prepare | Abort)
+                or session.message.ballot != op.ballot
+            ):
                 continue
             match event.verdict:
                 case WriteVerdict.DONE | WriteVerdict.REPEATED:
@@ -361,11 +442,14 @@ class Voter:
                 case WriteVerdict.REFUSED:
                     self._refuse(session, promised=event.record.promised)
                 case WriteVerdict.DIVERGENT:
-                    self._diverged(session, f"ballot {op.ballot} or version {op.base.version} has two values")
+                    self._diverged(
+                        session, f"ballot {op.ballot} or version {op.base.version} has two values"
+                    )
                 case WriteVerdict.MOVED if self.register.position == event.record.committed:
                     self._again(session, now)
                 case WriteVerdict.MOVED:
-                    # A newer change was committed, and its event is about to arrive. Wait for the event before retrying.
+                    # A newer change was committed, and its event is about to arrive. Wait for the
+                    # event before retrying.
                     session.move(VoterTrigger.LAG)
         for session in lagging:
             self._again(session, now)
@@ -377,8 +461,17 @@ class Voter:
         self.register = event.register
         self._staged.pop(event.change.position.digest, None)
         own = self.record.accepted.change if self.record.accepted else None
-        if own is not None and own.base == event.change.base and own.position != event.change.position:
-            self._out.append(Aborted(own, f"another change took its place at version {event.register.position.version}"))
+        if (
+            own is not None
+            and own.base == event.change.base
+            and own.position != event.change.position
+        ):
+            self._out.append(
+                Aborted(
+                    own,
+                    f"another change took its place at version {event.register.position.version}",
+                )
+            )
         self._held.clear()
         self._drop_stages(event.change.base)
         self._release_held(now)
@@ -387,17 +480,23 @@ class Voter:
 
     def _on_staged(self, event: ObjectsStaged, now: float) -> None:
         for session in self._in_phase(Phase.STAGING):
-            if isinstance(session.message, Prepare) and session.message.change.position.digest == event.digest:
+            if (
+                isinstance(session.message, Prepare)
+                and session.message.change.position.digest == event.digest
+            ):
                 if event.problem:
                     self._vote(session, VoteKind.NO, event.problem)
                 else:
                     known = self._staged.get(event.digest)
-                    ballot = max(known[1], session.message.ballot) if known else session.message.ballot
+                    ballot = (
+                        max(known[1], session.message.ballot) if known else session.message.ballot
+                    )
                     self._staged[event.digest] = (session.message.change, ballot)
                     self._again(session, now)
 
     def _on_keepalive(self, ballot: Ballot, now: float) -> None:
-        """Gives more time to a ballot whose coordinator still waits for it, and holds back rival claims meanwhile (C14)."""
+        """Gives more time to a ballot whose coordinator still waits for it, and holds back rival
+        claims meanwhile (C14)."""
         for session in self._sessions.values():
             if not isinstance(session.message, Commit) and session.message.ballot == ballot:
                 session.deadline_at = max(session.deadline_at, now + self._timing.prepare_s)
@@ -408,16 +507,24 @@ class Voter:
                 session.held_until = min(now + self._timing.hold_s, session.deadline_at)
 
     def _keep_alive(self, now: float) -> float:
-        """Tells each coordinator whose request has waited for a while that this voter is working on it (C14). Returns when the
-        next keepalives are due."""
+        """Tells each coordinator whose request has waited for a while that this voter is working on
+        it (C14). Returns when the next keepalives are due."""
         timing = self._timing
         latest = dict[NodeId, Ballot]()
         since = math.inf
         for session in self._sessions.values():
-            if isinstance(session.message, Prepare) and session.message.change.base.version < self.register.position.version:
+            if (
+                isinstance(session.message, Prepare)
+                and session.message.change.base.version < self.register.position.version
+            ):
                 continue  # that version is decided, so nobody needs to wait for its round
-            if not isinstance(session.message, Commit) and now < session.arrived_at + timing.limit_s:
-                latest[session.sender] = max(session.message.ballot, latest.get(session.sender, NO_BALLOT))
+            if (
+                not isinstance(session.message, Commit)
+                and now < session.arrived_at + timing.limit_s
+            ):
+                latest[session.sender] = max(
+                    session.message.ballot, latest.get(session.sender, NO_BALLOT)
+                )
                 since = min(since, session.arrived_at)
         if now >= max(since, self._kept_alive_at) + timing.keepalive_s:
             self._kept_alive_at = now
@@ -425,8 +532,8 @@ class Voter:
         return max(since, self._kept_alive_at) + timing.keepalive_s
 
     def _on_time(self, now: float) -> None:
-        """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and settle an overdue doubt (R1).
-        A request whose write has begun waits for that write."""
+        """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and
+        settle an overdue doubt (R1). A request whose write has begun waits for that write."""
         doubts = not self.aside and self.record.in_doubt is not None
         if not doubts and not self._sessions:
             return
@@ -438,7 +545,10 @@ class Voter:
             self._settle_at = self._next_settle(now)
             self._out.append(Settle())
         waiting = [session for session in self._sessions.values() if session.phase not in _WRITING]
-        wishes = [session.held_until if session.phase is Phase.HELD else session.deadline_at for session in waiting]
+        wishes = [
+            session.held_until if session.phase is Phase.HELD else session.deadline_at
+            for session in waiting
+        ]
         if doubts:
             wishes.append(self._settle_at)
         if self._sessions and (keepalive_at := self._keep_alive(now)) < math.inf:
@@ -452,17 +562,26 @@ class Voter:
     # ------------------------------------------------------------ helpers
 
     def _drop_stages(self, base: Position, below: Ballot | None = None) -> None:
-        """Discard the staged changes that can no longer commit after an abort (V4) or a commit on ``base``."""
+        """Discard the staged changes that can no longer commit after an abort (V4) or a commit on
+        ``base``."""
         for digest, (change, ballot) in list(self._staged.items()):
             if change.base.version <= base.version and (below is None or ballot < below):
                 del self._staged[digest]
                 self._out.append(Discard(change))
 
     def _next_settle(self, now: float) -> float:
-        return now + self._timing.of(self.record.in_doubt).prepare_s + self._spread * self._timing.doubt_jitter_s
+        return (
+            now
+            + self._timing.of(self.record.in_doubt).prepare_s
+            + self._spread * self._timing.doubt_jitter_s
+        )
 
     def _in_phase(self, *phases: Phase) -> list[VoterSession]:
-        return [session for session in self._sessions.values() if session.phase in phases] if self._sessions else []
+        return (
+            [session for session in self._sessions.values() if session.phase in phases]
+            if self._sessions
+            else []
+        )
 
     def _again(self, session: VoterSession, now: float) -> None:
         session.move(VoterTrigger.RECHECK)
@@ -480,7 +599,8 @@ class Voter:
         del self._sessions[session.request]
 
     def _promise(self, session: VoterSession, ballot: Ballot, record: AcceptorRecord) -> None:
-        """Send the promise. It names the same voter set as the claim, even if a handover was committed in the meantime (P1)."""
+        """Send the promise. It names the same voter set as the claim, even if a handover was
+        committed in the meantime (P1)."""
         self._answer(
             session,
             Promise(
@@ -517,12 +637,19 @@ class Voter:
             ),
         )
 
-    def _refuse(self, session: VoterSession, reason: str = "", promised: Ballot | None = None) -> None:
+    def _refuse(
+        self, session: VoterSession, reason: str = "", promised: Ballot | None = None
+    ) -> None:
         message = session.message
         if isinstance(message, Commit):
             self._end(session)  # a commit has no reply (V3)
         else:
-            self._answer(session, Refused(message.repository, message.ballot, promised or self.record.promised, reason))
+            self._answer(
+                session,
+                Refused(
+                    message.repository, message.ballot, promised or self.record.promised, reason
+                ),
+            )
 
     def _diverged(self, session: VoterSession, reason: str) -> None:
         self._alarm(reason)

@@ -1,8 +1,10 @@
-"""Statements that nodes sign, and the commit certificate made of them (node/protocol/RULES.md, "Signatures").
+"""Statements that nodes sign, and the commit certificate made of them (node/protocol/RULES.md,
+"Signatures").
 
-A certificate consists of a quorum of yes-change signatures at one ballot, plus the ballot owner's signed ``decision`` on the
-same tuple. Votes alone prove only that those nodes stored the change: even an aborted change can have a full set of votes. This
-module builds statements and checks certificates; ``ports.Signer`` signs and verifies.
+A certificate consists of a quorum of yes-change signatures at one ballot, plus the ballot owner's
+signed ``decision`` on the same tuple. Votes alone prove only that those nodes stored the change:
+even an aborted change can have a full set of votes. This module builds statements and checks
+certificates; ``ports.Signer`` signs and verifies.
 """
 
 from collections.abc import Callable
@@ -26,7 +28,8 @@ class StatementKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """One signed statement. ``position`` is the position after the change, or the base for "no change"."""
+    """One signed statement.
+    ``position`` is the position after the change, or the base for "no change"."""
 
     kind: StatementKind
     repository: RepoId
@@ -54,7 +57,8 @@ class Statement:
 
 @dataclass(frozen=True, slots=True)
 class SignedVote:
-    """A voter's yes-change signature. The other fields of the signed statement come from the certificate."""
+    """A voter's yes-change signature.
+    The other fields of the signed statement come from the certificate."""
 
     node: NodeId
     incarnation: int
@@ -63,7 +67,8 @@ class SignedVote:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """Proof that a change is committed. It can be checked offline with the nodes' public keys, retired ones included."""
+    """Proof that a change is committed.
+    It can be checked offline with the nodes' public keys, retired ones included."""
 
     repository: RepoId
     voters: Digest
@@ -74,10 +79,13 @@ class Certificate:
     decision: SignedVote
 
     def statement(self, kind: StatementKind, incarnation: int) -> Statement:
-        return Statement(kind, self.repository, self.voters, self.quorum, self.position, self.ballot, incarnation)
+        return Statement(
+            kind, self.repository, self.voters, self.quorum, self.position, self.ballot, incarnation
+        )
 
     def flaw(self, voters: VoterSet, verify: Callable[[NodeId, bytes, bytes], bool]) -> str | None:
-        """Why this certificate is invalid, or ``None`` if it is valid. ``verify`` gets (node, message, signature)."""
+        """Why this certificate is invalid, or ``None`` if it is valid.
+        ``verify`` gets (node, message, signature)."""
         if self.voters != voters.digest:
             return "it names another voter set"
         if not voters.majority <= self.quorum <= len(voters.nodes):
@@ -89,8 +97,12 @@ class Certificate:
             return "it counts a vote twice, or the vote of a non-voter"
         if len(signers) < self.quorum:
             return f"it has {len(signers)} votes, but the quorum is {self.quorum}"
-        signed = [(StatementKind.YES_CHANGE, vote) for vote in self.votes] + [(StatementKind.DECISION, self.decision)]
+        signed = [(StatementKind.YES_CHANGE, vote) for vote in self.votes] + [
+            (StatementKind.DECISION, self.decision)
+        ]
         for kind, vote in signed:
-            if not verify(vote.node, self.statement(kind, vote.incarnation).encode(), vote.signature):
+            if not verify(
+                vote.node, self.statement(kind, vote.incarnation).encode(), vote.signature
+            ):
                 return f"the {kind.value} signature of {vote.node} is wrong"
         return None

@@ -1,8 +1,10 @@
-"""A change: one atomic transition of one repository's register, and the digest that chains it to its base.
+"""A change: one atomic transition of one repository's register, and the digest that chains it to
+its base.
 
-A change names its base, so it fits one place in history only. Requests of several clients for one repository can share a change
-(group commit); each keeps its own ``TxnId``. A change names its packs by checksum only. The digest covers these names, so two
-voters at one position have the same set of packs.
+A change names its base, so it fits one place in history only. Requests of several clients for one
+repository can share a change (group commit); each keeps its own ``TxnId``. A change names its packs
+by checksum only. The digest covers these names, so two voters at one position have the same set of
+packs.
 """
 
 import json
@@ -10,7 +12,17 @@ from dataclasses import dataclass
 from enum import Enum
 
 from node.protocol.model.handover import Handover
-from node.protocol.model.ids import ZERO_OID, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId, digest_of
+from node.protocol.model.ids import (
+    ZERO_OID,
+    Digest,
+    NodeId,
+    Oid,
+    Position,
+    RefName,
+    RepoId,
+    TxnId,
+    digest_of,
+)
 from node.protocol.model.lfs import LargeFile, LfsUpdate
 from node.protocol.model.names import (
     RepositoryName,
@@ -27,7 +39,8 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET, Unset
 
 PACKS_PER_REQUEST_MAX = 2048
-"""The limit is high because a fork must list all its packs in one request: objects in one pack refer to objects in others."""
+"""The limit is high because a fork must list all its packs in one request: objects in one pack
+refer to objects in others."""
 UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
 REPLACED_MAX = 2048
@@ -45,7 +58,8 @@ class ChangeKind(Enum):
     PACK = "pack"
     """Replaces packs with new ones, without moving a ref (K1)."""
     MARK = "mark"
-    """Begins a garbage collection, which will remove the unreachable objects from the packs that are currently listed (K3)."""
+    """Begins a garbage collection, which will remove the unreachable objects from the packs that
+    are currently listed (K3)."""
     SWEEP = "sweep"
     """Replaces all marked packs with a single pack that contains the objects to keep (K3)."""
     UPLOAD = "upload"
@@ -61,8 +75,11 @@ class ChangeKind(Enum):
 
 
 ADMINISTRATIVE = frozenset({ChangeKind.HANDOVER, ChangeKind.LABEL})
-"""Changes that require cluster level 2. They modify no files, and are also allowed on a deleted repository."""
-MAINTENANCE = ADMINISTRATIVE | frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP})
+"""Changes that require cluster level 2. They modify no files, and are also allowed on a deleted
+repository."""
+MAINTENANCE = ADMINISTRATIVE | frozenset(
+    {ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP}
+)
 """Changes that nodes make on their own initiative. They do not move any ref."""
 LFS = frozenset({ChangeKind.UPLOAD, ChangeKind.DROP, ChangeKind.LOCK})
 REPLACING = frozenset({ChangeKind.PACK, ChangeKind.SWEEP})
@@ -70,7 +87,8 @@ REPLACING = frozenset({ChangeKind.PACK, ChangeKind.SWEEP})
 
 @dataclass(frozen=True, slots=True)
 class RefUpdate:
-    """Moves one ref from ``old`` to ``new``. ``peeled`` is an annotated tag's final target, which ref advertisements need."""
+    """Moves one ref from ``old`` to ``new``.
+    ``peeled`` is an annotated tag's final target, which ref advertisements need."""
 
     ref: RefName
     old: Oid
@@ -100,7 +118,8 @@ class RefUpdate:
 
 @dataclass(frozen=True, slots=True)
 class PackRef:
-    """A reference to one pack and its index (the claim check pattern). The reference is identical on every node."""
+    """A reference to one pack and its index (the claim check pattern).
+    The reference is identical on every node."""
 
     name: str
     """``pack-<checksum>``, as git named it."""
@@ -125,7 +144,8 @@ class PackRef:
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """Records which version of the repository list changed a repository's name or state (N5). The register omits ``text``."""
+    """Records which version of the repository list changed a repository's name or state (N5).
+    The register omits ``text``."""
 
     version: int
     text: str = ""
@@ -133,12 +153,15 @@ class Label:
 
     def __post_init__(self) -> None:
         if self.version < 1 or len(self.text) > 1024:
-            raise ValueError("a label must have a positive version, and a text of at most 1024 characters")
+            raise ValueError(
+                "a label must have a positive version, and a text of at most 1024 characters"
+            )
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One client's push, upload, creation or deletion, or a node's own maintenance request such as a repack."""
+    """One client's push, upload, creation or deletion, or a node's own maintenance request such as
+    a repack."""
 
     txn: TxnId
     actor: str
@@ -146,20 +169,23 @@ class Request:
     node: NodeId
     """The node that received the request."""
     at_ms: int
-    """The time on that node's clock, in milliseconds since 1970. It is informational: no safety rule uses it."""
+    """The time on that node's clock, in milliseconds since 1970. It is informational: no safety
+    rule uses it."""
     updates: tuple[RefUpdate, ...] = ()
     head: RefName | None = None
-    """The new target of HEAD, or ``None`` to leave it unchanged. A request may move HEAD without updating any ref."""
+    """The new target of HEAD, or ``None`` to leave it unchanged.
+    A request may move HEAD without updating any ref."""
     packs: tuple[PackRef, ...] = ()
     key: str | None = None
-    """The client's ``Idempotency-Key``. It is part of history, so every node can recognise a repeated request."""
+    """The client's ``Idempotency-Key``.
+    It is part of history, so every node can recognise a repeated request."""
     replaces: tuple[str, ...] = ()
     """The names of the packs that a repack or a garbage collection replaces."""
     marked: int = 0
     """The value of ``Register.marked`` when the request's objects were checked (K3)."""
     keeps_from: int = 0
-    """For a ``MARK`` change, the oldest version to preserve. The garbage collection keeps all objects reachable from this
-    version on."""
+    """For a ``MARK`` change, the oldest version to preserve. The garbage collection keeps all
+    objects reachable from this version on."""
     dropped: int = 0
     """The value of ``Register.dropped`` when the request's LFS pointers were checked (L5)."""
     lfs: LfsUpdate | None = None
@@ -168,9 +194,11 @@ class Request:
     handover: Handover | Unset = UNSET
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
-    """The version of the access records that authorized ``actor``. Set for pushes to an outpost, from level 3 on (H6)."""
+    """The version of the access records that authorized ``actor``.
+    Set for pushes to an outpost, from level 3 on (H6)."""
     object_format: ObjectFormat | Unset = UNSET
-    """The object format chosen by the repository's creator. Set only in a creation request, from level 3 on."""
+    """The object format chosen by the repository's creator.
+    Set only in a creation request, from level 3 on."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -179,16 +207,24 @@ class Request:
             check_writable_ref(self.head)
         if len(self.updates) > UPDATES_PER_REQUEST_MAX or len(self.packs) > PACKS_PER_REQUEST_MAX:
             raise ValueError(
-                f"a request can have at most {UPDATES_PER_REQUEST_MAX} ref updates and {PACKS_PER_REQUEST_MAX} packs"
+                f"a request can have at most {UPDATES_PER_REQUEST_MAX} ref updates and "
+                f"{PACKS_PER_REQUEST_MAX} packs"
             )
-        if self.replaces and (self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX):
-            raise ValueError(f"a repack must add a pack, replace at most {REPLACED_MAX} packs, and leave refs unchanged")
+        if self.replaces and (
+            self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX
+        ):
+            raise ValueError(
+                f"a repack must add a pack, replace at most {REPLACED_MAX} packs, "
+                "and leave refs unchanged"
+            )
         if self.lfs and (self.updates or self.head or self.packs):
             raise ValueError("a request for large files or locks must not change refs or packs")
         if self.parent:
             check_repo_id(self.parent)
         if len(self.actor) > 256 or (self.key is not None and len(self.key) > 256):
-            raise ValueError("the actor and the idempotency key must each be at most 256 characters long")
+            raise ValueError(
+                "the actor and the idempotency key must each be at most 256 characters long"
+            )
 
     @property
     def update_count(self) -> int:
@@ -205,7 +241,8 @@ class Needs:
 
 
 class _Remembered:
-    """Cached values of a ``Change``, which are not part of its ``==``, ``hash``, ``repr`` or encoding."""
+    """Cached values of a ``Change``, which are not part of its ``==``, ``hash``, ``repr`` or
+    encoding."""
 
     __slots__ = ("_packs", "_position")
     _position: Position
@@ -223,9 +260,11 @@ class Change(_Remembered):
     name: str = ""
     """``owner/name`` as the creator spelled it. Only a creation sets it."""
     voters: VoterSet | None = None
-    """The voter set. Only a creation sets this field. The voter set survives deletion and re-creation."""
+    """The voter set. Only a creation sets this field.
+    The voter set survives deletion and re-creation."""
     value: str = ""
-    """``Register.value`` after this change (K6). Coordinators always set it, and a snapshot cannot be verified without it."""
+    """``Register.value`` after this change (K6).
+    Coordinators always set it, and a snapshot cannot be verified without it."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -233,7 +272,9 @@ class Change(_Remembered):
             raise ValueError(f"a change must have 1 to {REQUESTS_PER_CHANGE_MAX} requests")
         creates = self.kind is ChangeKind.CREATE
         if creates != (self.voters is not None) or creates != bool(self.name):
-            raise ValueError("a creation must have a name and a voter set, and other changes must have neither")
+            raise ValueError(
+                "a creation must have a name and a voter set, and other changes must have neither"
+            )
         if creates and RepositoryName.parse(self.name).key != self.repository:
             raise ValueError("the repository name does not match the change's repository ID")
         replacing = self.kind in REPLACING
@@ -241,25 +282,41 @@ class Change(_Remembered):
         for request in self.requests:
             if request.object_format is not UNSET and not creates:
                 raise ValueError("only a creation may choose an object format")
-            if replacing != bool(request.replaces) or ((replacing or marks) and len(self.requests) > 1):
+            if replacing != bool(request.replaces) or (
+                (replacing or marks) and len(self.requests) > 1
+            ):
                 raise ValueError(
                     "a repack or sweep must replace packs, and no other change may do so; "
                     "a mark, repack or sweep must have exactly one request"
                 )
-            if marks != (request.keeps_from > 0) or (marks and (request.updates or request.head or request.packs)):
+            if marks != (request.keeps_from > 0) or (
+                marks and (request.updates or request.head or request.packs)
+            ):
                 raise ValueError(
-                    "keeps_from is required for a mark and invalid otherwise; a mark must not change refs or packs"
+                    "keeps_from is required for a mark and invalid otherwise; "
+                    "a mark must not change refs or packs"
                 )
             if (request.lfs or self.kind in LFS) and _kind_of(request.lfs) is not self.kind:
-                raise ValueError("the change's kind does not match its update of large files or locks")
+                raise ValueError(
+                    "the change's kind does not match its update of large files or locks"
+                )
             if request.lfs and not request.lfs.adds and len(self.requests) > 1:
-                raise ValueError("a change that drops files or changes a lock must have exactly one request")
+                raise ValueError(
+                    "a change that drops files or changes a lock must have exactly one request"
+                )
             hands_over = request.handover is not UNSET
             labels = request.label is not UNSET
-            if hands_over != (self.kind is ChangeKind.HANDOVER) or labels != (self.kind is ChangeKind.LABEL):
+            if hands_over != (self.kind is ChangeKind.HANDOVER) or labels != (
+                self.kind is ChangeKind.LABEL
+            ):
                 raise ValueError("the change's kind does not match its handover or label")
-            if (hands_over or labels) and (len(self.requests) > 1 or request.updates or request.head or request.packs):
-                raise ValueError("a handover or a label must have exactly one request, and must not change refs or packs")
+            if (hands_over or labels) and (
+                len(self.requests) > 1 or request.updates or request.head or request.packs
+            ):
+                raise ValueError(
+                    "a handover or a label must have exactly one request, "
+                    "and must not change refs or packs"
+                )
 
     @property
     def handover(self) -> Handover | None:
@@ -267,14 +324,16 @@ class Change(_Remembered):
 
     @property
     def chosen_format(self) -> ObjectFormat | None:
-        """The object format that this change sets, if the repository has none yet. SHA-1 packs leave the format unset, so that
-        SHA-1 repositories have the same register values as in earlier releases."""
+        """The object format that this change sets, if the repository has none yet. SHA-1 packs
+        leave the format unset, so that SHA-1 repositories have the same register values as in
+        earlier releases."""
         if self.packs and self.packs[0].object_format is not ObjectFormat.SHA1:
             return self.packs[0].object_format
         return self.requests[0].object_format or None
 
     def voters_before(self, after: VoterSet) -> VoterSet:
-        """Returns the voter set that decided this change. ``after`` is the voter set in force after the change (P12)."""
+        """Returns the voter set that decided this change.
+        ``after`` is the voter set in force after the change (P12)."""
         handover = self.handover
         return handover.old if handover else after
 
@@ -305,7 +364,9 @@ class Change(_Remembered):
         try:
             return self._packs
         except AttributeError:
-            packs = tuple(dict.fromkeys(pack for request in self.requests for pack in request.packs))
+            packs = tuple(
+                dict.fromkeys(pack for request in self.requests for pack in request.packs)
+            )
             object.__setattr__(self, "_packs", packs)
             return packs
 
@@ -316,15 +377,28 @@ class Change(_Remembered):
         return tuple(dict.fromkeys(file for file in adds if not file.upload))
 
     def _digest(self) -> Digest:
-        lines = ["gitquorum-change-v1", self.base.digest, str(self.base.version), self.repository, self.kind.value, self.name]
+        lines = [
+            "gitquorum-change-v1",
+            self.base.digest,
+            str(self.base.version),
+            self.repository,
+            self.kind.value,
+            self.name,
+        ]
         lines.append(" ".join(self.voters.nodes) if self.voters else "-")
         if self.voters and self.voters != VoterSet(self.voters.nodes):
             lines.append(f"voters {self.voters.digest}")
         for request in self.requests:
             quoted = json.dumps([request.actor, request.key])
-            lines.append(f"request {request.txn} {request.node} {request.at_ms} {request.head or '-'} {quoted}")
+            lines.append(
+                f"request {request.txn} {request.node} {request.at_ms} "
+                f"{request.head or '-'} {quoted}"
+            )
             lines += (f"ref {u.ref} {u.old} {u.new} {u.peeled or '-'}" for u in request.updates)
-            lines += (f"pack {p.name} {p.sha256} {p.size_bytes} {p.index_sha256} {p.index_size_bytes}" for p in request.packs)
+            lines += (
+                f"pack {p.name} {p.sha256} {p.size_bytes} {p.index_sha256} {p.index_size_bytes}"
+                for p in request.packs
+            )
             if request.replaces:
                 lines.append(f"replaces {json.dumps(request.replaces)}")
             if request.marked or request.keeps_from:
@@ -334,7 +408,9 @@ class Change(_Remembered):
             if request.lfs:
                 lines += request.lfs.lines()
             if request.handover:
-                lines.append(f"handover {request.handover.old.digest} {request.handover.new.digest}")
+                lines.append(
+                    f"handover {request.handover.old.digest} {request.handover.new.digest}"
+                )
             if request.label:
                 lines.append(f"label {json.dumps([request.label.version, request.label.text])}")
             if request.access_version is not UNSET:
@@ -349,4 +425,6 @@ class Change(_Remembered):
 def _kind_of(update: LfsUpdate | None) -> ChangeKind | None:
     if update is None:
         return None
-    return ChangeKind.UPLOAD if update.adds else ChangeKind.DROP if update.drops else ChangeKind.LOCK
+    return (
+        ChangeKind.UPLOAD if update.adds else ChangeKind.DROP if update.drops else ChangeKind.LOCK
+    )

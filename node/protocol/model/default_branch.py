@@ -1,7 +1,7 @@
 """Chooses a default branch for a repository whose HEAD names a missing branch.
 
-Only the coordinator chooses, and it writes its choice into the change. Voters and replays apply that choice, so releases may
-choose differently without a new cluster level.
+Only the coordinator chooses, and it writes its choice into the change. Voters and replays apply
+that choice, so releases may choose differently without a new cluster level.
 """
 
 from collections.abc import Iterable
@@ -17,7 +17,8 @@ _FOLDERS_OF_TOOLS = ("synced/", "dependabot/", "renovate/", "gh-readonly-queue/"
 
 
 def choose_default(branches: Iterable[RefName]) -> RefName | None:
-    """Returns ``None`` if tools keep all of the branches. ``git annex sync``, for example, pushes its own ones first."""
+    """Returns ``None`` if tools keep all of the branches.
+    ``git annex sync``, for example, pushes its own ones first."""
     candidates = (branch for branch in branches if not _is_kept_by_tool(branch))
     return min(candidates, key=_rank, default=None)
 

@@ -1,7 +1,9 @@
-"""Handovers: which voter sets may follow each other (P9), when a handover may be proposed (P3), and who may vote (P7, P15).
+"""Handovers: which voter sets may follow each other (P9), when a handover may be proposed (P3), and
+who may vote (P7, P15).
 
-A handover is the last change that the old voters decide. Each set runs the protocol with fixed voters, and only history passes
-from one set to the next (Malkhi, Lamport and Zhou, "Stoppable Paxos", 2008).
+A handover is the last change that the old voters decide. Each set runs the protocol with fixed
+voters, and only history passes from one set to the next (Malkhi, Lamport and Zhou, "Stoppable
+Paxos", 2008).
 """
 
 from dataclasses import dataclass
@@ -19,13 +21,17 @@ class Handover:
     new: VoterSet
 
     def objection(self, in_force: VoterSet) -> str | None:
-        """Return why the current voters, ``in_force``, cannot decide this handover, or ``None`` if they can."""
+        """Return why the current voters, ``in_force``, cannot decide this handover, or ``None`` if
+        they can."""
         if self.old != in_force or self.new.number != in_force.number + 1:
             return "the voters have changed meanwhile"
         if self.new.nodes_version < in_force.nodes_version:
             own = self.new.nodes_version
             present = in_force.nodes_version
-            return f"it was computed from version {own} of the node list, the present voters from {present}"
+            return (
+                f"it was computed from version {own} of the node list, "
+                f"the present voters from {present}"
+            )
         old = set(self.old.nodes)
         new = set(self.new.nodes)
         added_max = 2 if len(old) == 1 and old < new else 1
@@ -36,7 +42,8 @@ class Handover:
 
 @dataclass(slots=True)
 class Readiness:
-    """Tracks which of the new voters have caught up, and are thus ready for the next handover (P3)."""
+    """Tracks which of the new voters have caught up, and are thus ready for the next handover
+    (P3)."""
 
     txn: TxnId
     base: Position
@@ -54,9 +61,10 @@ class Readiness:
 
 
 def abstention(me: NodeId, voters: VoterSet, departed: int) -> Reason | None:
-    """Return why this node must not promise, vote, claim or count toward reads, or ``None``. It still learns history. A node
-    that dropped or lost its record has forgotten its promises, so it must not vote in any voter set numbered below
-    ``departed`` (P7). Set number ``departed`` does not include this node."""
+    """Return why this node must not promise, vote, claim or count toward reads, or ``None``. It
+    still learns history. A node that dropped or lost its record has forgotten its promises, so it
+    must not vote in any voter set numbered below ``departed`` (P7). Set number ``departed`` does
+    not include this node."""
     if me not in voters.nodes:
         return Reason.NO_VOTER
     return Reason.SUPERSEDED if voters.number < departed else None

@@ -1,7 +1,8 @@
 """Large files and locks of Git LFS, as parts of a repository's value (L1 to L5).
 
-A *file* is what Git LFS calls an object; its name is the SHA-256 of its bytes. A *pointer* is the small blob that refers to the
-file in git. Like packs, files are transferred separately from the vote.
+A *file* is what Git LFS calls an object; its name is the SHA-256 of its bytes. A *pointer* is the
+small blob that refers to the file in git. Like packs, files are transferred separately from the
+vote.
 """
 
 import json
@@ -28,12 +29,14 @@ _EMPTY = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 
 @dataclass(frozen=True, slots=True)
 class LargeFile:
-    """A reference to one large file, whose content is transferred separately (the claim check pattern)."""
+    """A reference to one large file, whose content is transferred separately (the claim check
+    pattern)."""
 
     sha256: Digest
     size_bytes: int
     upload: str = ""
-    """The upload's ID if the file is stored in the bucket. Voters need no local copy of such a file."""
+    """The upload's ID if the file is stored in the bucket.
+    Voters need no local copy of such a file."""
 
     def __post_init__(self) -> None:
         check_digest(self.sha256)
@@ -79,7 +82,8 @@ def _size(listed: ListedFile | None) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Lock:
-    """An advisory lock on a path that a user is editing. git-lfs respects it; nodes do not enforce it."""
+    """An advisory lock on a path that a user is editing. git-lfs respects it; nodes do not enforce
+    it."""
 
     id: str
     path: str
@@ -88,9 +92,15 @@ class Lock:
 
     def __post_init__(self) -> None:
         check_txn_id(self.id)
-        control = any(letter < " " or "\x7f" <= letter <= "\x9f" or "\ud800" <= letter <= "\udfff" for letter in self.path)
+        control = any(
+            letter < " " or "\x7f" <= letter <= "\x9f" or "\ud800" <= letter <= "\udfff"
+            for letter in self.path
+        )
         if control or not 0 < len(self.path.encode()) <= PATH_BYTES_MAX:
-            raise BadIdentifier(f"invalid path: must be 1 to {PATH_BYTES_MAX} bytes of UTF-8, without control characters")
+            raise BadIdentifier(
+                f"invalid path: must be 1 to {PATH_BYTES_MAX} bytes of UTF-8, "
+                "without control characters"
+            )
 
     def __str__(self) -> str:
         return json.dumps([self.id, self.path, self.holder, self.at_ms])
@@ -102,24 +112,33 @@ NO_LOCKS = Table[str, Lock]()
 
 @dataclass(frozen=True, slots=True)
 class LfsUpdate:
-    """One request's update of files or locks. It either adds files, drops files, locks a path or unlocks one."""
+    """One request's update of files or locks.
+    It either adds files, drops files, locks a path or unlocks one."""
 
     adds: tuple[LargeFile, ...] = ()
     drops: tuple[Digest, ...] = ()
     searched: int = 0
-    """The version that was searched for LFS pointers. It had no pointer to any file in ``drops`` (L5)."""
+    """The version that was searched for LFS pointers.
+    It had no pointer to any file in ``drops`` (L5)."""
     locks: Lock | None = None
     unlocks: Lock | None = None
 
     def __post_init__(self) -> None:
         if sum(map(bool, (self.adds, self.drops, self.locks, self.unlocks))) != 1:
-            raise ValueError("an LFS request must do exactly one thing: add files, drop files, lock a path or unlock a path")
+            raise ValueError(
+                "an LFS request must do exactly one thing: add files, drop files, "
+                "lock a path or unlock a path"
+            )
         if max(len(self.adds), len(self.drops)) > FILES_PER_REQUEST_MAX:
             raise ValueError(f"too many files in one request (at most {FILES_PER_REQUEST_MAX})")
 
     def files_after(self, version: int) -> dict[Digest, ListedFile | None]:
-        """Return the changes that this update makes to the file table. ``None`` marks a deleted file."""
-        return {**{file.sha256: ListedFile(file, version) for file in self.adds}, **dict.fromkeys(self.drops)}
+        """Return the changes that this update makes to the file table.
+        ``None`` marks a deleted file."""
+        return {
+            **{file.sha256: ListedFile(file, version) for file in self.adds},
+            **dict.fromkeys(self.drops),
+        }
 
     def locks_after(self) -> dict[str, Lock | None]:
         lock = self.locks or self.unlocks
@@ -132,10 +151,11 @@ class LfsUpdate:
 
 
 def file_named_by(blob: bytes) -> Digest | None:
-    """Returns the file that a blob points to. Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/spec.md
+    """Returns the file that a blob points to. Reference:
+    https://github.com/git-lfs/git-lfs/blob/main/docs/spec.md
 
-    Like git-lfs, this accepts the format's older names, extensions, and any white space. If it missed a pointer, the next
-    garbage collection would drop that pointer's file (L5).
+    Like git-lfs, this accepts the format's older names, extensions, and any white space. If it
+    missed a pointer, the next garbage collection would drop that pointer's file (L5).
     """
     found = _FILE.search(blob) if len(blob) in SIZES and _VERSION.match(blob) else None
     return Digest(name) if found and (name := found[1].decode()) != _EMPTY else None

@@ -1,11 +1,14 @@
-"""The hidden refs that store a repository's commit statuses and releases. To the protocol they are ordinary refs.
+"""The hidden refs that store a repository's commit statuses and releases. To the protocol they are
+ordinary refs.
 
     refs/home/metadata/statuses/9f      the statuses of the commits whose IDs begin with 9f
     refs/home/metadata/releases         all releases
-    refs/home/metadata/level-4          an empty commit, which exists if the releases are in the format of cluster level 4
+    refs/home/metadata/level-4          an empty commit, which exists if the releases are in the
+                                        format of cluster level 4
 
-No version of gitquorum has ever let clients write below ``refs/home/``, and these refs are never advertised. They require
-cluster level 3, because a node at level 2 would lose them in a restore or a recovery.
+No version of gitquorum has ever let clients write below ``refs/home/``, and these refs are never
+advertised. They require cluster level 3, because a node at level 2 would lose them in a restore or
+a recovery.
 """
 
 from collections.abc import Collection, Iterable
@@ -21,7 +24,8 @@ STATUSES_PREFIX = f"{METADATA_PREFIX}statuses/"
 RELEASES_REF = RefName(f"{METADATA_PREFIX}releases")
 TREE_LEVEL_REF = RefName(f"{METADATA_PREFIX}level-4")
 RESTORE_OPTION = b"restore-metadata"
-"""The push option that lets ``gitquorum restore`` create metadata refs. Only a cluster admin may use the option."""
+"""The push option that lets ``gitquorum restore`` create metadata refs.
+Only a cluster admin may use the option."""
 
 
 def is_metadata(ref: str) -> bool:
@@ -38,17 +42,24 @@ def count_without_metadata(refs: RefTable) -> int:
 
 
 def shown_updates(updates: Iterable[RefUpdate]) -> tuple[RefUpdate, ...]:
-    """Filters out updates of metadata refs. The object IDs in those updates would let a reader fetch draft releases."""
+    """Filters out updates of metadata refs.
+    The object IDs in those updates would let a reader fetch draft releases."""
     return tuple(update for update in updates if not is_metadata(update.ref))
 
 
 def shown_count(request: Request) -> int:
-    """Counts the updates that are not metadata. Those come last in a request, and only a release's tag can precede them."""
-    return len(shown_updates(request.updates) if request.updates and is_metadata(request.updates[-1].ref) else request.updates)
+    """Counts the updates that are not metadata.
+    Those come last in a request, and only a release's tag can precede them."""
+    return len(
+        shown_updates(request.updates)
+        if request.updates and is_metadata(request.updates[-1].ref)
+        else request.updates
+    )
 
 
 def metadata_written(request: Request) -> str:
-    """Returns a short description of a request that writes only metadata, or "" for any other request."""
+    """Returns a short description of a request that writes only metadata, or "" for any other
+    request."""
     if not (request.updates and is_metadata(ref := request.updates[0].ref)):
         return ""
     return "releases changed" if ref == RELEASES_REF else "commit statuses added"

@@ -1,6 +1,8 @@
-"""Validation of repository names, refs, object names and node IDs. All input (HTTP, AMQP, command line) is checked here.
+"""Validation of repository names, refs, object names and node IDs. All input (HTTP, AMQP, command
+line) is checked here.
 
-Refs follow git-check-ref-format(1). The rules for repository names are much stricter, because those names become paths.
+Refs follow git-check-ref-format(1). The rules for repository names are much stricter, because those
+names become paths.
 
     NameRefused
     ├── BadRepositoryName
@@ -21,25 +23,34 @@ STANDARD_NAMESPACES = ("refs/heads/", "refs/tags/", "refs/notes/")
 
 REFUSED_NAMESPACES = {
     "replace": "replacement refs change what other commits appear to contain",
-    **dict.fromkeys(("remotes", "prefetch", "stash", "bisect", "rewritten", "worktree"), "it is local to one clone"),
+    **dict.fromkeys(
+        ("remotes", "prefetch", "stash", "bisect", "rewritten", "worktree"),
+        "it is local to one clone",
+    ),
     "original": "it holds the history that git filter-branch removed",
-    **dict.fromkeys(("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"),
+    **dict.fromkeys(
+        ("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"
+    ),
     **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
 }
-"""Maps each forbidden namespace (ignoring case) to the reason. Never add one, because stored changes are checked too (U1)."""
+"""Maps each forbidden namespace (ignoring case) to the reason.
+Never add one, because stored changes are checked too (U1)."""
 
 HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
-"""From cluster level 2 on, nodes write refs with these prefixes for outposts (``outpost_refs.py``)."""
+"""From cluster level 2 on, nodes write refs with these prefixes for outposts
+(``outpost_refs.py``)."""
 
 REF_NAME_LENGTH_MAX = 1024
 _HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
 
 RESTORE_KEY_PREFIX = "restore-"
-"""The prefix of the idempotency key that ``gitquorum restore`` uses to create a repository. It permits legacy names."""
+"""The prefix of the idempotency key that ``gitquorum restore`` uses to create a repository.
+It permits legacy names."""
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
-"""An owner's name cannot begin with a dot, because the node keeps its own folders next to the owners' folders."""
+"""An owner's name cannot begin with a dot, because the node keeps its own folders next to the
+owners' folders."""
 _NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}~?")
 _TXN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
@@ -48,13 +59,16 @@ _DIGEST = re.compile(r"[0-9a-f]{64}")
 _REF_FORBIDDEN = re.compile(r"[\x00-\x20\x7f~^:?*\[\\]|\.\.|@\{|//")
 _REF_PART = re.compile(r"/\.|\.lock(?:/|\Z)")
 _SURROGATE = re.compile("[\ud800-\udfff]")
-# The temporary refs of an import or a restore that needs several pushes. To the protocol they are ordinary refs.
+# The temporary refs of an import or a restore that needs several pushes. To the protocol they are
+# ordinary refs.
 INCOMPLETE_PREFIXES = "refs/gitquorum/incomplete/", "refs/notes/gitquorum/incomplete/"
-"""A ref with one of these prefixes marks an unfinished import or restore. The next part of the ref's name is ``import`` or
-``restore``. The second prefix is for cluster level 1, which accepts only branches, tags and notes."""
+"""A ref with one of these prefixes marks an unfinished import or restore. The next part of the
+ref's name is ``import`` or ``restore``. The second prefix is for cluster level 1, which accepts
+only branches, tags and notes."""
 
 PIECES_PREFIXES = "refs/gitquorum/pieces/", "refs/notes/gitquorum/pieces/"
-"""Prefixes of the refs that hold the pieces of a large update. These refs do not mark the repository as incomplete."""
+"""Prefixes of the refs that hold the pieces of a large update.
+These refs do not mark the repository as incomplete."""
 
 TEMPORARY_PREFIXES = (*INCOMPLETE_PREFIXES, *PIECES_PREFIXES)
 
@@ -96,14 +110,17 @@ class RepositoryName:
         """
         owner, slash, name = text.partition("/")
         if not slash or "/" in name:
-            raise BadRepositoryName("invalid repository name: must be owner/name, with exactly one slash")
+            raise BadRepositoryName(
+                "invalid repository name: must be owner/name, with exactly one slash"
+            )
         _check_segment("owner", owner)
         _check_repository(name)
         return cls(owner, name)
 
     @classmethod
     def new(cls, text: str) -> "RepositoryName":
-        """Parse the name of a new repository. It must not end in a dot, although earlier releases allowed such names."""
+        """Parse the name of a new repository.
+        It must not end in a dot, although earlier releases allowed such names."""
         found = cls.parse(text)
         for what, part in (("owner", found.owner), ("repository", found.name)):
             _check_last(what, part)
@@ -132,13 +149,18 @@ def check_owner(text: str) -> OwnerId:
 
 def _check_segment(what: str, text: str) -> None:
     if not _SEGMENT.fullmatch(text):
-        raise BadRepositoryName(f"{what} must be 1 to 64 letters, digits, '.', '_' or '-', and begin with a letter or digit")
+        raise BadRepositoryName(
+            f"{what} must be 1 to 64 letters, digits, '.', '_' or '-', "
+            "and begin with a letter or digit"
+        )
     _check_dots(what, text)
 
 
 def _check_repository(text: str) -> None:
     if not _REPOSITORY.fullmatch(text):
-        raise BadRepositoryName("repository must be 1 to 64 letters, digits, '.', '_' or '-', and not begin with '-'")
+        raise BadRepositoryName(
+            "repository must be 1 to 64 letters, digits, '.', '_' or '-', and not begin with '-'"
+        )
     _check_dots("repository", text)
     if text.startswith((".", "_")):
         _check_last("repository", text)
@@ -152,7 +174,8 @@ def _check_dots(what: str, text: str) -> None:
 
 
 def _check_last(what: str, text: str) -> None:
-    """Reject a name that ends in a dot. The name becomes part of a ref that stores access rights, and git forbids such refs."""
+    """Reject a name that ends in a dot.
+    The name becomes part of a ref that stores access rights, and git forbids such refs."""
     if text.endswith("."):
         raise BadRepositoryName(f"{what} must not end in a dot")
 
@@ -203,13 +226,20 @@ def check_writable_ref(text: str) -> RefName:
     if reason := REFUSED_NAMESPACES.get(folded):
         raise BadRefName(f"refs/{namespace}/ cannot be written: {reason}")
     if f"refs/{folded}/" in STANDARD_NAMESPACES:
-        raise BadRefName(f"refs/{namespace}/ cannot be written: it collides with refs/{folded}/ on macOS and Windows")
+        raise BadRefName(
+            f"refs/{namespace}/ cannot be written: "
+            f"it collides with refs/{folded}/ on macOS and Windows"
+        )
     return ref
 
 
 def check_stored_ref(text: str) -> RefName:
     """Return the ref if a client or a node may write it. Raises ``BadRefName`` otherwise."""
-    return check_ref_format(text, _HIDDEN_LENGTH_MAX) if text.startswith(NODE_PREFIXES) else check_writable_ref(text)
+    return (
+        check_ref_format(text, _HIDDEN_LENGTH_MAX)
+        if text.startswith(NODE_PREFIXES)
+        else check_writable_ref(text)
+    )
 
 
 def check_deletable_ref(text: str) -> RefName:
@@ -231,7 +261,9 @@ def check_ref_level(ref: str, level: int) -> None:
 def check_name_level(name: str, level: int) -> None:
     """Raises ``BadRepositoryName`` if a cluster at ``level`` cannot store this name."""
     if not name_allowed_at(name, level):
-        raise BadRepositoryName(Feature.MORE_NAMES.refusal("a name that begins with '.' or '_'", level))
+        raise BadRepositoryName(
+            Feature.MORE_NAMES.refusal("a name that begins with '.' or '_'", level)
+        )
 
 
 def check_node_id(text: str) -> NodeId:
@@ -241,7 +273,8 @@ def check_node_id(text: str) -> NodeId:
 
 
 def check_token_name(text: str) -> str:
-    """Validate a token name, such as ``laptop`` in ``ada/laptop``. After a rotation, the old token is named ``laptop~``."""
+    """Validate a token name, such as ``laptop`` in ``ada/laptop``.
+    After a rotation, the old token is named ``laptop~``."""
     if not _TOKEN_NAME.fullmatch(text):
         raise BadIdentifier("invalid token name: must be 1 to 64 letters, digits, '.', '_' or '-'")
     return text
@@ -249,18 +282,24 @@ def check_token_name(text: str) -> str:
 
 def check_txn_id(text: str) -> TxnId:
     if not _TXN_ID.fullmatch(text):
-        raise BadIdentifier("invalid transaction id: must be 1 to 128 letters, digits, '.', '_' or '-'")
+        raise BadIdentifier(
+            "invalid transaction id: must be 1 to 128 letters, digits, '.', '_' or '-'"
+        )
     return TxnId(text)
 
 
 def looks_like_txn(text: str) -> bool:
-    """Whether ``text`` has the form of a generated transaction ID: a date, 20 hex digits, and an optional attempt number."""
+    """Whether ``text`` has the form of a generated transaction ID: a date, 20 hex digits, and an
+    optional attempt number."""
     return bool(re.fullmatch(r"[0-9]{8}-[0-9a-f]{20}(\.[0-9]{1,3})?", text))
 
 
 def check_oid(text: str) -> Oid:
     if not _OID.fullmatch(text):
-        raise BadIdentifier("invalid object name: must be 40 hexadecimal digits in lower case, or 64 in a SHA-256 repository")
+        raise BadIdentifier(
+            "invalid object name: must be 40 hexadecimal digits in lower case, "
+            "or 64 in a SHA-256 repository"
+        )
     return Oid(text)
 
 

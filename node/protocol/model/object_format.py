@@ -1,10 +1,13 @@
-"""The hash function that names a repository's objects, and everything that follows from that function.
+"""The hash function that names a repository's objects, and everything that follows from that
+function.
 
-``Register.object_format`` is the format of a repository. Code that has an object ID or a pack uses ``ObjectFormat.of`` or
-``PackRef.object_format`` instead. No other module knows the length of an object ID or of a pack's checksum.
+``Register.object_format`` is the format of a repository. Code that has an object ID or a pack uses
+``ObjectFormat.of`` or ``PackRef.object_format`` instead. No other module knows the length of an
+object ID or of a pack's checksum.
 
-Inside a node, ``ZERO_OID`` means "no object" in every format. git instead writes one zero per digit of an object ID, so IDs
-that are sent to git, hooks and clients must be converted with ``ObjectFormat.spelled``.
+Inside a node, ``ZERO_OID`` means "no object" in every format. git instead writes one zero per digit
+of an object ID, so IDs that are sent to git, hooks and clients must be converted with
+``ObjectFormat.spelled``.
 """
 
 import hashlib
@@ -44,12 +47,20 @@ class ObjectFormat(Enum):
         for each in ObjectFormat:
             if each.value == name:
                 return each
-        raise ValueError(f"unknown object format {name[:40]!r}: use {' or '.join(each.value for each in ObjectFormat)}")
+        raise ValueError(
+            f"unknown object format {name[:40]!r}: "
+            f"use {' or '.join(each.value for each in ObjectFormat)}"
+        )
 
     @staticmethod
     def in_config(config: bytes) -> "ObjectFormat":
-        """Returns the object format declared in a git configuration file that starts with ``config_section``."""
-        return ObjectFormat.SHA256 if ObjectFormat.SHA256.config_section in config else ObjectFormat.SHA1
+        """Returns the object format declared in a git configuration file that starts with
+        ``config_section``."""
+        return (
+            ObjectFormat.SHA256
+            if ObjectFormat.SHA256.config_section in config
+            else ObjectFormat.SHA1
+        )
 
     @property
     def oid_bytes(self) -> int:
@@ -75,10 +86,13 @@ class ObjectFormat(Enum):
 
     @property
     def config_section(self) -> bytes:
-        """The beginning of a repository's configuration file. The caller may append further settings of ``[core]``."""
+        """The beginning of a repository's configuration file.
+        The caller may append further settings of ``[core]``."""
         if self is ObjectFormat.SHA1:
             return b"[core]\n\trepositoryformatversion = 0\n"
-        return f"[extensions]\n\tobjectformat = {self.value}\n[core]\n\trepositoryformatversion = 1\n".encode()
+        return (
+            f"[extensions]\n\tobjectformat = {self.value}\n[core]\n\trepositoryformatversion = 1\n"
+        ).encode()
 
     def hasher(self, data: bytes = b"") -> Hasher:
         return hashlib.new(self.value, data, usedforsecurity=False)
@@ -95,7 +109,8 @@ class ObjectFormat(Enum):
 
 
 def from_spelling(text: str) -> Oid:
-    """The inverse of ``ObjectFormat.spelled``. Text that is not a full object ID is returned unchanged."""
+    """The inverse of ``ObjectFormat.spelled``.
+    Text that is not a full object ID is returned unchanged."""
     return ZERO_OID if text == ObjectFormat.of(text).zero else Oid(text)
 
 

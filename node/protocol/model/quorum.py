@@ -1,8 +1,10 @@
-"""How many votes are enough: the voter set, its majority, its blocking set, and the tally of votes against a quorum.
+"""How many votes are enough: the voter set, its majority, its blocking set, and the tally of votes
+against a quorum.
 
-A tally is WON once a quorum has voted yes, LOST once a quorum can no longer be reached, and PENDING until then. Counting
-``ceil(N/2) - 1`` peers would be wrong: with 4 or 6 nodes that is not a majority, and two halves could both commit.
-``node/protocol/STATES.md`` has the table for N = 1…7, generated from this file.
+A tally is WON once a quorum has voted yes, LOST once a quorum can no longer be reached, and PENDING
+until then. Counting ``ceil(N/2) - 1`` peers would be wrong: with 4 or 6 nodes that is not a
+majority, and two halves could both commit. ``node/protocol/STATES.md`` has the table for N = 1…7,
+generated from this file.
 """
 
 from collections.abc import Collection, Iterable
@@ -15,7 +17,8 @@ from node.protocol.unset import Struct, field
 
 
 class QuorumRefused(ValueError):
-    """The quorum is less than a majority, or more than the number of voters. The message explains which."""
+    """The quorum is less than a majority, or more than the number of voters.
+    The message explains which."""
 
 
 class Verdict(Enum):
@@ -30,7 +33,8 @@ class Verdict(Enum):
 
 
 class VoterSet(Struct, frozen=True, omit_defaults=True):
-    """The voters of one repository. They are chosen at creation, and changed by handovers. A node that is down remains a voter.
+    """The voters of one repository. They are chosen at creation, and changed by handovers. A node
+    that is down remains a voter.
 
     Invariant: the nodes are sorted and unique, and there is at least one.
     """
@@ -43,7 +47,9 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
 
     def __post_init__(self) -> None:
         if not self.nodes or list(self.nodes) != sorted(set(self.nodes)):
-            raise ValueError("a voter set must be sorted and non-empty, and must have no duplicates")
+            raise ValueError(
+                "a voter set must be sorted and non-empty, and must have no duplicates"
+            )
         for node in self.nodes:
             check_node_id(node)
         if self.number < 0 or self.nodes_version < 0:
@@ -84,8 +90,9 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
     def quorum(self, rule: str = "majority") -> int:
         """Return how many yes votes a change needs. ``rule`` is ``majority``, ``all`` or a number.
 
-        The setting is validated against the cluster size, but a repository may have a different number of voters. A number is
-        therefore clamped: it is at least a majority of the repository's voters, and at most all of them.
+        The setting is validated against the cluster size, but a repository may have a different
+        number of voters. A number is therefore clamped: it is at least a majority of the
+        repository's voters, and at most all of them.
         """
         if rule.isdecimal():
             return min(max(int(rule), self.majority), len(self.nodes))
@@ -97,7 +104,9 @@ def _digest(voters: VoterSet) -> Digest:
     """Return the set's digest. It is cached, because every message carries it."""
     if voters == VoterSet(voters.nodes):
         return digest_of("gitquorum-voters-v1", *voters.nodes)
-    return digest_of("gitquorum-voters-v2", f"{voters.number} {voters.nodes_version}", *voters.nodes)
+    return digest_of(
+        "gitquorum-voters-v2", f"{voters.number} {voters.nodes_version}", *voters.nodes
+    )
 
 
 @lru_cache(maxsize=256)
@@ -111,12 +120,14 @@ def majority(voters: int) -> int:
 
 
 def blocking(voters: int) -> int:
-    """Return the size of a blocking set. It overlaps every majority, so it can prevent any other decision."""
+    """Return the size of a blocking set.
+    It overlaps every majority, so it can prevent any other decision."""
     return voters - majority(voters) + 1
 
 
 def quorum(voters: int, rule: str) -> int:
-    """Raises ``QuorumRefused`` if the rule asks for less than a majority, or for more votes than there are voters."""
+    """Raises ``QuorumRefused`` if the rule asks for less than a majority, or for more votes than
+    there are voters."""
     least = majority(voters)
     if rule == "majority":
         return least
@@ -127,7 +138,8 @@ def quorum(voters: int, rule: str) -> int:
     wanted = int(rule)
     if wanted < least:
         raise QuorumRefused(
-            f"a quorum of {wanted} of {voters} is not a majority: two halves could both commit; use at least {least}"
+            f"a quorum of {wanted} of {voters} is not a majority: two halves could both commit; "
+            f"use at least {least}"
         )
     if wanted > voters:
         raise QuorumRefused(f"a quorum of {wanted} can never be reached by {voters} voters")
@@ -141,9 +153,11 @@ def tally(
     no: Collection[NodeId] = (),
     unreachable: Collection[NodeId] = (),
 ) -> Verdict:
-    """Count votes. The tally does not wait for ``unreachable`` voters, but they never lower ``needed``.
+    """Count votes. The tally does not wait for ``unreachable`` voters, but they never lower
+    ``needed``.
 
-    A voter outside the set does not count. A yes counts even if the voter is also in ``no`` or ``unreachable``.
+    A voter outside the set does not count. A yes counts even if the voter is also in ``no`` or
+    ``unreachable``.
     """
     members = set(voters.nodes)
     ayes = members.intersection(yes)

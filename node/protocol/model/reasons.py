@@ -1,8 +1,10 @@
-"""The reasons that programs act on. Each has a code, which travels beside a sentence for people, as SQLSTATE does.
+"""The reasons that programs act on. Each has a code, which travels beside a sentence for people, as
+SQLSTATE does.
 
-Inside a process, a ``Sentence`` carries its reason. Messages, records and REST answers have a field for the code. Nodes before
-0.6.0 drop that field and send none, so ``received`` recovers the reason from their text (see also ``released_text.py``).
-Released nodes and commands compare it too, so the sentences must not change. A reason that only people read is a plain string.
+Inside a process, a ``Sentence`` carries its reason. Messages, records and REST answers have a field
+for the code. Nodes before 0.6.0 drop that field and send none, so ``received`` recovers the reason
+from their text (see also ``released_text.py``). Released nodes and commands compare it too, so the
+sentences must not change. A reason that only people read is a plain string.
 """
 
 import re
@@ -15,7 +17,8 @@ from node.protocol.unset import UNSET, Unset
 class Reason(Enum):
     """Each value is the code. A code never changes, and a later release may add codes."""
 
-    # Why a request failed for now. Nothing was written, unless the outcome is unknown, and a repeat may succeed.
+    # Why a request failed for now. Nothing was written, unless the outcome is unknown, and a repeat
+    # may succeed.
     NO_QUORUM = "no-quorum"
     WAITED_TOO_LONG = "waited-too-long"
     OVERLOADED = "overloaded"
@@ -37,7 +40,8 @@ class Reason(Enum):
     UNRESTORED = "unrestored"
     PARTLY_CHECKED = "partly-checked"
 
-    # Why a node with a new journal rejoins instead of founding a cluster (I3). An added node rejoins to get its incarnation.
+    # Why a node with a new journal rejoins instead of founding a cluster (I3). An added node
+    # rejoins to get its incarnation.
     ADDED = "added"
     EMPTIED = "emptied"
     RESET = "reset"
@@ -65,7 +69,8 @@ class Reason(Enum):
 
 
 class Sentence(str):
-    """Text that knows its reason. Text that quotes it has none, unless it is made by ``reworded``."""
+    """Text that knows its reason.
+    Text that quotes it has none, unless it is made by ``reworded``."""
 
     reason: Reason
 
@@ -98,7 +103,8 @@ def as_text(value: object) -> str:
 
 
 def received(code: str | Unset | None, text: str) -> Reason | None:
-    """Returns the reason in what a node has sent or stored. Without a code, the whole text must be a released sentence."""
+    """Returns the reason in what a node has sent or stored.
+    Without a code, the whole text must be a released sentence."""
     if isinstance(code, str):
         return from_code(code)
     found = _RELEASED.fullmatch(text)
@@ -119,22 +125,36 @@ _TEMPLATES: Mapping[Reason, str] = {
     Reason.REF_MOVED: "fetch first{note}",
     Reason.HEAD_MOVED: "it has just become the default branch: push again",
     Reason.OBJECTS_MISSING: "missing necessary objects",
-    Reason.UNRESTORED: "this node has rejoined, and has not restored the repository yet; try again, or ask another node",
-    Reason.PARTLY_CHECKED: "{} has been checked only for repositories up to {}; repeat the request at once to check the others",
+    Reason.UNRESTORED: (
+        "this node has rejoined, and has not restored the repository yet; try again, "
+        "or ask another node"
+    ),
+    Reason.PARTLY_CHECKED: (
+        "{} has been checked only for repositories up to {}; "
+        "repeat the request at once to check the others"
+    ),
     Reason.ADDED: "it has been added to the cluster",
     Reason.EMPTIED: "its data directory is empty, but it was a member of cluster {}",
     Reason.RESET: "it was reset, or no longer knows which cluster it belongs to",
     Reason.HOME_UNREACHABLE: "home is not reachable",
     Reason.VOTERS_UNREACHABLE: "none of its voters answers",
-    Reason.SECRET_UNREADABLE: "hook.key cannot decrypt the hook's secret: restore the old hook.key, or set the secret again",
+    Reason.SECRET_UNREADABLE: (
+        "hook.key cannot decrypt the hook's secret: restore the old hook.key, "
+        "or set the secret again"
+    ),
 }
 """``{}`` is a name without spaces, and ``{note}`` is any further explanation."""
 
 _PATTERNS: Mapping[Reason, str] = {
-    **{each: re.escape(text).replace(r"\{\}", r"\S+").replace(r"\{note\}", ".*") for each, text in _TEMPLATES.items()},
+    **{
+        each: re.escape(text).replace(r"\{\}", r"\S+").replace(r"\{note\}", ".*")
+        for each, text in _TEMPLATES.items()
+    },
     Reason.NO_QUORUM: "quorum not reach.*|(?:this node|no majority|too few) .*; nothing was sent",
     Reason.WAITED_TOO_LONG: "waited too long .*; nothing was sent",
     Reason.OVERLOADED: r"\d+ requests are already waiting for this repository",
     Reason.DISK_FULL: r"disk full\b.*",
 }
-_RELEASED = re.compile("|".join(f"(?P<{each.name}>{pattern})" for each, pattern in _PATTERNS.items()), re.DOTALL)
+_RELEASED = re.compile(
+    "|".join(f"(?P<{each.name}>{pattern})" for each, pattern in _PATTERNS.items()), re.DOTALL
+)

@@ -1,6 +1,8 @@
-"""A repository's refs, and a draft of them for building or checking a change. Both read only the refs that change.
+"""A repository's refs, and a draft of them for building or checking a change. Both read only the
+refs that change.
 
-A draft reports why an update is impossible (a wrong old value, or a directory/file conflict), in git's own words.
+A draft reports why an update is impossible (a wrong old value, or a directory/file conflict), in
+git's own words.
 """
 
 from collections import Counter
@@ -29,18 +31,22 @@ class Ref:
 
 
 class RefTable(Table[RefName, Ref]):
-    """A repository's refs. ``folders`` counts the refs below each folder, and ``branches`` those below ``refs/heads``."""
+    """A repository's refs.
+    ``folders`` counts the refs below each folder, and ``branches`` those below ``refs/heads``."""
 
     __slots__ = ("branches", "folders")
 
     def __init__(self, refs: Mapping[RefName, Ref] | None = None) -> None:
         super().__init__(refs)
         self.branches = sum(ref.startswith("refs/heads/") for ref in self)
-        self.folders = Table[RefName, int](Counter(parent for ref in self for parent in _parents(ref)))
+        self.folders = Table[RefName, int](
+            Counter(parent for ref in self for parent in _parents(ref))
+        )
 
     @property
     def resident(self) -> "RefTable":
-        """The refs that are kept in memory and written to git's files. Only a long repository list omits some refs (N7)."""
+        """The refs that are kept in memory and written to git's files.
+        Only a long repository list omits some refs (N7)."""
         return self
 
     def part(self, start: int, end: int) -> list[tuple[RefName, Ref]]:
@@ -56,7 +62,11 @@ class RefTable(Table[RefName, Ref]):
                 for parent in _parents(ref):
                     counts[parent] = counts.get(parent, self.folders.get(parent, 0)) + more
         twin = super().changed(changes)
-        twin.folders = self.folders.changed({name: count or None for name, count in counts.items()}) if counts else self.folders
+        twin.folders = (
+            self.folders.changed({name: count or None for name, count in counts.items()})
+            if counts
+            else self.folders
+        )
         twin.branches = branches
         return twin
 
@@ -86,7 +96,11 @@ class Draft:
         if update.old != (current.oid if current else ZERO_OID):
             return _stale(update, current)
         if update.deletes:
-            return "deletion of the current branch prohibited" if current and update.ref == self.head else None
+            return (
+                "deletion of the current branch prohibited"
+                if current and update.ref == self.head
+                else None
+            )
         return None if current else self._conflict(update.ref)
 
     def apply(self, update: RefUpdate) -> None:
@@ -97,7 +111,8 @@ class Draft:
         self._changes[update.ref] = value_of(update)
 
     def refuses_head(self, head: RefName | None) -> str | None:
-        """Return why HEAD cannot point to ``head``, or ``None``. HEAD moves only to an existing branch."""
+        """Return why HEAD cannot point to ``head``, or ``None``.
+        HEAD moves only to an existing branch."""
         if head is None or (self._get(head) and head.startswith("refs/heads/")):
             return None
         return f"{head} is not a branch here: push it first"
@@ -107,8 +122,11 @@ class Draft:
         self.head = head or self.head
 
     def head_after(self) -> RefName | None:
-        """Return a new target for HEAD if HEAD names a missing branch and a suitable one exists. Otherwise return ``None``."""
-        if self._get(self.head) or not (self._refs.branches or any(ref.startswith("refs/heads/") for ref in self._changes)):
+        """Return a new target for HEAD if HEAD names a missing branch and a suitable one exists.
+        Otherwise return ``None``."""
+        if self._get(self.head) or not (
+            self._refs.branches or any(ref.startswith("refs/heads/") for ref in self._changes)
+        ):
             return None
         return choose_default(self._below("refs/heads"))
 
@@ -118,12 +136,16 @@ class Draft:
     def _below(self, folder: str) -> Iterable[RefName]:
         """Return the refs below ``folder``. This scans all refs."""
         start = f"{folder}/"
-        return (ref for ref in (*self._refs, *self._changes) if ref.startswith(start) and self._get(ref))
+        return (
+            ref for ref in (*self._refs, *self._changes) if ref.startswith(start) and self._get(ref)
+        )
 
     def _conflict(self, ref: RefName) -> str | None:
-        """Return why ``ref`` conflicts with an existing ref, if it does. A name cannot be both a directory and a file."""
+        """Return why ``ref`` conflicts with an existing ref, if it does.
+        A name cannot be both a directory and a file."""
         for parent in _parents(ref):
-            if self._more_below.get(parent, 0) <= 0 and self._get(parent):  # a folder that this draft added to is not a ref
+            # A folder that this draft added to is not a ref.
+            if self._more_below.get(parent, 0) <= 0 and self._get(parent):
                 return f"cannot create '{ref}': '{parent}' exists"
         if not self._refs.folders.get(ref, 0) + self._more_below.get(ref, 0):
             return None
@@ -137,14 +159,18 @@ def value_of(update: RefUpdate) -> Ref | None:
 def _stale(update: RefUpdate, current: Ref | None) -> str:
     if current is None:
         return Reason.REF_ABSENT.sentence()
-    if update.ref.startswith(f"{HIDDEN_PREFIX}metadata/"):  # readers see this reason, and must not learn the ref's value
+    # Readers see this reason, and must not learn the ref's value.
+    if update.ref.startswith(f"{HIDDEN_PREFIX}metadata/"):
         return "another node has written statuses or releases first"
     if update.old == ZERO_OID:
         return Reason.REF_EXISTS.sentence(current.oid[:10])
-    return Reason.REF_MOVED.sentence(note=f" (stale: it is at {current.oid[:10]}, not {update.old[:10]})")
+    return Reason.REF_MOVED.sentence(
+        note=f" (stale: it is at {current.oid[:10]}, not {update.old[:10]})"
+    )
 
 
 def _parents(ref: RefName) -> Iterable[RefName]:
-    """``refs/heads/a/b`` → ``refs/heads/a``; the namespaces themselves are not refs and are left out."""
+    """``refs/heads/a/b`` → ``refs/heads/a``; the namespaces themselves are not refs and are left
+    out."""
     parts = ref.split("/")
     return (RefName("/".join(parts[:n])) for n in range(3, len(parts))) if len(parts) > 3 else ()

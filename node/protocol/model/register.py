@@ -1,13 +1,24 @@
-"""The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of it.
+"""The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of
+it.
 
-``refuses`` returns why a change is impossible, and ``applied`` returns the value after a change. Both depend only on the value,
-so all voters at one base give the same answer. A change recovered in Paxos phase 1 is thus valid on all voters or on none.
+``refuses`` returns why a change is impossible, and ``applied`` returns the value after a change.
+Both depend only on the value, so all voters at one base give the same answer. A change recovered in
+Paxos phase 1 is thus valid on all voters or on none.
 """
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
-from node.protocol.model.change import LFS, MAINTENANCE, REPLACED_MAX, Change, ChangeKind, Needs, PackRef, Request
+from node.protocol.model.change import (
+    LFS,
+    MAINTENANCE,
+    REPLACED_MAX,
+    Change,
+    ChangeKind,
+    Needs,
+    PackRef,
+    Request,
+)
 from node.protocol.model.ids import ORIGIN, Digest, NodeId, Position, RefName, RepoId, digest_of
 from node.protocol.model.lfs import LOCKS_MAX, NO_FILES, NO_LOCKS, FileTable, LfsUpdate, Lock
 from node.protocol.model.object_format import ObjectFormat
@@ -30,7 +41,10 @@ class ListedPack:
 
     def __str__(self) -> str:
         pack = self.pack
-        return f"{pack.sha256} {pack.size_bytes} {pack.index_sha256} {pack.index_size_bytes} {self.version}"
+        return (
+            f"{pack.sha256} {pack.size_bytes} {pack.index_sha256} "
+            f"{pack.index_size_bytes} {self.version}"
+        )
 
 
 NO_PACKS = Table[str, ListedPack]()
@@ -42,18 +56,21 @@ class Register:
 
     repository: RepoId
     voters: VoterSet
-    """The voters set by the last handover or by the creation. If the repository was never created, its initial voters."""
+    """The voters set by the last handover or by the creation.
+    If the repository was never created, its initial voters."""
     position: Position = ORIGIN
     exists: bool = False
     name: str = ""
     head: RefName = DEFAULT_HEAD
     refs: RefTable = field(default_factory=lambda: EMPTY)
     deleted_at_version: int = 0
-    """The version of the last deletion. The packs of all changes up to that version are gone, and are not needed."""
+    """The version of the last deletion.
+    The packs of all changes up to that version are gone, and are not needed."""
     packs: Table[str, ListedPack] = field(default_factory=lambda: NO_PACKS)
     """The packs, by name. They hold every object that is reachable from the refs."""
     marked: int = 0
-    """The version of the last ``MARK`` change. Packs added before that version are waiting for garbage collection (K3)."""
+    """The version of the last ``MARK`` change.
+    Packs added before that version are waiting for garbage collection (K3)."""
     files: FileTable = field(default_factory=lambda: NO_FILES)
     """The repository's large files, by name (L3)."""
     dropped: int = 0
@@ -61,9 +78,11 @@ class Register:
     locks: Table[str, Lock] = field(default_factory=lambda: NO_LOCKS)
     """The Git LFS locks, by path."""
     labeled: int = 0
-    """The version of the repository list that last changed this repository's name or state. It survives a deletion (N5)."""
+    """The version of the repository list that last changed this repository's name or state.
+    It survives a deletion (N5)."""
     chosen_format: ObjectFormat | None = None
-    """The object format, as set by the creation or else by the first pack. A SHA-1 pack leaves this field ``None``."""
+    """The object format, as set by the creation or else by the first pack.
+    A SHA-1 pack leaves this field ``None``."""
 
     @property
     def object_format(self) -> ObjectFormat:
@@ -71,13 +90,17 @@ class Register:
 
     @property
     def takes_any_format(self) -> bool:
-        """Whether the object format is still undecided, so that the first push will determine it."""
+        """Whether the object format is still undecided, so that the first push will determine
+        it."""
         return self.chosen_format is None and not (self.packs.count or self.refs.count)
 
     @property
     def value(self) -> Digest:
         """A digest of the register's content. It does not cover the position (K6)."""
-        facts = f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} {self.packs.sum:x}"
+        facts = (
+            f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} "
+            f"{self.packs.sum:x}"
+        )
         if self.files.count or self.dropped or self.locks.count:
             facts += f" lfs {self.files.sum:x} {self.dropped} {self.locks.sum:x}"
         if self.labeled:
@@ -85,7 +108,10 @@ class Register:
         if self.chosen_format:
             facts += f" format {self.chosen_format.value}"
         return digest_of(
-            "gitquorum-value-v1", self.repository, self.voters.digest, f"{facts} {self.marked}" if self.marked else facts
+            "gitquorum-value-v1",
+            self.repository,
+            self.voters.digest,
+            f"{facts} {self.marked}" if self.marked else facts,
         )
 
     @property
@@ -95,21 +121,33 @@ class Register:
     @property
     def marked_packs(self) -> tuple[str, ...]:
         """The sorted names of the packs that are waiting for the garbage collection (K3)."""
-        return tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked)) if self.marked else ()
+        return (
+            tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked))
+            if self.marked
+            else ()
+        )
 
     def needs(self, since: int) -> Needs:
         """The packs that were added after version ``since``, oldest first."""
-        newer = sorted((each for each in self.packs.values() if each.version > since), key=lambda each: each.version)
+        newer = sorted(
+            (each for each in self.packs.values() if each.version > since),
+            key=lambda each: each.version,
+        )
         return Needs(self.repository, self.position, tuple(each.pack for each in newer))
 
     def applied(self, change: Change) -> "Register":
-        """Return the register that results from ``change``. The change's base must equal ``self.position``."""
+        """Return the register that results from ``change``.
+        The change's base must equal ``self.position``."""
         if change.base != self.position:
-            raise ValueError(f"cannot apply a change based on {change.base}: {self.repository} is at {self.position}")
+            raise ValueError(
+                f"cannot apply a change based on {change.base}: "
+                f"{self.repository} is at {self.position}"
+            )
         return self._after(change, change.position)
 
     def value_after(self, change: Change) -> Digest:
-        """Return the digest of the value after ``change``, which ``change.value`` must equal (K6)."""
+        """Return the digest of the value after ``change``, which ``change.value`` must equal
+        (K6)."""
         return self._after(change, self.position).value
 
     def _after(self, change: Change, at: Position) -> "Register":
@@ -149,7 +187,9 @@ class Register:
         if change.kind is ChangeKind.MARK:
             return replace(self, position=at, marked=version)
         if change.kind in LFS:
-            return self._after_lfs([request.lfs for request in change.requests if request.lfs], at, version)
+            return self._after_lfs(
+                [request.lfs for request in change.requests if request.lfs], at, version
+            )
         head = self.head
         refs: dict[RefName, Ref | None] = {}
         packs: dict[str, ListedPack | None] = {}
@@ -163,24 +203,47 @@ class Register:
                 packs[pack.name] = ListedPack(pack, version)
         table = self.refs.changed(refs)
         listed = self.packs.changed(packs)
-        rest = self.marked, self.files, self.dropped, self.locks, self.labeled, self.chosen_format or change.chosen_format
+        rest = (
+            self.marked,
+            self.files,
+            self.dropped,
+            self.locks,
+            self.labeled,
+            self.chosen_format or change.chosen_format,
+        )
         return Register(
-            self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed, *rest
+            self.repository,
+            self.voters,
+            at,
+            self.exists,
+            self.name,
+            head,
+            table,
+            self.deleted_at_version,
+            listed,
+            *rest,
         )
 
     def _after_lfs(self, updates: list[LfsUpdate], at: Position, version: int) -> "Register":
-        files = self.files.changed({name: new for update in updates for name, new in update.files_after(version).items()})
+        files = self.files.changed(
+            {name: new for update in updates for name, new in update.files_after(version).items()}
+        )
         dropped = version if updates[0].drops else self.dropped
         locks = self.locks.changed(updates[0].locks_after())
         return replace(self, position=at, files=files, dropped=dropped, locks=locks)
 
     def refuses(self, change: Change) -> str | None:
-        """Why ``change`` cannot be applied to this value, or ``None``. A voter checks this before it votes yes (V2)."""
+        """Why ``change`` cannot be applied to this value, or ``None``.
+        A voter checks this before it votes yes (V2)."""
         if change.kind is ChangeKind.CREATE:
             if self.exists:
                 return Reason.REPOSITORY_EXISTS.sentence(self.name)
             known = self.position.version > 0
-            return "a creation never changes the voter set" if known and change.voters != self.voters else None
+            return (
+                "a creation never changes the voter set"
+                if known and change.voters != self.voters
+                else None
+            )
         if handover := change.requests[0].handover:
             return handover.objection(self.voters)
         label = change.requests[0].label
@@ -197,7 +260,9 @@ class Register:
             return self._refuses_maintenance(change.kind, change.requests[0])
         draft = Draft(self.refs, self.head)
         for request in change.requests:
-            if (request.marked != self.marked or request.dropped != self.dropped) and (request.updates or request.packs):
+            if (request.marked != self.marked or request.dropped != self.dropped) and (
+                request.updates or request.packs
+            ):
                 return Reason.GC_BEGAN.sentence()
             for update in request.updates:
                 reason = draft.refuses(update)
@@ -211,7 +276,8 @@ class Register:
         return None
 
     def refuses_packs(self, packs: Sequence[PackRef]) -> str | None:
-        """Returns why the packs cannot be added together, or ``None``. All packs of a repository have one object format."""
+        """Returns why the packs cannot be added together, or ``None``.
+        All packs of a repository have one object format."""
         own = packs[0].object_format if packs and self.takes_any_format else self.object_format
         for pack in packs:
             if pack.object_format is not own:
@@ -219,24 +285,38 @@ class Register:
         return None
 
     def refuses_format(self, request: Request) -> str | None:
-        """Returns why a push has the wrong object format, or ``None``. A lagging node may have checked the push before
-        learning that the repository's format was decided."""
+        """Returns why a push has the wrong object format, or ``None``. A lagging node may have
+        checked the push before learning that the repository's format was decided."""
         if request.packs:
             return self.refuses_packs(request.packs)
-        pushed = next((update.object_format for update in request.updates if not update.deletes), self.object_format)
+        pushed = next(
+            (update.object_format for update in request.updates if not update.deletes),
+            self.object_format,
+        )
         return None if pushed is self.object_format else other_format(self.object_format, pushed)
 
     def _refuses_lfs(self, update: LfsUpdate) -> str | None:
         if update.locks:
-            full = f"the repository has {LOCKS_MAX:,} locks: unlock some" if len(self.locks) >= LOCKS_MAX else None
+            full = (
+                f"the repository has {LOCKS_MAX:,} locks: unlock some"
+                if len(self.locks) >= LOCKS_MAX
+                else None
+            )
             return "it is locked already" if update.locks.path in self.locks else full
         if update.unlocks:
-            return None if self.locks.get(update.unlocks.path) == update.unlocks else "there is no such lock"
+            return (
+                None
+                if self.locks.get(update.unlocks.path) == update.unlocks
+                else "there is no such lock"
+            )
         if not update.drops:
             return None
         if any(each.version > update.searched for each in self.packs.values()):
             return "a pack was added that was not searched for pointers"
-        if any(name not in self.files or self.files[name].version > update.searched for name in update.drops):
+        if any(
+            name not in self.files or self.files[name].version > update.searched
+            for name in update.drops
+        ):
             return "a file was added or removed since the search for pointers"
         return None
 
@@ -246,9 +326,17 @@ class Register:
         if kind is ChangeKind.MARK:
             if not self.deleted_at_version < request.keeps_from <= self.position.version:
                 return f"{request.keeps_from} is not a version of this repository"
-            return f"it has more than {REPLACED_MAX} packs: wait for a repack" if len(self.packs) > REPLACED_MAX else None
+            return (
+                f"it has more than {REPLACED_MAX} packs: wait for a repack"
+                if len(self.packs) > REPLACED_MAX
+                else None
+            )
         if kind is ChangeKind.SWEEP:
-            return None if request.replaces == self.marked_packs else "the packs that wait for the sweep have changed"
+            return (
+                None
+                if request.replaces == self.marked_packs
+                else "the packs that wait for the sweep have changed"
+            )
         gone = [name for name in request.replaces if name not in self.packs]
         if gone:
             return f"{gone[0]} is no longer a pack of this repository"
@@ -256,18 +344,25 @@ class Register:
         return f"{waiting[0]} waits for the sweep" if waiting else None
 
     def __repr__(self) -> str:
-        return f"<Register {self.repository} {self.position} {'exists' if self.exists else 'absent'} {len(self.refs)} refs>"
+        return (
+            f"<Register {self.repository} {self.position} {'exists' if self.exists else 'absent'} "
+            f"{len(self.refs)} refs>"
+        )
 
 
 def other_format(own: ObjectFormat, pushed: ObjectFormat) -> str:
     """Returns the error message for a push in the wrong object format."""
     return (
         f"the repository has the object format {own.value}, and this push has {pushed.value}; "
-        f"push to a new repository instead: gitquorum repo create --object-format {pushed.value} OWNER/NAME"
+        "push to a new repository instead: "
+        f"gitquorum repo create --object-format {pushed.value} OWNER/NAME"
     )
 
 
 def preferred(repository: RepoId, voters: VoterSet, alive: Iterable[NodeId]) -> NodeId | None:
-    """Return the preferred writer, which is the first live voter by rendezvous hash (C7). Safety never depends on it."""
-    candidates = sorted(set(alive).intersection(voters.nodes), key=lambda node: digest_of(repository, node))
+    """Return the preferred writer, which is the first live voter by rendezvous hash (C7).
+    Safety never depends on it."""
+    candidates = sorted(
+        set(alive).intersection(voters.nodes), key=lambda node: digest_of(repository, node)
+    )
     return candidates[0] if candidates else None

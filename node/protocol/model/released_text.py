@@ -14,7 +14,8 @@ from node.protocol.model.reasons import Reason, from_code, reworded
 
 
 class Symptom(Enum):
-    """Each value is a pattern for the beginning of a clause, so that the name of a repository or a node cannot match it."""
+    """Each value is a pattern for the beginning of a clause, so that the name of a repository or a
+    node cannot match it."""
 
     DISK_FULL = r"disk full\b"
     DISK_FAILED = "disk failed: "

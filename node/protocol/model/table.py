@@ -1,8 +1,9 @@
 """An immutable mapping whose modified copies are cheap, however large it is.
 
-It has two layers: a large dictionary that is shared between copies, and a small one with the latest changes. It also keeps a
-sum of the hashes of its entries, so that two nodes can compare whole tables at every change (K6). The sum detects damage and
-bugs, but does not protect against a malicious voter.
+It has two layers: a large dictionary that is shared between copies, and a small one with the latest
+changes. It also keeps a sum of the hashes of its entries, so that two nodes can compare whole
+tables at every change (K6). The sum detects damage and bugs, but does not protect against a
+malicious voter.
 """
 
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
@@ -13,7 +14,8 @@ Key = TypeVar("Key", bound=str)
 Value = TypeVar("Value")
 
 SMALL_MAX = 1000
-"""The two layers are merged once there are more changes than this. A table with at most this many entries has one layer."""
+"""The two layers are merged once there are more changes than this.
+A table with at most this many entries has one layer."""
 
 MODULUS = 2**512
 
@@ -23,7 +25,8 @@ class Unreadable(Exception):
 
 
 class Table(Mapping[Key, Value]):
-    """An immutable mapping with a checksum. The checksum uses ``str(value)``, which must therefore show the entire value."""
+    """An immutable mapping with a checksum.
+    The checksum uses ``str(value)``, which must therefore show the entire value."""
 
     __slots__ = ("_large", "_small", "count", "sum")
 
@@ -58,15 +61,22 @@ class Table(Mapping[Key, Value]):
         return twin
 
     def keys_changed_since(self, earlier: Self) -> set[Key]:
-        """Return the keys whose values differ from ``earlier``. This needs a full scan only if the layers have been merged."""
+        """Return the keys whose values differ from ``earlier``.
+        This needs a full scan only if the layers have been merged."""
         if self._large is earlier._large:
             ours = self._small
             theirs = earlier._small
-            keys = {key for key, value in ours.items() if theirs.get(key, self) is not value} | (theirs.keys() - ours.keys())
+            keys = {key for key, value in ours.items() if theirs.get(key, self) is not value} | (
+                theirs.keys() - ours.keys()
+            )
             return {key for key in keys if self.get(key) != earlier.get(key)}
         before = earlier._flattened()
         after = self._flattened()
-        moved = {key for key, value in after.items() if (old := before.get(key)) is not value and old != value}
+        moved = {
+            key
+            for key, value in after.items()
+            if (old := before.get(key)) is not value and old != value
+        }
         return moved | (before.keys() - after.keys())
 
     def get(self, key: Key, default: Any = None) -> Any:

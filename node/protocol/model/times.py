@@ -1,8 +1,10 @@
-"""The rule for wall time: bounds that contain the true time whenever a majority of the members' clocks is right.
+"""The rule for wall time: bounds that contain the true time whenever a majority of the members'
+clocks is right.
 
-Any majority of the clocks includes a right one. So the true time is not before a time that a majority has reached, and not
-after a time that a majority has not passed. A clock that is unknown counts for neither bound. Compare Marzullo and Owicki,
-"Maintaining the time in a distributed system", 1983.
+Any majority of the clocks includes a right one. So the true time is not before a time that a
+majority has reached, and not after a time that a majority has not passed. A clock that is unknown
+counts for neither bound. Compare Marzullo and Owicki, "Maintaining the time in a distributed
+system", 1983.
 
     to erase or expire something     its end must have ``passed``
     to accept a credential           its end must be ``ahead``
@@ -10,7 +12,8 @@ after a time that a majority has not passed. A clock that is unknown counts for 
     to issue a credential            count from ``earliest_ms``, so that its lifetime cannot be long
     to stamp an event                use ``best_ms``
 
-A time between the bounds is neither passed nor ahead. The caller then keeps the data, or refuses the credential for now.
+A time between the bounds is neither passed nor ahead. The caller then keeps the data, or refuses
+the credential for now.
 """
 
 from collections.abc import Sequence
@@ -20,18 +23,21 @@ from typing import NamedTuple
 END_MS = 253_370_764_800_000
 """The start of the year 9999. It is the upper bound if too few clocks are known."""
 AGREE_MS = 60_000
-"""The clocks agree if the bounds are at most this far apart. No erasure and no credential depends on this value."""
+"""The clocks agree if the bounds are at most this far apart.
+No erasure and no credential depends on this value."""
 
 UNDECIDED = "this node cannot tell the time, because too few of the nodes' clocks answer and agree"
 """The start of every refusal that the clocks cause."""
 
 
 class Now(NamedTuple):
-    """The current time, in milliseconds since 1970. Invariant: ``earliest_ms <= best_ms <= latest_ms``."""
+    """The current time, in milliseconds since 1970. Invariant:
+    ``earliest_ms <= best_ms <= latest_ms``."""
 
     earliest_ms: int
     best_ms: int
-    """This node's clock, or the nearer bound if that clock is outside the bounds. A right clock is thus never overruled."""
+    """This node's clock, or the nearer bound if that clock is outside the bounds.
+    A right clock is thus never overruled."""
     latest_ms: int
 
     @classmethod
@@ -78,9 +84,16 @@ class Now(NamedTuple):
         return at_ms > self.latest_ms
 
 
-def now_of(own_ms: int, lowest_ms: Sequence[float], highest_ms: Sequence[float], needed: int, elapsed_ms: float = 0) -> Now:
-    """Combines this node's clock with the peers' clocks. ``needed`` is the size of a majority. The sequences hold the lowest
-    and the highest values that the peers' clocks may have had ``elapsed_ms`` ago, in ascending order."""
+def now_of(
+    own_ms: int,
+    lowest_ms: Sequence[float],
+    highest_ms: Sequence[float],
+    needed: int,
+    elapsed_ms: float = 0,
+) -> Now:
+    """Combines this node's clock with the peers' clocks. ``needed`` is the size of a majority. The
+    sequences hold the lowest and the highest values that the peers' clocks may have had
+    ``elapsed_ms`` ago, in ascending order."""
     if len(lowest_ms) + 1 < needed:
         return Now.between(0, own_ms, END_MS)
     earliest_ms = _ranked(own_ms, lowest_ms, len(lowest_ms) + 1 - needed, elapsed_ms)
@@ -88,6 +101,7 @@ def now_of(own_ms: int, lowest_ms: Sequence[float], highest_ms: Sequence[float],
 
 
 def _ranked(own_ms: int, others_ms: Sequence[float], rank: int, elapsed_ms: float) -> float:
-    """Returns the clock that has ``rank`` clocks below it. Every stamp calls this function, so it does not sort."""
+    """Returns the clock that has ``rank`` clocks below it.
+    Every stamp calls this function, so it does not sort."""
     at_ms = min(own_ms, others_ms[rank] + elapsed_ms) if rank < len(others_ms) else own_ms
     return max(at_ms, others_ms[rank - 1] + elapsed_ms) if rank else at_ms

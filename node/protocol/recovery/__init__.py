@@ -1,1 +1,2 @@
-"""How a node catches up, rejoins after losing its disk, and distinguishes its own cluster from others."""
+"""How a node catches up, rejoins after losing its disk, and distinguishes its own cluster from
+others."""

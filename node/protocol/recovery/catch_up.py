@@ -1,8 +1,10 @@
-"""Catch-up (R2): which changes in a peer's history can be trusted, and which of their objects are needed.
+"""Catch-up (R2): which changes in a peer's history can be trusted, and which of their objects are
+needed.
 
-Objects are fetched first. The digest chain and the certificates are verified before a change is trusted. Only a higher
-committed version is ever adopted, never merely a different one. ``promised`` and ``accepted`` never change (see
-``acceptor.CommitOp``). A node that is far behind fetches a snapshot (``snapshot.py``), and backfills the history later.
+Objects are fetched first. The digest chain and the certificates are verified before a change is
+trusted. Only a higher committed version is ever adopted, never merely a different one. ``promised``
+and ``accepted`` never change (see ``acceptor.CommitOp``). A node that is far behind fetches a
+snapshot (``snapshot.py``), and backfills the history later.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -17,7 +19,8 @@ from node.protocol.model.register import Register
 
 
 class HistoryRefused(Exception):
-    """A peer's history cannot be verified, or does not continue the local history. If ``divergent`` is set, raise an alarm."""
+    """A peer's history cannot be verified, or does not continue the local history.
+    If ``divergent`` is set, raise an alarm."""
 
     def __init__(self, reason: str, *, divergent: bool = False) -> None:
         super().__init__(reason)
@@ -26,7 +29,8 @@ class HistoryRefused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One change to catch up on. ``needs_objects`` is false if a later deletion removed the change's objects."""
+    """One change to catch up on.
+    ``needs_objects`` is false if a later deletion removed the change's objects."""
 
     change: Change
     certificate: Certificate | None
@@ -39,9 +43,10 @@ def steps(
     flaw: Callable[[Change, Certificate], str | None],
     known_committed: Collection[Position] = (),
 ) -> list[Step]:
-    """Return the leading changes of ``page`` that are provably committed. A certificate or a position in ``known_committed``
-    proves one change, and the digest chain then proves all earlier ones. ``known_committed`` comes from verified claims,
-    prepares, votes and statuses. It is needed if a coordinator failed before any voter received the certificate (V2).
+    """Return the leading changes of ``page`` that are provably committed. A certificate or a
+    position in ``known_committed`` proves one change, and the digest chain then proves all earlier
+    ones. ``known_committed`` comes from verified claims, prepares, votes and statuses. It is needed
+    if a coordinator failed before any voter received the certificate (V2).
 
     Raises:
         HistoryRefused: if the chain does not start at ``here``, or a certificate is flawed.
@@ -55,15 +60,25 @@ def steps(
             continue
         if entry.change.base != position:
             divergent = entry.change.base.version == position.version
-            raise HistoryRefused(f"a peer's change is based on {entry.change.base}, not on {position}", divergent=divergent)
+            raise HistoryRefused(
+                f"a peer's change is based on {entry.change.base}, not on {position}",
+                divergent=divergent,
+            )
         position = entry.change.position
-        out.append(Step(entry.change, entry.certificate, position.version > page.deleted_at_version))
+        out.append(
+            Step(entry.change, entry.certificate, position.version > page.deleted_at_version)
+        )
         if entry.certificate is not None:
             if entry.certificate.position != position:
-                raise HistoryRefused(f"the certificate of version {position.version} has the wrong digest", divergent=True)
+                raise HistoryRefused(
+                    f"the certificate of version {position.version} has the wrong digest",
+                    divergent=True,
+                )
             reason = flaw(entry.change, entry.certificate)
             if reason:
-                raise HistoryRefused(f"the certificate of version {position.version} is invalid: {reason}")
+                raise HistoryRefused(
+                    f"the certificate of version {position.version} is invalid: {reason}"
+                )
             proved = len(out)
         elif position in known_committed:
             proved = len(out)
@@ -71,10 +86,13 @@ def steps(
 
 
 def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, VoterSet]:
-    """Maps each base from ``here`` on to the voter set that decided the next change (P12). A creation names its own voters."""
+    """Maps each base from ``here`` on to the voter set that decided the next change (P12).
+    A creation names its own voters."""
     found: dict[Position, VoterSet] = {}
     voters = here.voters
-    for change in (entry.change for entry in entries if entry.change.base.version >= here.position.version):
+    for change in (
+        entry.change for entry in entries if entry.change.base.version >= here.position.version
+    ):
         if not change.base.version:
             voters = change.voters or change.voters_before(voters)
         found[change.base] = voters
@@ -83,13 +101,20 @@ def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, 
     return found
 
 
-def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
-    """Returns ``entries``. Raises ``HistoryRefused`` unless they form a chain up to the committed position ``last`` (K10)."""
+def leading_to(
+    repository: RepoId, last: Position, entries: Sequence[HistoryEntry]
+) -> list[HistoryEntry]:
+    """Returns ``entries``. Raises ``HistoryRefused`` unless they form a chain up to the committed
+    position ``last`` (K10)."""
     if not entries:
         raise HistoryRefused(f"the peer does not have version {last.version}")
     for entry in reversed(entries):
         proof = entry.certificate or entry.change
-        if (entry.change.repository, entry.change.position, proof.position) != (repository, last, last):
+        if (entry.change.repository, entry.change.position, proof.position) != (
+            repository,
+            last,
+            last,
+        ):
             raise HistoryRefused(f"the peer's history does not lead to {last}")
         last = entry.change.base
     return list(entries)
@@ -98,4 +123,6 @@ def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntr
 def _same_as_ours(here: Position, entry: HistoryEntry) -> None:
     position = entry.change.position
     if position.version == here.version and position != here:
-        raise HistoryRefused(f"a peer committed {position}, but this node committed {here}", divergent=True)
+        raise HistoryRefused(
+            f"a peer committed {position}, but this node committed {here}", divergent=True
+        )

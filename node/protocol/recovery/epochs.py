@@ -1,11 +1,14 @@
-"""Defines journal epochs, which reveal lost writes, and the membership states of a journal: new, member and rejoining (R4).
+"""Defines journal epochs, which reveal lost writes, and the membership states of a journal: new,
+member and rejoining (R4).
 
-A ``JournalEpoch`` describes a journal's progress. A node cannot tell by itself that its disk was lost, restored from an old
-copy or cloned, but a peer can tell by comparing epochs (``JournalEpoch.behind``). Every ping therefore carries the sender's
-own epoch, and the last epoch that the sender saw from the receiver.
+A ``JournalEpoch`` describes a journal's progress. A node cannot tell by itself that its disk was
+lost, restored from an old copy or cloned, but a peer can tell by comparing epochs
+(``JournalEpoch.behind``). Every ping therefore carries the sender's own epoch, and the last epoch
+that the sender saw from the receiver.
 
-A new journal does not count until its cluster is founded (``founding.py``). If the cluster was founded without this journal,
-the node must have lost an earlier journal, so it rejoins (``rejoin.py``).
+A new journal does not count until its cluster is founded (``founding.py``). If the cluster was
+founded without this journal, the node must have lost an earlier journal, so it rejoins
+(``rejoin.py``).
 
 A rolled-back disk is detected only if a reachable node remembers a newer epoch from that disk.
 """
@@ -20,33 +23,44 @@ from node.protocol.model.ids import NodeId
 
 @dataclass(frozen=True, slots=True)
 class JournalEpoch:
-    """A journal's identity and progress. Within one incarnation, ``boot``, ``writes`` and ``writes_at_boot`` only grow."""
+    """A journal's identity and progress.
+    Within one incarnation, ``boot``, ``writes`` and ``writes_at_boot`` only grow."""
 
     incarnation: int
     journal: str
     """The journal's UUID, generated when it is created."""
     boot: int
-    """How many times a process has opened the journal. It is persisted before the node sends anything."""
+    """How many times a process has opened the journal.
+    It is persisted before the node sends anything."""
     boot_id: str
-    """A random ID for this start. It distinguishes two processes on copies of one disk, which have the same ``boot``."""
+    """A random ID for this start.
+    It distinguishes two processes on copies of one disk, which have the same ``boot``."""
     writes: int
     """The number of durable writes to acceptor records (promises, acceptances and commits)."""
     writes_at_boot: int = 0
-    """The value of ``writes`` when this process started. If an earlier process reported more, the disk was rolled back."""
+    """The value of ``writes`` when this process started.
+    If an earlier process reported more, the disk was rolled back."""
     lost: bool = False
-    """Whether two processes of the node reported contradictory epochs (``merge_epochs``). If so, all further replies from this
-    incarnation are ignored. Only peers set this flag, never the node itself."""
+    """Whether two processes of the node reported contradictory epochs (``merge_epochs``). If so,
+    all further replies from this incarnation are ignored. Only peers set this flag, never the node
+    itself."""
 
     def behind(self, seen: "JournalEpoch") -> str:
-        """Return why this epoch is older than ``seen``, which the same node reported earlier. Return "" if it is not older."""
+        """Return why this epoch is older than ``seen``, which the same node reported earlier.
+        Return "" if it is not older."""
         if seen.incarnation != self.incarnation:
             newer = seen.incarnation > self.incarnation
-            return f"incarnation {seen.incarnation} of it is known, this one is {self.incarnation}" if newer else ""
+            return (
+                f"incarnation {seen.incarnation} of it is known, this one is {self.incarnation}"
+                if newer
+                else ""
+            )
         if seen.journal != self.journal:
             return f"incarnation {seen.incarnation} was journal {seen.journal}, not {self.journal}"
         if seen.lost or self.lacks(seen):
             return (
-                f"{seen.writes} writes of its journal were seen before its start {self.boot}, which found {self.writes_at_boot}"
+                f"{seen.writes} writes of its journal were seen before its start {self.boot}, "
+                f"which found {self.writes_at_boot}"
             )
         if seen.writes > self.writes:
             return f"{seen.writes} writes of its journal were seen, it holds {self.writes}"
@@ -57,12 +71,14 @@ class JournalEpoch:
         return ""
 
     def lacks(self, earlier: "JournalEpoch") -> bool:
-        """Whether this process started with fewer writes than an earlier process reported. That proves a disk rollback."""
+        """Whether this process started with fewer writes than an earlier process reported.
+        That proves a disk rollback."""
         same = (earlier.incarnation, earlier.journal) == (self.incarnation, self.journal)
         return same and earlier.boot < self.boot and earlier.writes > self.writes_at_boot
 
     def answers_behind(self, seen: "JournalEpoch") -> str:
-        """Like ``behind``, but for the epoch in a reply. Replies can be delayed, so the same process may show fewer writes."""
+        """Like ``behind``, but for the epoch in a reply.
+        Replies can be delayed, so the same process may show fewer writes."""
         same = (seen.incarnation, seen.journal, seen.boot, seen.boot_id) == (
             self.incarnation,
             self.journal,
@@ -73,16 +89,22 @@ class JournalEpoch:
 
     def later(self, other: "JournalEpoch | None") -> "JournalEpoch":
         """The newer of two epochs of one node."""
-        if other is None or (other.incarnation, other.boot, other.writes) <= (self.incarnation, self.boot, self.writes):
+        if other is None or (other.incarnation, other.boot, other.writes) <= (
+            self.incarnation,
+            self.boot,
+            self.writes,
+        ):
             return self
         return other
 
 
 def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool, JournalEpoch]:
-    """Return a pair: whether a reply with the epoch ``heard`` is acceptable, and the epoch to remember for its sender.
+    """Return a pair: whether a reply with the epoch ``heard`` is acceptable, and the epoch to
+    remember for its sender.
 
-    A late message from the sender's previous process is not accepted. It can still prove that the sender's disk was rolled
-    back before the restart. In that case, the sender stays marked as ``lost`` until it has a newer incarnation.
+    A late message from the sender's previous process is not accepted. It can still prove that the
+    sender's disk was rolled back before the restart. In that case, the sender stays marked as
+    ``lost`` until it has a newer incarnation.
     """
     if known is None:
         return True, heard
@@ -95,39 +117,56 @@ def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool,
 
 
 def together(*epochs: JournalEpoch) -> JournalEpoch:
-    """Merge the epochs that several peers report for one node. Merging the oldest first reveals every contradiction.
+    """Merge the epochs that several peers report for one node. Merging the oldest first reveals
+    every contradiction.
 
-    Two different processes with the same ``boot`` count are a contradiction too, because their order cannot be determined.
+    Two different processes with the same ``boot`` count are a contradiction too, because their
+    order cannot be determined.
     """
-    return reduce(_both, sorted(epochs, key=lambda epoch: (epoch.incarnation, epoch.boot, epoch.writes)))
+    return reduce(
+        _both, sorted(epochs, key=lambda epoch: (epoch.incarnation, epoch.boot, epoch.writes))
+    )
 
 
 def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
     _, newest = merge_epochs(known, heard)
-    twice = (known.incarnation, known.journal, known.boot) == (heard.incarnation, heard.journal, heard.boot)
+    twice = (known.incarnation, known.journal, known.boot) == (
+        heard.incarnation,
+        heard.journal,
+        heard.boot,
+    )
     if twice and known.boot_id != heard.boot_id:
         return replace(newest, writes=max(known.writes, heard.writes), lost=True)
     return newest
 
 
-def outdated(answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]) -> frozenset[NodeId]:
-    """Return the nodes that answered with an older epoch than the one recorded for them in ``seen``."""
+def outdated(
+    answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]
+) -> frozenset[NodeId]:
+    """Return the nodes that answered with an older epoch than the one recorded for them in
+    ``seen``."""
     known = {node: [epoch] for node, epoch in answered.items()}
     for node, epoch in seen:
         if node in known:
             known[node].append(epoch)
-    return frozenset(node for node, epoch in answered.items() if not merge_epochs(together(*known[node]), epoch)[0])
+    return frozenset(
+        node
+        for node, epoch in answered.items()
+        if not merge_epochs(together(*known[node]), epoch)[0]
+    )
 
 
 class MemberState(Enum):
     """A journal's membership state, which determines whether it may take part in the protocol."""
 
     NEW = "new"
-    """The journal is newly created and empty. It becomes a member's journal only when the cluster is founded."""
+    """The journal is newly created and empty.
+    It becomes a member's journal only when the cluster is founded."""
     MEMBER = "member"
     """The node promises, votes and answers queries."""
     REJOINING = "rejoining"
-    """The journal may have lost promises and votes. Until they are restored, the node answers no request for any repository."""
+    """The journal may have lost promises and votes.
+    Until they are restored, the node answers no request for any repository."""
 
 
 @dataclass(frozen=True, slots=True)

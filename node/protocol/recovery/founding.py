@@ -1,8 +1,10 @@
-"""Founds a cluster, and tells separately founded clusters apart (I1 to I4 in ``node/protocol/RULES.md``).
+"""Founds a cluster, and tells separately founded clusters apart (I1 to I4 in
+``node/protocol/RULES.md``).
 
-A journal's UUID is random, and a journal takes part in one founding only. The founders' journals therefore identify a cluster:
-every node that joins or rejoins copies their UUIDs, and two nodes belong to the same cluster if their ``founders`` overlap. The
-lists need not be equal, because earlier releases added the journal of each node that rejoined. Nodes of one cluster merge their
+A journal's UUID is random, and a journal takes part in one founding only. The founders' journals
+therefore identify a cluster: every node that joins or rejoins copies their UUIDs, and two nodes
+belong to the same cluster if their ``founders`` overlap. The lists need not be equal, because
+earlier releases added the journal of each node that rejoined. Nodes of one cluster merge their
 lists, so they all arrive at the same ID without a vote.
 """
 
@@ -15,7 +17,8 @@ from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberStat
 from node.protocol.recovery.incarnations import FIRST
 
 Founders = tuple[str, ...]
-"""The sorted UUIDs of the journals that identify a cluster. The tuple is empty until a journal belongs to a cluster."""
+"""The sorted UUIDs of the journals that identify a cluster.
+The tuple is empty until a journal belongs to a cluster."""
 
 
 def foreign(own: Founders, other: Founders) -> bool:
@@ -33,9 +36,11 @@ def cluster_id(founders: Founders) -> str:
 
 
 def has_been_member(epoch: JournalEpoch, record: MemberRecord) -> bool:
-    """Whether the node may have voted with this journal. If so, its peers must remember the journal's epoch (I4).
+    """Whether the node may have voted with this journal. If so, its peers must remember the
+    journal's epoch (I4).
 
-    The epoch of an empty journal is not remembered, because the node's real disk may still be mounted later.
+    The epoch of an empty journal is not remembered, because the node's real disk may still be
+    mounted later.
     """
     if record.state is MemberState.REJOINING:
         return epoch.incarnation > FIRST or epoch.journal in record.founders
@@ -51,7 +56,8 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """The cluster was founded without this journal, so the node has lost its earlier promises and votes."""
+    """The cluster was founded without this journal, so the node has lost its earlier promises and
+    votes."""
 
     reason: str
 
@@ -64,12 +70,16 @@ class Undecided:
 
 
 def founding(
-    journal: str, own: Founders, others: tuple[NodeId, ...], heard: Mapping[NodeId, tuple[str, MemberRecord]]
+    journal: str,
+    own: Founders,
+    others: tuple[NodeId, ...],
+    heard: Mapping[NodeId, tuple[str, MemberRecord]],
 ) -> Found | Lost | Undecided:
     """Decides whether a new ``journal`` founds a cluster (I2).
 
-    ``own`` lists the founders that the journal already knows. ``heard`` maps each member that has answered to its journal
-    UUID and member record. If ``own`` is empty, the caller must confirm the result by querying all members a second time.
+    ``own`` lists the founders that the journal already knows. ``heard`` maps each member that has
+    answered to its journal UUID and member record. If ``own`` is empty, the caller must confirm the
+    result by querying all members a second time.
     """
     members = {
         node: record

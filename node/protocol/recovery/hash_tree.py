@@ -1,14 +1,17 @@
-"""A hash tree over (repository, version, digest), for anti-entropy (R3). Nodes that agree need only one comparison.
+"""A hash tree over (repository, version, digest), for anti-entropy (R3). Nodes that agree need only
+one comparison.
 
     root ── 16 subtrees ── … ── 16⁴ buckets, each with the positions of the repositories whose SHA-256 has that prefix
 
-A subtree's hash is the XOR of the hashes of all leaves below it, plus their count. An update takes one step per level, and the
-order of updates does not matter. Two trees are compared from the root down, only where they differ, so equal trees compare only
-their roots. Finding the differences takes at most five requests, however many there are, since all differing subtrees of a
-level are requested together.
+A subtree's hash is the XOR of the hashes of all leaves below it, plus their count. An update takes
+one step per level, and the order of updates does not matter. Two trees are compared from the root
+down, only where they differ, so equal trees compare only their roots. Finding the differences takes
+at most five requests, however many there are, since all differing subtrees of a level are requested
+together.
 
-The tree shows where nodes *differ*, never which one is right: only a higher committed version is newer. XOR detects only
-accidental differences. Like the rest of the protocol, it does not protect against a malicious voter.
+The tree shows where nodes *differ*, never which one is right: only a higher committed version is
+newer. XOR detects only accidental differences. Like the rest of the protocol, it does not protect
+against a malicious voter.
 
 Reference: Merkle trees for anti-entropy in Dynamo (DeCandia et al., SOSP 2007, 4.7).
 """
@@ -25,7 +28,8 @@ from node.protocol.model.ids import Position, RepoId
 DEPTH = 4
 DIGITS = "0123456789abcdef"
 LEAVES_MAX = 16
-"""For a subtree with at most this many leaves, the reply lists the leaves. This skips the last levels of a small tree."""
+"""For a subtree with at most this many leaves, the reply lists the leaves.
+This skips the last levels of a small tree."""
 
 PREFIXES_MAX = 256
 """The maximum number of subtrees in one request."""
@@ -41,7 +45,8 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Subtree:
-    """The content below ``prefix``. Small subtrees and buckets list their leaves; others list 16 child hashes in order."""
+    """The content below ``prefix``.
+    Small subtrees and buckets list their leaves; others list 16 child hashes in order."""
 
     prefix: str
     leaves: tuple[Leaf, ...] = ()
@@ -50,7 +55,8 @@ class Subtree:
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A repository on which two trees differ. A position is ``None`` if that tree lacks the repository."""
+    """A repository on which two trees differ.
+    A position is ``None`` if that tree lacks the repository."""
 
     repository: RepoId
     mine: Position | None
@@ -103,7 +109,8 @@ class MemoryCells:
 
 
 class HashTree:
-    """One node's committed positions. Only repositories with at least one committed change are included."""
+    """One node's committed positions.
+    Only repositories with at least one committed change are included."""
 
     def __init__(self, leaves: Iterable[Leaf] = (), cells: Cells | None = None) -> None:
         self._cells = cells or MemoryCells()
@@ -123,7 +130,9 @@ class HashTree:
         change = reduce(xor, (_hash(repository, at) for at in (before, position) if at is not None))
         for depth in range(DEPTH + 1):
             count, total = self._cells.sum(path[:depth])
-            self._cells.set_sum(path[:depth], Sum(count + (before is None) - (position is None), total ^ change))
+            self._cells.set_sum(
+                path[:depth], Sum(count + (before is None) - (position is None), total ^ change)
+            )
 
     def get(self, repository: RepoId) -> Position | None:
         return self._cells.below(_path(repository)).get(repository)
@@ -133,7 +142,8 @@ class HashTree:
         return str(self._cells.sum(prefix))
 
     def subtree(self, prefix: str) -> Subtree:
-        """Return the subtree at ``prefix``. Raises ``ValueError`` if the tree is damaged and the parts do not add up."""
+        """Return the subtree at ``prefix``.
+        Raises ``ValueError`` if the tree is damaged and the parts do not add up."""
         whole = self._cells.sum(prefix)
         if len(prefix) >= DEPTH or whole.leaves <= LEAVES_MAX:
             leaves = sorted(self._cells.below(prefix).items())
@@ -144,14 +154,21 @@ class HashTree:
         return Subtree(prefix, hashes=tuple(map(str, parts)))
 
     def compare(self, theirs: Subtree) -> tuple[list[str], list[Difference]]:
-        """Compare a peer's subtree with this tree. Return the prefixes to request next, and the differences found."""
+        """Compare a peer's subtree with this tree.
+        Return the prefixes to request next, and the differences found."""
         if theirs.hashes:
             pairs = zip(DIGITS, theirs.hashes, strict=True)
-            return [theirs.prefix + digit for digit, hash_ in pairs if hash_ != self.hash(theirs.prefix + digit)], []
+            return [
+                theirs.prefix + digit
+                for digit, hash_ in pairs
+                if hash_ != self.hash(theirs.prefix + digit)
+            ], []
         other = {leaf.repository: leaf.position for leaf in theirs.leaves}
         own = self._cells.below(theirs.prefix)
         names = sorted(own.keys() | other.keys())
-        return [], [Difference(n, own.get(n), other.get(n)) for n in names if own.get(n) != other.get(n)]
+        return [], [
+            Difference(n, own.get(n), other.get(n)) for n in names if own.get(n) != other.get(n)
+        ]
 
     def __repr__(self) -> str:
         return f"<HashTree {len(self)} repositories {self.hash()[-8:]}>"
@@ -165,7 +182,10 @@ def check_prefix(prefix: str) -> str:
 
 
 def _check(whole: Sum, parts: Sequence[Sum]) -> None:
-    if whole != (sum(part.leaves for part in parts), reduce(xor, (part.total for part in parts), 0)):
+    if whole != (
+        sum(part.leaves for part in parts),
+        reduce(xor, (part.total for part in parts), 0),
+    ):
         raise ValueError("damaged hash tree: the parts of a subtree do not add up")
 
 
@@ -174,4 +194,6 @@ def _path(repository: RepoId) -> str:
 
 
 def _hash(repository: RepoId, position: Position) -> int:
-    return int.from_bytes(sha256(f"{repository} {position.version} {position.digest}".encode()).digest(), "big")
+    return int.from_bytes(
+        sha256(f"{repository} {position.version} {position.digest}".encode()).digest(), "big"
+    )

@@ -1,28 +1,37 @@
-"""How a node that has, or may have, lost its journal becomes a member again (R4). The transitions are in ``rejoin_states.py``.
+"""How a node that has, or may have, lost its journal becomes a member again (R4). The transitions
+are in ``rejoin_states.py``.
 
-Before this machine is created, a rejoin flag is written to disk. While the flag is set, the node has no ``Voter`` and no
-``Coordinator``, so it cannot promise or vote. The recovered records therefore cover every promise and vote that the node made.
+Before this machine is created, a rejoin flag is written to disk. While the flag is set, the node
+has no ``Voter`` and no ``Coordinator``, so it cannot promise or vote. The recovered records
+therefore cover every promise and vote that the node made.
 
 The contract with its host (``node/membership/rejoin.py``, or a simulated node):
 
     events     Begin            once; after that, a Tick whenever a Wake is due
-               Answered         a verified Enrolment or AcceptorPage of a member; late and duplicate ones do no harm
-               Kept             the number in Keep is durable, and ``attempt`` is a random name for this attempt
-               Restored         the result of a Restore: ``problem`` is empty if the record is durable on this node
+               Answered         a verified Enrolment or AcceptorPage of a member; late and duplicate
+                                ones do no harm
+               Kept             the number in Keep is durable, and ``attempt`` is a random name for
+                                this attempt
+               Restored         the result of a Restore: ``problem`` is empty if the record is
+                                durable on this node
                Cleared          the result of a Clear
     effects    Ask              one question to one member; the answer is Answered, or never comes
-               Keep             make the number durable (``ports.Epochs.keep_attempt``), and choose ``attempt``
-               Restore          catch up to ``committed``, stage the accepted change's objects, write ``RejoinOp``. Restores may
-                                run in any order and be repeated. Nothing is ever lowered, and no vote is sent
+               Keep             make the number durable (``ports.Epochs.keep_attempt``), and choose
+                                ``attempt``
+               Restore          catch up to ``committed``, stage the accepted change's objects,
+                                write ``RejoinOp``. Restores may run in any order and be repeated.
+                                Nothing is ever lowered, and no vote is sent
                Clear            clear the flag and take the incarnation, in one write
                Wake, Note       as for the other machines
 
-After a crash at any point, the flag is still set, and the host creates a new machine from the stored value of ``tried``. If the
-disk is wiped, even that number is lost, but the members remember it.
+After a crash at any point, the flag is still set, and the host creates a new machine from the
+stored value of ``tried``. If the disk is wiped, even that number is lost, but the members remember
+it.
 
-A member is asked for records only if it stored this attempt's incarnation *before* it answered. A member's answer is ignored if
-another queried member knows a newer incarnation (``incarnations.py``) or epoch (``epochs.py``) for it. A newer epoch means that
-the answering member's disk was rolled back, and that the member has not noticed yet.
+A member is asked for records only if it stored this attempt's incarnation *before* it answered. A
+member's answer is ignored if another queried member knows a newer incarnation (``incarnations.py``)
+or epoch (``epochs.py``) for it. A newer epoch means that the answering member's disk was rolled
+back, and that the member has not noticed yet.
 """
 
 from collections.abc import Iterable, Mapping
@@ -43,7 +52,8 @@ ANSWER_S = 3.0
 RESEND_S = 0.5
 PAUSE_S = 0.2
 PAUSE_S_MAX = 5.0
-"""The pause between attempts doubles up to this limit. Jitter keeps two processes of one node from retrying in lockstep."""
+"""The pause between attempts doubles up to this limit.
+Jitter keeps two processes of one node from retrying in lockstep."""
 RECORDS_PAGE = 64
 RESTORES_MAX = 4
 """The maximum number of repositories that are restored concurrently."""
@@ -106,16 +116,19 @@ class Restore:
     committed: Position
     """The highest committed position."""
     holders: tuple[NodeId, ...]
-    """The nodes to download from, in order: those at ``committed``, those with the ``accepted`` record, and all others."""
+    """The nodes to download from, in order: those at ``committed``, those with the ``accepted``
+    record, and all others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clear:
     incarnation: int
     incarnations: Incarnations
-    """The other nodes' incarnations, as the sources report them. This node may have stored them before it lost its data."""
+    """The other nodes' incarnations, as the sources report them.
+    This node may have stored them before it lost its data."""
     by_repository: bool = False
-    """If set, no repository is restored yet. The host must block each one until it is restored (``rejoin_repository.py``)."""
+    """If set, no repository is restored yet.
+    The host must block each one until it is restored (``rejoin_repository.py``)."""
 
 
 RejoinEvent = Begin | Answered | Kept | Restored | Cleared | Tick
@@ -123,7 +136,8 @@ RejoinEffect = Ask | Keep | Restore | Clear | Wake | Note
 
 
 class Rejoin:
-    """The state machine for rejoining. ``spread``, in [0, 1), adds jitter so that cloned nodes do not retry in lockstep."""
+    """The state machine for rejoining.
+    ``spread``, in [0, 1), adds jitter so that cloned nodes do not retry in lockstep."""
 
     def __init__(
         self,
@@ -135,8 +149,9 @@ class Rejoin:
         spread: float = 0.0,
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``incarnation`` is the journal's current incarnation. ``tried`` is the highest incarnation ever requested.
-        ``sources`` comes from ``--accept-loss``. It names the members to restore from, which need not be a majority."""
+        """``incarnation`` is the journal's current incarnation. ``tried`` is the highest
+        incarnation ever requested. ``sources`` comes from ``--accept-loss``. It names the members
+        to restore from, which need not be a majority."""
         self.me = me
         self.step = RejoinStep.WAITING
         self.incarnation = 0
@@ -148,9 +163,11 @@ class Rejoin:
         self._sources = sources
         self._epoch = ""
         self._wanted: frozenset[NodeId] = frozenset()
-        """Voters whose answers are needed to reach a majority for some repository. The next attempt waits for them."""
+        """Voters whose answers are needed to reach a majority for some repository.
+        The next attempt waits for them."""
         self._answered: set[NodeId] = set()
-        """The members that answered (ASKING) or stored the incarnation (ENROLLING). Only the latter are asked for records."""
+        """The members that answered (ASKING) or stored the incarnation (ENROLLING).
+        Only the latter are asked for records."""
         self._pages: dict[NodeId, AcceptorPage] = {}
         self._held: dict[NodeId, dict[RepoId, HeldRecord]] = {}
         self._cursor: dict[NodeId, str] = {}
@@ -174,7 +191,9 @@ class Rejoin:
                 self._start_attempt(now)
             case Answered(sender, message) if sender in self._others:
                 self._on_answer(sender, message, now)
-            case Kept() if self.step is RejoinStep.KEEPING and event.incarnation == self.incarnation:
+            case Kept() if (
+                self.step is RejoinStep.KEEPING and event.incarnation == self.incarnation
+            ):
                 self._on_kept(event, now)
             case Restored() if self.step is RejoinStep.LEARNING:
                 self._on_restored(event, now)
@@ -196,9 +215,10 @@ class Rejoin:
                 open_ = [node for node in self._others if node not in self._answered]
                 if self._sources is not None:
                     return f"{', '.join(sorted(self._sources)) or 'nobody'}, as an operator decided"
-                return f"{self._members.majority} other members, {len(self._answered)} have answered; no answer from " + (
-                    ", ".join(open_) or "nobody"
-                )
+                return (
+                    f"{self._members.majority} other members, "
+                    f"{len(self._answered)} have answered; no answer from "
+                ) + (", ".join(open_) or "nobody")
             case RejoinStep.LISTING:
                 return f"the records of {', '.join(sorted(self._cursor))}"
             case RejoinStep.LEARNING:
@@ -212,7 +232,10 @@ class Rejoin:
                 return f"the next step ({self.step.value})"
 
     def __repr__(self) -> str:
-        return f"<Rejoin {self.me} {self.step.name} incarnation {self.incarnation} attempt {self._attempts}>"
+        return (
+            f"<Rejoin {self.me} {self.step.name} incarnation {self.incarnation} attempt "
+            f"{self._attempts}>"
+        )
 
     # ------------------------------------------------------------ 1: a new incarnation
 
@@ -231,22 +254,27 @@ class Rejoin:
             return
         self._highest = max(self._highest, message.newest)
         if self.step is RejoinStep.ASKING or (
-            self.step is RejoinStep.ENROLLING and message.granted and message.newest == self.incarnation
+            self.step is RejoinStep.ENROLLING
+            and message.granted
+            and message.newest == self.incarnation
         ):
             self._answered.add(sender)
             self._go_on(now)
         elif self.step is RejoinStep.ENROLLING and message.newest > self.incarnation:
-            # Another process of this node enrolled the newer incarnation, or this node did so before its disk was wiped.
+            # Another process of this node enrolled the newer incarnation, or this node did so
+            # before its disk was wiped.
             self._again(f"{sender} knows incarnation {message.newest} already", now)
 
     def _enough(self) -> bool:
-        """Whether a majority of the members, not counting this node, has answered. With ``sources``, all peers must answer."""
+        """Whether a majority of the members, not counting this node, has answered.
+        With ``sources``, all peers must answer."""
         if self._sources is not None:
             return self._answered >= set(self._others)
         return len(self._answered) >= self._members.majority and self._answered >= self._wanted
 
     def _go_on(self, now: float, *, late: bool = False) -> None:
-        """Move to the next step if enough members have answered. After the deadline, the members in ``sources`` suffice."""
+        """Move to the next step if enough members have answered.
+        After the deadline, the members in ``sources`` suffice."""
         chosen = late and self._sources is not None and self._answered >= self._sources
         if not (self._enough() or chosen):
             return
@@ -308,13 +336,24 @@ class Rejoin:
             self._again(f"{', '.join(sorted(stale))} answered in an older incarnation", now)
             return
         if self._sources is None and (behind := self._behind()):
-            self._again(f"{', '.join(sorted(behind))} answered from an older epoch than another member has seen", now)
+            self._again(
+                f"{', '.join(sorted(behind))} answered from an older epoch than "
+                "another member has seen",
+                now,
+            )
             return
-        restores = [] if self._by_repository else [self._gathered(repository) for repository in self._repositories()]
+        restores = (
+            []
+            if self._by_repository
+            else [self._gathered(repository) for repository in self._repositories()]
+        )
         missing = self._uncovered(restores)
         if missing:
             self._wanted = missing
-            self._again(f"a majority of some repository's voters needs {', '.join(sorted(missing))} too", now)
+            self._again(
+                f"a majority of some repository's voters needs {', '.join(sorted(missing))} too",
+                now,
+            )
             return
         self._move(RejoinTrigger.LISTED)
         self._to_restore = restores
@@ -337,20 +376,31 @@ class Rejoin:
         return sorted({repository for records in self._held.values() for repository in records})
 
     def _gathered(self, repository: RepoId) -> Restore:
-        held = {node: records[repository] for node, records in self._held.items() if repository in records}
+        held = {
+            node: records[repository]
+            for node, records in self._held.items()
+            if repository in records
+        }
         return combined(repository, held)
 
     def _uncovered(self, restores: Iterable[Restore]) -> frozenset[NodeId]:
-        """Find the repositories for which no majority has sent records. Return their voters that have not answered."""
+        """Find the repositories for which no majority has sent records.
+        Return their voters that have not answered."""
         if self._sources is not None:
             return frozenset()
         sources = set(self._held)
         short = [
             restore.voters
             for restore in restores
-            if self.me in restore.voters.nodes and len(sources.intersection(restore.voters.nodes)) < restore.voters.majority
+            if self.me in restore.voters.nodes
+            and len(sources.intersection(restore.voters.nodes)) < restore.voters.majority
         ]
-        return frozenset(node for voters in short for node in voters.nodes if node in self._others and node not in sources)
+        return frozenset(
+            node
+            for voters in short
+            for node in voters.nodes
+            if node in self._others and node not in sources
+        )
 
     # ------------------------------------------------------------ 3, 4: restoring the repositories
 
@@ -399,7 +449,9 @@ class Rejoin:
         """Return the current step's requests for the members that have not answered."""
         if self.step is RejoinStep.LISTING:
             return [self._page_after(node) for node in self._cursor]
-        message = Enrol(0, "") if self.step is RejoinStep.ASKING else Enrol(self.incarnation, self._epoch)
+        message = (
+            Enrol(0, "") if self.step is RejoinStep.ASKING else Enrol(self.incarnation, self._epoch)
+        )
         return [Ask(node, message) for node in self._others if node not in self._answered]
 
     def _restart_timers(self, now: float) -> None:
@@ -407,7 +459,8 @@ class Rejoin:
         self._resend_at = now + RESEND_S
 
     def _again(self, reason: str, now: float) -> None:
-        """Abandon this attempt. After a pause, the next one starts at step 1 with a higher incarnation."""
+        """Abandon this attempt.
+        After a pause, the next one starts at step 1 with a higher incarnation."""
         self._note(reason)
         self._ended = reason
         self._move(RejoinTrigger.AGAIN)
@@ -431,20 +484,24 @@ class Rejoin:
 def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
     """Combine the sources' records of one repository.
 
-    A set-aside replica may report a wrong committed position, which must not keep this node from rejoining. History therefore
-    comes only from the other replicas. No decided change is missed, because at least one source voted for it. That source
-    reports the change (or a later one) as accepted, even if its replica is set aside. An accepted change is ignored if no
-    source can provide the history up to its base (``RejoinOp``).
+    A set-aside replica may report a wrong committed position, which must not keep this node from
+    rejoining. History therefore comes only from the other replicas. No decided change is missed,
+    because at least one source voted for it. That source reports the change (or a later one) as
+    accepted, even if its replica is set aside. An accepted change is ignored if no source can
+    provide the history up to its base (``RejoinOp``).
     """
     giving = {node: record for node, record in held.items() if not record.set_aside} or held
-    committed = max((record.committed for record in giving.values()), key=lambda position: position.version)
+    committed = max(
+        (record.committed for record in giving.values()), key=lambda position: position.version
+    )
     accepted = max(
         (record.accepted for record in held.values() if record.accepted is not None),
         key=lambda record: record.ballot,
         default=None,
     )
     promised = max((record.promised for record in held.values()), default=NO_BALLOT)
-    # A register lists its voters only after the repository is created. Until then, each node reports its own member list.
+    # A register lists its voters only after the repository is created. Until then, each node
+    # reports its own member list.
     voters = max(giving.values(), key=lambda record: record.committed.version).voters
     first = [node for node, record in giving.items() if record.committed == committed]
     second = [node for node, record in held.items() if record.accepted == accepted]
@@ -459,6 +516,7 @@ def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId
 
 
 def rolled_back_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
-    """Return the sources with rolled-back disks, detected from the epochs reported by the other sources."""
+    """Return the sources with rolled-back disks, detected from the epochs reported by the other
+    sources."""
     answered = {node: page.epoch for node, page in pages.items() if page.epoch is not None}
     return outdated(answered, (each for page in pages.values() for each in page.seen))

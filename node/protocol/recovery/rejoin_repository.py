@@ -1,8 +1,10 @@
-"""Decides when a node has recovered enough of a repository to serve it again after a journal loss (P14).
+"""Decides when a node has recovered enough of a repository to serve it again after a journal loss
+(P14).
 
-The node restores from a majority of the current voters, not counting itself. Each of these voters must have an intact record
-(P6), and must store the node's new incarnation before answering. While a handover is undecided, the node waits, as a read does
-(P4). Any later voter set is therefore decided after the journal was lost, so a single restore is enough.
+The node restores from a majority of the current voters, not counting itself. Each of these voters
+must have an intact record (P6), and must store the node's new incarnation before answering. While a
+handover is undecided, the node waits, as a read does (P4). Any later voter set is therefore decided
+after the journal was lost, so a single restore is enough.
 """
 
 from collections.abc import Mapping
@@ -23,15 +25,38 @@ class Wait:
 
 
 def decide(
-    me: NodeId, repository: RepoId, first_voters: VoterSet, pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
+    me: NodeId,
+    repository: RepoId,
+    first_voters: VoterSet,
+    pages: Mapping[NodeId, AcceptorPage],
+    *,
+    accept_loss: bool = False,
 ) -> Restore | Wait:
-    """Decide from the other nodes' answers what to restore. A node that is no longer a voter needs no copy, but must never
-    vote in its former voter sets again (P7). If the operator has set ``accept_loss``, no majority is required."""
-    pages = {node: page for node, page in pages.items() if page.granted and repository not in (page.unrestored or ())}
-    held = {node: record for node, page in pages.items() for record in page.records if record.repository == repository}
-    found = combined(repository, held) if held else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
+    """Decide from the other nodes' answers what to restore. A node that is no longer a voter needs
+    no copy, but must never vote in its former voter sets again (P7). If the operator has set
+    ``accept_loss``, no majority is required."""
+    pages = {
+        node: page
+        for node, page in pages.items()
+        if page.granted and repository not in (page.unrestored or ())
+    }
+    held = {
+        node: record
+        for node, page in pages.items()
+        for record in page.records
+        if record.repository == repository
+    }
+    found = (
+        combined(repository, held)
+        if held
+        else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
+    )
     voters = found.voters if found.committed.version else first_voters
-    found = replace(found, voters=voters, holders=tuple(sorted(found.holders, key=lambda node: node not in voters.nodes)))
+    found = replace(
+        found,
+        voters=voters,
+        holders=tuple(sorted(found.holders, key=lambda node: node not in voters.nodes)),
+    )
     missing = _missing(me, voters, pages)
     if missing:
         return found if accept_loss else Wait(missing)
@@ -39,7 +64,11 @@ def decide(
         return found if accept_loss else Wait("no answer from a node with its latest history")
     if _handover_in_doubt(found):
         return Wait("a handover is in doubt")
-    if me not in voters.nodes and not accept_loss and not _taken_over(voters, _sources(me, voters, pages), held):
+    if (
+        me not in voters.nodes
+        and not accept_loss
+        and not _taken_over(voters, _sources(me, voters, pages), held)
+    ):
         return Wait("a majority of its new voters is behind")
     return found
 
@@ -60,18 +89,23 @@ def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage])
 
 
 def _overtaken(found: Restore) -> bool:
-    """Whether a source knows of a voter set (P11) or a version that is newer than the available history."""
-    later_version = found.accepted is not None and found.accepted.base.version > found.committed.version
+    """Whether a source knows of a voter set (P11) or a version that is newer than the available
+    history."""
+    later_version = (
+        found.accepted is not None and found.accepted.base.version > found.committed.version
+    )
     return later_version or found.promised.set_number > found.voters.number
 
 
 def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, HeldRecord]) -> bool:
-    """Whether a majority of ``voters`` has committed the handover to this voter set (P8). A set-aside replica counts too,
-    because it may never return to service."""
+    """Whether a majority of ``voters`` has committed the handover to this voter set (P8). A
+    set-aside replica counts too, because it may never return to service."""
     having = sum(held[node].voters.number >= voters.number for node in sources if node in held)
     return not voters.number or having >= voters.majority
 
 
 def _handover_in_doubt(found: Restore) -> bool:
     change = found.accepted.change if found.accepted else None
-    return change is not None and change.kind is ChangeKind.HANDOVER and change.base == found.committed
+    return (
+        change is not None and change.kind is ChangeKind.HANDOVER and change.base == found.committed
+    )

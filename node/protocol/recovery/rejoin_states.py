@@ -8,12 +8,14 @@ from enum import Enum
 
 
 class RejoinStep(Enum):
-    """The current step of an attempt to rejoin. Until ``DONE``, a flag on disk records that the node is rejoining."""
+    """The current step of an attempt to rejoin.
+    Until ``DONE``, a flag on disk records that the node is rejoining."""
 
     WAITING = "waiting"
     """Pausing between two attempts."""
     ASKING = "asking"
-    """Asking the peers for this node's newest known incarnation. A majority must answer, not counting this node (R4.1)."""
+    """Asking the peers for this node's newest known incarnation.
+    A majority must answer, not counting this node (R4.1)."""
     KEEPING = "keeping"
     """Writing the new incarnation number, so that no later attempt requests the same number."""
     ENROLLING = "enrolling"

@@ -1,7 +1,8 @@
-"""Snapshots let a node that is far behind skip history. A snapshot contains a repository's value and its last change (K6).
+"""Snapshots let a node that is far behind skip history. A snapshot contains a repository's value
+and its last change (K6).
 
-The certificate proves that the change is committed, and the change contains the digest of the value. The receiver can thus
-verify a snapshot from any node. The value is sent in pages.
+The certificate proves that the change is committed, and the change contains the digest of the
+value. The receiver can thus verify a snapshot from any node. The value is sent in pages.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -27,7 +28,8 @@ FAR = 256
 REFS_PER_CHANGE = 50
 """Fetching one change costs about as much as copying this many refs."""
 PACKS_MAX = 2048
-"""A repository with more packs than this is fetched as history, not as a snapshot, so that the packs arrive in batches."""
+"""A repository with more packs than this is fetched as history, not as a snapshot, so that the
+packs arrive in batches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +46,9 @@ class Snapshot:
         refs = value.refs.part(start, end)
         files = tuple(islice(value.files.values(), start, end))
         locks = tuple(islice(value.locks.values(), start, end))
-        listed = islice(value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE)
+        listed = islice(
+            value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE
+        )
         more = _entries(value) > end or len(value.packs) > (number + 1) * PACKS_PER_PAGE
         outline = Outline(
             self.entry,
@@ -59,11 +63,21 @@ class Snapshot:
             value.chosen_format or UNSET,
         )
         rows = tuple((name, ref.oid, ref.peeled) for name, ref in refs)
-        return SnapshotPage(value.position.version, None if number else outline, rows, tuple(listed), more, (), files, locks)
+        return SnapshotPage(
+            value.position.version,
+            None if number else outline,
+            rows,
+            tuple(listed),
+            more,
+            (),
+            files,
+            locks,
+        )
 
 
 def is_shorter(register: Register, since: int) -> bool:
-    """Whether fetching a snapshot of ``register`` is less work than fetching its history after version ``since``."""
+    """Whether fetching a snapshot of ``register`` is less work than fetching its history after
+    version ``since``."""
     behind = register.position.version - since
     return behind > FAR + _entries(register) // REFS_PER_CHANGE and len(register.packs) <= PACKS_MAX
 
@@ -79,8 +93,9 @@ def proved(
     known_committed: Collection[Position] = (),
     table: Callable[[dict[RefName, Ref]], RefTable] = RefTable,
 ) -> Snapshot:
-    """Assemble and verify a snapshot. It needs no certificate if its position is in ``known_committed``. ``table`` builds
-    the ref table. If the caller has removed refs from the pages, ``table`` must add them back.
+    """Assemble and verify a snapshot. It needs no certificate if its position is in
+    ``known_committed``. ``table`` builds the ref table. If the caller has removed refs from the
+    pages, ``table`` must add them back.
 
     Raises:
         HistoryRefused: the snapshot cannot be verified.
@@ -95,11 +110,23 @@ def proved(
         raise HistoryRefused(f"there is no proof that version {position.version} is committed")
     if certificate is not None:
         foreign = (certificate.repository, certificate.position) != (repository, position)
-        reason = "it belongs to another change" if foreign else flaw(change.voters_before(outline.voters), certificate)
+        reason = (
+            "it belongs to another change"
+            if foreign
+            else flaw(change.voters_before(outline.voters), certificate)
+        )
         if reason:
-            raise HistoryRefused(f"the certificate of version {position.version} is invalid: {reason}")
+            raise HistoryRefused(
+                f"the certificate of version {position.version} is invalid: {reason}"
+            )
     try:
-        refs = table({check_stored_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
+        refs = table(
+            {
+                check_stored_ref(name): Ref(oid, peeled)
+                for page in pages
+                for name, oid, peeled in page.refs
+            }
+        )
     except ValueError as error:
         raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
     packs = Table({each.pack.name: each for page in pages for each in page.pack_list})
@@ -121,5 +148,7 @@ def proved(
         outline.chosen_format or None,
     )
     if register.value != change.value:
-        raise HistoryRefused(f"the snapshot is not the value that was committed at version {position.version}")
+        raise HistoryRefused(
+            f"the snapshot is not the value that was committed at version {position.version}"
+        )
     return Snapshot(register, outline.entry)

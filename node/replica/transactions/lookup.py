@@ -1,7 +1,9 @@
-"""Looks up a transaction on this node and on all live peers (``GET /transactions/{id}``, ``tx show``).
+"""Looks up a transaction on this node and on all live peers (``GET /transactions/{id}``,
+``tx show``).
 
-Committed transactions are in every node's history. Other transactions are recorded by the node that received the request. If
-there is no record, the transaction is reported as unknown, never as "aborted" (C6).
+Committed transactions are in every node's history. Other transactions are recorded by the node that
+received the request. If there is no record, the transaction is reported as unknown, never as
+"aborted" (C6).
 """
 
 import asyncio
@@ -27,17 +29,25 @@ Shown = Callable[[TransactionRecord], Awaitable[bool]]
 
 _FORGOTTEN: Mapping[str, Any] = {
     "outcome": OutcomeKind.UNKNOWN,
-    "reason": "its node stopped before it was decided; if it reached a voter it will be settled, otherwise it was never sent",
+    "reason": (
+        "its node stopped before it was decided; if it reached a voter it will be settled, "
+        "otherwise it was never sent"
+    ),
 }
-"""Marks a transaction that was undecided at shutdown. Its outcome is unknown, because a peer may have accepted it (C6)."""
+"""Marks a transaction that was undecided at shutdown.
+Its outcome is unknown, because a peer may have accepted it (C6)."""
 
 _ONE_ATTEMPT: Mapping[str, Any] = {
     "outcome": OutcomeKind.UNKNOWN,
-    "reason": "its first attempt was aborted, but its node may have made another one; fetch to see the refs",
+    "reason": (
+        "its first attempt was aborted, but its node may have made another one; "
+        "fetch to see the refs"
+    ),
     "settled_at_ms": None,
     "settled_by": "",
 }
-"""Replaces an abort of a forwarded request that was not reported by the node that makes the attempts (C6)."""
+"""Replaces an abort of a forwarded request that was not reported by the node that makes the
+attempts (C6)."""
 
 
 async def _any(record: TransactionRecord) -> bool:
@@ -58,22 +68,32 @@ class Records:
         return msgspec.json.encode(record, enc_hook=as_text).decode() if record else ""
 
     async def find(self, txn: TxnId, shown: Shown = _any) -> TransactionRecord | None:
-        """Return the most complete record of a transaction. A record with a final outcome is preferred. Only the node that
-        received the request has all votes and phases. If that node's record is unavailable, a record is built from history.
+        """Return the most complete record of a transaction. A record with a final outcome is
+        preferred. Only the node that received the request has all votes and phases. If that node's
+        record is unavailable, a record is built from history.
 
-        ``shown`` must not query peers, because a hidden record must take the same lookup steps as a missing record."""
+        ``shown`` must not query peers, because a hidden record must take the same lookup steps as a
+        missing record."""
         own = await self._own(txn)
         if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own
-        answers = await asyncio.gather(*(self._of_peer(peer, txn) for peer in sorted(self._peers.others - self._peers.silent)))
+        answers = await asyncio.gather(
+            *(self._of_peer(peer, txn) for peer in sorted(self._peers.others - self._peers.silent))
+        )
         known = [record for record in (own, *answers) if record is not None]
-        best = max(known, key=lambda record: (certain(record), bool(record.phases_ms), len(record.votes)), default=None)
+        best = max(
+            known,
+            key=lambda record: (certain(record), bool(record.phases_ms), len(record.votes)),
+            default=None,
+        )
         if best is None or not await shown(best):
             return None
         if own is None or certain(own) or not certain(best):
             return best
         # This node's record has no outcome, so complete it from the peer's record.
-        best = replace(best, phases_ms=best.phases_ms or own.phases_ms, votes=best.votes or own.votes)
+        best = replace(
+            best, phases_ms=best.phases_ms or own.phases_ms, votes=best.votes or own.votes
+        )
         if self._trace.running(first_try(txn)) is None:
             with suppress(StorageError):
                 self._journal.keep_transaction(best)
@@ -83,7 +103,8 @@ class Records:
         """Whether the transaction is the deletion at version ``deleted_at``, or came after it."""
         if not deleted_at:
             return True
-        if record.position is None:  # the record has no version, so use its time to tell whether it predates the deletion
+        # The record has no version, so use its time to tell whether it predates the deletion.
+        if record.position is None:
             (deletion,) = await self._journal.history(record.repository, deleted_at - 1, 1)
             return record.submitted_at_ms > deletion.committed_at_ms
         return record.position.version >= deleted_at
@@ -93,9 +114,18 @@ class Records:
         kept = running or await self._journal.transaction(txn)
         found = await self._journal.find(txn, retries=txn == first_try(txn))
         if found is None:
-            if kept is not None and kept.outcome is OutcomeKind.ABORTED and not kept.phases_ms and is_forwarded(txn):
+            if (
+                kept is not None
+                and kept.outcome is OutcomeKind.ABORTED
+                and not kept.phases_ms
+                and is_forwarded(txn)
+            ):
                 return replace(kept, **_ONE_ATTEMPT)
-            return kept if running or kept is None or kept.outcome is not None else replace(kept, **_FORGOTTEN)
+            return (
+                kept
+                if running or kept is None or kept.outcome is not None
+                else replace(kept, **_FORGOTTEN)
+            )
         told = from_history(txn, *found)
         if kept is None:
             return told

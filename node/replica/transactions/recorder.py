@@ -1,7 +1,8 @@
 """Records this node's client transactions: outcome, votes, and how long each phase took.
 
-A record is in memory while its transaction runs, and in the journal afterwards. Every node's history contains all committed
-transactions. These records also cover the uncommitted ones, but exist only on the node that received the request.
+A record is in memory while its transaction runs, and in the journal afterwards. Every node's
+history contains all committed transactions. These records also cover the uncommitted ones, but
+exist only on the node that received the request.
 """
 
 from collections import deque
@@ -39,24 +40,35 @@ class _Running:
     times: BallotTimes | None = None
     """The times of the last ballot that included the transaction."""
     last_try: tuple[TxnId, int] | None = None
-    """The transaction ID used in the last ballot or delegation, and that attempt's ``Base`` version."""
+    """The transaction ID used in the last ballot or delegation, and that attempt's ``Base``
+    version."""
     delegated: bool = False
     delegated_to_owner: bool = False
-    """Whether the current attempt was delegated to the round's owner. The owner may propose it on any base version (C9)."""
+    """Whether the current attempt was delegated to the round's owner.
+    The owner may propose it on any base version (C9)."""
     from_peer: bool = False
-    """Whether this node received the request from another voter. If so, that voter records and counts the transaction."""
+    """Whether this node received the request from another voter.
+    If so, that voter records and counts the transaction."""
 
 
 class Transactions:
     """Records of the transactions that this node received."""
 
     def __init__(
-        self, journal: Journal, clock: Clock, report: Report, on_end: Callable[[TransactionRecord], None] | None
+        self,
+        journal: Journal,
+        clock: Clock,
+        report: Report,
+        on_end: Callable[[TransactionRecord], None] | None,
     ) -> None:
-        """``on_end`` is called with each transaction's record when the client receives its answer."""
+        """``on_end`` is called with each transaction's record when the client receives its
+        answer."""
         self._on_end = on_end
-        self.recent_commits: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
-        """The ID, submission time and phase durations of the latest committed transactions, for the status page."""
+        self.recent_commits: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(
+            maxlen=ANSWERED_MAX
+        )
+        """The ID, submission time and phase durations of the latest committed transactions, for the
+        status page."""
         self.refused: deque[tuple[TxnId, RepoId]] = deque(maxlen=ANSWERED_MAX)
         """The latest transactions that were not committed."""
         self._report = report
@@ -69,34 +81,54 @@ class Transactions:
     @property
     def clients_wait(self) -> bool:
         """Whether a client's write is under way, or was submitted within the last second."""
-        recent = bool(self.recent_commits) and self._clock.wall_ms() - self.recent_commits[-1][1] < 1000
-        return recent or any(each.record.kind not in _MAINTENANCE for each in self._running.values())
+        recent = (
+            bool(self.recent_commits) and self._clock.wall_ms() - self.recent_commits[-1][1] < 1000
+        )
+        return recent or any(
+            each.record.kind not in _MAINTENANCE for each in self._running.values()
+        )
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
-        """Return a running transaction's record. Ignore requests from other voters, whose clients may have an answer by now."""
+        """Return a running transaction's record.
+        Ignore requests from other voters, whose clients may have an answer by now."""
         running = self._running.get(txn)
-        return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running and not running.from_peer else None
+        return (
+            replace(running.record, phases_ms=dict(running.watch.phases_ms))
+            if running and not running.from_peer
+            else None
+        )
 
     # ------------------------------------------------------------ while it runs, in this order
 
     def begin(
-        self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None, *, from_peer: bool = False
+        self,
+        repository: RepoId,
+        kind: ChangeKind,
+        request: Request,
+        watch: Stopwatch | None = None,
+        *,
+        from_peer: bool = False,
     ) -> None:
-        """Start recording a request that is about to be submitted. ``watch`` holds the timings of the earlier phases."""
+        """Start recording a request that is about to be submitted.
+        ``watch`` holds the timings of the earlier phases."""
         record = _record(repository, kind, request)
         if not from_peer:
             self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
-            self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()), from_peer=from_peer)
+            self._running[request.txn] = _Running(
+                record, watch or Stopwatch("queue", self._clock.now()), from_peer=from_peer
+            )
 
     def delegated(self, txn: TxnId) -> None:
-        """Record that a voter is taking over the transaction. That voter will count it in its own metrics (P15)."""
+        """Record that a voter is taking over the transaction.
+        That voter will count it in its own metrics (P15)."""
         if (running := self._running.get(txn)) is not None:
             running.delegated = True
             running.times = None
 
     def delegated_to_owner(self, txn: TxnId, version: int) -> None:
-        """Record that this attempt is being sent to the round's owner. ``version`` is this node's current version (C9)."""
+        """Record that this attempt is being sent to the round's owner.
+        ``version`` is this node's current version (C9)."""
         self._report.delegations += 1
         running = self._running.get(first_try(txn))
         if running is not None:
@@ -106,12 +138,18 @@ class Transactions:
             running.watch.enter("prepare", self._clock.now())
 
     def with_vote_times(self, txn: TxnId, outcome: Outcome) -> Outcome:
-        """Add the vote timings to an outcome, so that the voter that delegated the request can record them."""
+        """Add the vote timings to an outcome, so that the voter that delegated the request can
+        record them."""
         running = self._running.get(txn)
-        return replace(outcome, votes=with_times(outcome.votes, running.times.heard)) if running and running.times else outcome
+        return (
+            replace(outcome, votes=with_times(outcome.votes, running.times.heard))
+            if running and running.times
+            else outcome
+        )
 
     def proposed(self, op: AcceptOp) -> None:
-        """Record that this node starts writing its own proposal. If it proposes "no change", the last attempt is abandoned."""
+        """Record that this node starts writing its own proposal.
+        If it proposes "no change", the last attempt is abandoned."""
         ballot = op.ballot
         now = self._clock.now()
         if op.change is None:
@@ -124,7 +162,11 @@ class Transactions:
             running = self._running.get(first_try(request.txn))
             if running is not None:
                 running.watch.enter("prepare", now)
-                running.times, running.last_try, running.delegated_to_owner = times, (request.txn, op.base.version), False
+                running.times, running.last_try, running.delegated_to_owner = (
+                    times,
+                    (request.txn, op.base.version),
+                    False,
+                )
                 times.watches.append(running.watch)
 
     def accepted(self, op: AcceptOp, disk_s: float, *, sent: bool) -> None:
@@ -134,8 +176,9 @@ class Transactions:
             times.accepted(op.ballot.node, disk_s, self._clock.now(), sent=sent)
 
     def on_reply(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
-        """Record a peer's reply to a prepare, and return the peer's report. Late replies are recorded too, even after the
-        transactions have ended. Return ``None`` if the reply is a duplicate, or if it answers a claim or an abort."""
+        """Record a peer's reply to a prepare, and return the peer's report. Late replies are
+        recorded too, even after the transactions have ended. Return ``None`` if the reply is a
+        duplicate, or if it answers a claim or an abort."""
         times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
         if times is None or (report := times.record_reply(peer, reply, self._clock.now())) is None:
             return None
@@ -156,21 +199,25 @@ class Transactions:
             for request in requests:
                 running = self._running.get(first_try(request.txn))
                 if running is not None:
-                    if (
-                        running.delegated_to_owner
-                    ):  # add the "decide" phase to the record, although another node made the decision
+                    if running.delegated_to_owner:
+                        # Add the "decide" phase to the record, although another node made the
+                        # decision.
                         running.watch.enter("decide", self._clock.now())
                     running.watch.enter("answer", self._clock.now())
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
-        """Return the ID and base version of the last proposal or delegation. All earlier attempts were aborted (C6). If nothing
-        was sent, the version is ``None``. If the transaction is not running or was delegated (P15), return ``None``."""
+        """Return the ID and base version of the last proposal or delegation. All earlier attempts
+        were aborted (C6). If nothing was sent, the version is ``None``. If the transaction is not
+        running or was delegated (P15), return ``None``."""
         running = self._running.get(submitted)
-        return (running.last_try or (submitted, None)) if running and not running.delegated else None
+        return (
+            (running.last_try or (submitted, None)) if running and not running.delegated else None
+        )
 
     def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
-        """Finish a transaction's record with the outcome that the client receives. This happens exactly once per record.
-        Return ``None`` if the transaction is no longer running. The caller must then call ``end_again``."""
+        """Finish a transaction's record with the outcome that the client receives. This happens
+        exactly once per record. Return ``None`` if the transaction is no longer running. The caller
+        must then call ``end_again``."""
         running = self._running.pop(submitted, None)
         if running is None:
             return None
@@ -178,7 +225,9 @@ class Transactions:
             return running.record
         running.watch.enter("", self._clock.now())
         times = running.times
-        record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
+        record = self._end(
+            running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome
+        )
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
         if record.kind in _MAINTENANCE or (running.delegated and outcome.votes):
@@ -198,12 +247,22 @@ class Transactions:
         """Record the final outcome of a transaction after its client was told ``unknown``."""
         record = await self._journal.transaction(submitted)
         if record is not None:
-            self._end(record, record.phases_ms, {v.node: v for v in record.votes if v.after_ms is not None}, outcome)
+            self._end(
+                record,
+                record.phases_ms,
+                {v.node: v for v in record.votes if v.after_ms is not None},
+                outcome,
+            )
 
     def _end(
-        self, record: TransactionRecord, phases_ms: Mapping[str, float], heard: Mapping[NodeId, VoterReport], outcome: Outcome
+        self,
+        record: TransactionRecord,
+        phases_ms: Mapping[str, float],
+        heard: Mapping[NodeId, VoterReport],
+        outcome: Outcome,
     ) -> TransactionRecord:
-        """Store the finished record, and return it with the transaction ID that is reported to the client."""
+        """Store the finished record, and return it with the transaction ID that is reported to the
+        client."""
         submitted = record.txn
         was_unknown = record.outcome is OutcomeKind.UNKNOWN
         told = record = replace(
@@ -218,28 +277,38 @@ class Transactions:
             reason_code=outcome.reason_code,
             ref_codes=outcome.ref_codes,
             phases_ms=phases_ms,
-            settled_at_ms=self._clock.wall_ms() if was_unknown and outcome.settled else record.settled_at_ms,
+            settled_at_ms=self._clock.wall_ms()
+            if was_unknown and outcome.settled
+            else record.settled_at_ms,
             settled_by="its coordinator" if was_unknown and outcome.settled else record.settled_by,
         )
         if outcome.txn != submitted:
             told = replace(record, txn=outcome.txn, retry_of=submitted)
             self._keep(told)
-            record = replace(record, reason=f"{record.reason or outcome.kind.value}; tried again as {outcome.txn}")
+            record = replace(
+                record,
+                reason=f"{record.reason or outcome.kind.value}; tried again as {outcome.txn}",
+            )
         self._keep(record)
         return told
 
-    async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
-        """Record the outcome of transactions that no client is waiting for. It comes from history or from a settled doubt.
+    async def settle(
+        self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None
+    ) -> None:
+        """Record the outcome of transactions that no client is waiting for. It comes from history
+        or from a settled doubt.
 
-        Definite aborts are recorded even for other nodes' transactions. History contains no aborts, and the node that received
-        the request may be gone or may never learn of the abort.
+        Definite aborts are recorded even for other nodes' transactions. History contains no aborts,
+        and the node that received the request may be gone or may never learn of the abort.
         """
         for request in change.requests:
             submitted = first_try(request.txn)
             if submitted in self._running:
                 continue
             first = await self._journal.transaction(submitted)
-            record = first if submitted == request.txn else await self._journal.transaction(request.txn)
+            record = (
+                first if submitted == request.txn else await self._journal.transaction(request.txn)
+            )
             if record is None and first is not None:
                 record = replace(first, txn=request.txn, retry_of=submitted, outcome=None)
             if record is None and kind is OutcomeKind.ABORTED:
@@ -253,17 +322,29 @@ class Transactions:
                 self._keep(replace(told, txn=submitted, retry_of=None, reason=reason))
 
     def _keep(self, record: TransactionRecord) -> None:
-        """Store a record on a best-effort basis. It is only informational, and the client gets its outcome regardless."""
+        """Store a record on a best-effort basis.
+        It is only informational, and the client gets its outcome regardless."""
         try:
             self._journal.keep_transaction(record)
         except StorageError as error:
-            log.warning("outcome of a transaction not recorded", transaction=record.txn, error=str(error))
+            log.warning(
+                "outcome of a transaction not recorded", transaction=record.txn, error=str(error)
+            )
 
     def _settled(
-        self, record: TransactionRecord, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None
+        self,
+        record: TransactionRecord,
+        change: Change,
+        kind: OutcomeKind,
+        by: str,
+        entry: HistoryEntry | None,
     ) -> TransactionRecord:
         certificate = entry.certificate if entry else None
-        votes = tuple(VoterReport(vote.node, "yes") for vote in certificate.votes) if certificate else record.votes
+        votes = (
+            tuple(VoterReport(vote.node, "yes") for vote in certificate.votes)
+            if certificate
+            else record.votes
+        )
         return replace(
             record,
             outcome=kind,
@@ -286,17 +367,23 @@ def _awaits_a_vote(record: TransactionRecord) -> bool:
 
 
 def _record(repository: RepoId, kind: ChangeKind, request: Request) -> TransactionRecord:
-    return TransactionRecord(request.txn, repository, kind.value, request.node, request.actor, request.at_ms)
+    return TransactionRecord(
+        request.txn, repository, kind.value, request.node, request.actor, request.at_ms
+    )
 
 
 def first_try(txn: TxnId) -> TxnId:
-    """Strip the retry suffix from a transaction ID: ``20261123-ab12.3`` becomes ``20261123-ab12`` (C6)."""
+    """Strip the retry suffix from a transaction ID: ``20261123-ab12.3`` becomes ``20261123-ab12``
+    (C6)."""
     return TxnId(txn.partition(".")[0])
 
 
 def from_history(txn: TxnId, repository: RepoId, entry: HistoryEntry) -> TransactionRecord:
-    """Build a committed transaction's record from its history entry. ``txn`` may be the ID of its first attempt."""
-    request = next(request for request in entry.change.requests if txn in (request.txn, first_try(request.txn)))
+    """Build a committed transaction's record from its history entry.
+    ``txn`` may be the ID of its first attempt."""
+    request = next(
+        request for request in entry.change.requests if txn in (request.txn, first_try(request.txn))
+    )
     certificate = entry.certificate
     return TransactionRecord(
         txn,
@@ -309,7 +396,11 @@ def from_history(txn: TxnId, repository: RepoId, entry: HistoryEntry) -> Transac
         position=entry.change.position,
         ballot=str(certificate.ballot) if certificate else "",
         quorum=certificate.quorum if certificate else 0,
-        votes=tuple(VoterReport(vote.node, "yes") for vote in certificate.votes) if certificate else (),
+        votes=tuple(VoterReport(vote.node, "yes") for vote in certificate.votes)
+        if certificate
+        else (),
         settled_at_ms=entry.committed_at_ms,
-        settled_by=f"decided by {certificate.ballot.node} at ballot {certificate.ballot}" if certificate else "",
+        settled_by=f"decided by {certificate.ballot.node} at ballot {certificate.ballot}"
+        if certificate
+        else "",
     )

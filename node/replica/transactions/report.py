@@ -1,4 +1,5 @@
-"""Metrics and log lines for transactions and votes. A transaction has the same ID in the logs of all nodes."""
+"""Metrics and log lines for transactions and votes.
+A transaction has the same ID in the logs of all nodes."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
@@ -28,7 +29,8 @@ log = structlog.get_logger()
 
 
 class Report:
-    """Counts this node's transactions, votes and maintenance. With ``debug``, it also logs successes."""
+    """Counts this node's transactions, votes and maintenance.
+    With ``debug``, it also logs successes."""
 
     def __init__(self, *, debug: bool = False) -> None:
         self.outcomes: Counter[str] = Counter()
@@ -39,15 +41,19 @@ class Report:
         self.delegations = 0
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
-        self.repacks = self.collections = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
-        """Totals since startup. They include changes that other nodes coordinated, except that ``packs_deleted`` is local."""
+        self.repacks = self.collections = self.packs_replaced = self.bytes_saved = (
+            self.packs_deleted
+        ) = 0
+        """Totals since startup. They include changes that other nodes coordinated, except that
+        ``packs_deleted`` is local."""
         self.history_bytes_saved = 0
         self._packing: list[str] = []
         self._debug = debug
         self._throttle = Throttle("voted")
 
     def ended(self, repository: str, outcome: Outcome, phases_ms: Mapping[str, float]) -> None:
-        """Count the outcome that a client receives. A failure is logged separately, in the ``request`` line."""
+        """Count the outcome that a client receives.
+        A failure is logged separately, in the ``request`` line."""
         self.outcomes[outcome.kind.value] += 1
         submitted_ms = 0.0
         for phase, ms in phases_ms.items():
@@ -57,7 +63,9 @@ class Report:
         self.seconds.add(submitted_ms / 1000)
         if self._debug:
             about = {"transaction": outcome.txn, "repository": repository, "reason": outcome.reason}
-            log.debug("transaction ended", outcome=outcome.kind.value, ms=round(submitted_ms), **about)
+            log.debug(
+                "transaction ended", outcome=outcome.kind.value, ms=round(submitted_ms), **about
+            )
 
     def replaced(self, change: Change, before: Register) -> None:
         (request,) = change.requests
@@ -69,8 +77,13 @@ class Report:
 
     @contextmanager
     def packing(self, repository: str, *, collects: bool) -> Iterator[None]:
-        """Record that this node is building or checking a replacement pack, for the duration of the context."""
-        work = f"{repository} is being swept" if collects else f"packs of {repository} are being repacked"
+        """Record that this node is building or checking a replacement pack, for the duration of the
+        context."""
+        work = (
+            f"{repository} is being swept"
+            if collects
+            else f"packs of {repository} are being repacked"
+        )
         self._packing.append(work)
         try:
             yield
@@ -81,11 +94,23 @@ class Report:
     def maintenance(self) -> str:
         """A one-line summary of maintenance for /health, or "" if there was none."""
         counts = (self.repacks, "repack"), (self.collections, "sweep")
-        done = " and ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count)
-        old = f"old packs are deleted after replaced_packs_keep_s (10 minutes): {self.packs_deleted:,} so far"
+        done = " and ".join(
+            f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count
+        )
+        old = (
+            "old packs are deleted after replaced_packs_keep_s (10 minutes): "
+            f"{self.packs_deleted:,} so far"
+        )
         saved = f"saved {self.bytes_saved // 1000:,} kB; {old}"
-        packs = done and f"{done} replaced {self.packs_replaced:,} pack{'s' * (self.packs_replaced > 1)} and {saved}"
-        history = f"compressing old history saved {self.history_bytes_saved // 1000:,} kB" if self.history_bytes_saved else ""
+        packs = done and (
+            f"{done} replaced {self.packs_replaced:,} "
+            f"pack{'s' * (self.packs_replaced > 1)} and {saved}"
+        )
+        history = (
+            f"compressing old history saved {self.history_bytes_saved // 1000:,} kB"
+            if self.history_bytes_saved
+            else ""
+        )
         return "; ".join(filter(None, (*dict.fromkeys(self._packing), packs, history)))
 
     def heard(self, peer: str, reply: Vote | Refused, after_ms: float) -> None:
@@ -98,7 +123,12 @@ class Report:
         word = _VOTES[vote.kind] if isinstance(vote, Vote) else "no"
         if self._debug or word != "yes":
             for request in prepare.change.requests:
-                about = {"transaction": request.txn, "repository": prepare.repository, "peer": peer, "reason": vote.reason}
+                about = {
+                    "transaction": request.txn,
+                    "repository": prepare.repository,
+                    "peer": peer,
+                    "reason": vote.reason,
+                }
                 if word == "yes":
                     log.debug("voted", vote=word, **about)
                 elif self._throttle.admits():

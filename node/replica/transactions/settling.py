@@ -1,16 +1,20 @@
-"""Determines a transaction's outcome from its base version alone. Any node can do this, even without a record (C6).
+"""Determines a transaction's outcome from its base version alone. Any node can do this, even
+without a record (C6).
 
-A client that receives ``unknown`` also receives the ID and base of its last attempt. The request is never retried. So the
-transaction was committed if the change after that base contains the ID, and was aborted otherwise.
+A client that receives ``unknown`` also receives the ID and base of its last attempt. The request is
+never retried. So the transaction was committed if the change after that base contains the ID, and
+was aborted otherwise.
 
-If the base is still the last version, history proves nothing yet, because the change may survive on one voter (C3). This node's
-coordinator then proposes "no change" on that base. Such a proposal keeps the version, so an earlier "no change" proves nothing:
-the transaction may have been proposed after it. A "no change" counts only if this node proposed it after the query arrived. By
-then a majority had promised the transaction's round, so a blocking set can accept the "no change" only at a higher ballot.
-Committing an empty change would be simpler, but would let a ``GET`` write history.
+If the base is still the last version, history proves nothing yet, because the change may survive on
+one voter (C3). This node's coordinator then proposes "no change" on that base. Such a proposal
+keeps the version, so an earlier "no change" proves nothing: the transaction may have been proposed
+after it. A "no change" counts only if this node proposed it after the query arrived. By then a
+majority had promised the transaction's round, so a blocking set can accept the "no change" only at
+a higher ballot. Committing an empty change would be simpler, but would let a ``GET`` write history.
 
-A delegated request may commit at any later version while the owner's round lasts. Its base is marked with ``DELEGATED``.
-This node ends all rounds, and then looks for the ID in the index of its history (C12).
+A delegated request may commit at any later version while the owner's round lasts. Its base is
+marked with ``DELEGATED``. This node ends all rounds, and then looks for the ID in the index of its
+history (C12).
 """
 
 import asyncio
@@ -33,7 +37,8 @@ from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.transactions.recorder import first_try
 
 SETTLE_EVERY_S = 0.5
-"""Lookups trigger at most one "no change" proposal per repository in this interval. Each proposal costs an fsync per voter."""
+"""Lookups trigger at most one "no change" proposal per repository in this interval.
+Each proposal costs an fsync per voter."""
 REPOSITORIES_MAX = 4096
 PAUSE_S = 0.1
 """The pause between two queries of the voters."""
@@ -41,7 +46,8 @@ PAUSE_S = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Fate:
-    """An outcome and the evidence for it. If the outcome is ``unknown``, the text explains why it cannot be determined."""
+    """An outcome and the evidence for it.
+    If the outcome is ``unknown``, the text explains why it cannot be determined."""
 
     kind: OutcomeKind
     reason: str
@@ -59,24 +65,33 @@ class Settling:
         self._settled_at: BoundedDict[RepoId, float] = BoundedDict(REPOSITORIES_MAX)
 
     async def fate(self, replica: ReplicaHost, txn: TxnId, base: int, *, may_settle: bool) -> Fate:
-        """Determine the outcome of ``txn``, waiting as a read does. Propose "no change" only if ``may_settle`` is true.
+        """Determine the outcome of ``txn``, waiting as a read does. Propose "no change" only if
+        ``may_settle`` is true.
 
         Raises:
-            VersionNotReached: a majority does not know the base version, so the client cannot have received it from a node.
+            VersionNotReached: a majority does not know the base version, so the client cannot have
+                received it from a node.
         """
         if delegated := base >= DELEGATED:
             base -= DELEGATED
         config = self._env.config
         replica.readers += 1
         try:
-            async with timeout_without_progress(config.read_timeout_s, config.timing.limit_s, lambda: replica.progresses):
-                return await (self._delegated_fate if delegated else self._fate)(replica, txn, base, may_settle)
+            async with timeout_without_progress(
+                config.read_timeout_s, config.timing.limit_s, lambda: replica.progresses
+            ):
+                return await (self._delegated_fate if delegated else self._fate)(
+                    replica, txn, base, may_settle
+                )
         except VersionNotReached:
             raise
         except ReadUnavailable as error:
             return Fate(OutcomeKind.UNKNOWN, f"this node cannot tell now: {error}")
         except TimeoutError:
-            return Fate(OutcomeKind.UNKNOWN, f"the change after version {base} is not settled yet; ask again")
+            return Fate(
+                OutcomeKind.UNKNOWN,
+                f"the change after version {base} is not settled yet; ask again",
+            )
         finally:
             replica.readers -= 1
 
@@ -86,7 +101,10 @@ class Settling:
             if (await self._reader.linearizable(replica, base)).position.version > base:
                 break
             if not may_settle:
-                return Fate(OutcomeKind.UNKNOWN, f"version {base} is still the latest; ask with a token that may write")
+                return Fate(
+                    OutcomeKind.UNKNOWN,
+                    f"version {base} is still the latest; ask with a token that may write",
+                )
             voters = replica.voters
             try:
                 answers = await self._majority.answers(voters, replica.status())
@@ -94,34 +112,49 @@ class Settling:
                 continue  # the next read will catch up with the handover
             ballot = self._blocked(voters, answers, base, promised)
             if ballot:
-                return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {base} by a blocking set at {ballot}")
+                return Fate(
+                    OutcomeKind.ABORTED,
+                    f"no change was accepted on version {base} by a blocking set at {ballot}",
+                )
             self._throttled(replica, partial(replica.settle, base))
             await replica.wait_applied(base + 1, PAUSE_S)
         return await self._from_history(replica, txn, base)
 
-    async def _delegated_fate(self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool) -> Fate:
+    async def _delegated_fate(
+        self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool
+    ) -> Fate:
         claimed = replica.coordinator.last_round
         await self._reader.linearizable(replica, base)
         committed = await self._from_index(replica, txn)
         if committed:
             return committed
         if not may_settle:
-            return Fate(OutcomeKind.UNKNOWN, "the push may still commit; ask with a token that may write")
+            return Fate(
+                OutcomeKind.UNKNOWN, "the push may still commit; ask with a token that may write"
+            )
         while (ended := replica.rounds_ended) is None or ended.in_round <= claimed:
             refuse_if_set_aside(replica)
             if not replica.votes:
-                raise ReadUnavailable("it does not vote on the repository; ask again, or ask another node")
+                raise ReadUnavailable(
+                    "it does not vote on the repository; ask again, or ask another node"
+                )
             self._throttled(replica, replica.end_rounds)
             await asyncio.sleep(PAUSE_S)
-        # The index is read last, so that it includes all history found by the two journal queries below.
+        # The index is read last, so that it includes all history found by the two journal queries
+        # below.
         written = await self._journal.history(replica.repository, ended.version - 1, 1)
         skipped = await self._journal.skipped(replica.repository)
         committed = await self._from_index(replica, txn)
         if committed:
             return committed
         if not written or (skipped and skipped[-1] > base):
-            raise ReadUnavailable(f"this node's journal does not have all versions after {base} yet")
-        return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {ended.version} by a blocking set in a new round")
+            raise ReadUnavailable(
+                f"this node's journal does not have all versions after {base} yet"
+            )
+        return Fate(
+            OutcomeKind.ABORTED,
+            f"no change was accepted on version {ended.version} by a blocking set in a new round",
+        )
 
     async def _from_index(self, replica: ReplicaHost, txn: TxnId) -> Fate | None:
         """Return a ``committed`` outcome if any attempt of the transaction is in history."""
@@ -131,14 +164,18 @@ class Settling:
             return None
         return Fate(OutcomeKind.COMMITTED, "found in history", found[1].change.position)
 
-    def _blocked(self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
-        """If a blocking set accepted this node's "no change" at a ballot higher than ``above``, return that ballot."""
+    def _blocked(
+        self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot
+    ) -> Ballot | None:
+        """If a blocking set accepted this node's "no change" at a ballot higher than ``above``,
+        return that ballot."""
         me = self._env.config.me
         own = answers.get(me)
         if own is None or own.accepted_change or own.accepted_base.version != base:
             return None
         ballot = own.accepted_ballot
-        alike = sum(status.accepted_ballot == ballot for status in answers.values())  # equal ballots imply equal values
+        # Equal ballots imply equal values.
+        alike = sum(status.accepted_ballot == ballot for status in answers.values())
         return ballot if ballot.node == me and ballot > above and alike >= voters.blocking else None
 
     def _throttled(self, replica: ReplicaHost, propose: Callable[[], None]) -> None:

@@ -1,6 +1,7 @@
 """Transaction timings: the phases on this node, and each voter's response time for one ballot.
 
-Every figure is a duration on one clock, so clocks need not agree. The figures are for display; the protocol never reads them.
+Every figure is a duration on one clock, so clocks need not agree. The figures are for display; the
+protocol never reads them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,7 +19,8 @@ _WORDS = {VoteKind.YES: "yes", VoteKind.NO: "refused"}
 
 
 class Stopwatch:
-    """Times the phases of one request. The request is always in exactly one phase, so the phases add up to its total time."""
+    """Times the phases of one request.
+    The request is always in exactly one phase, so the phases add up to its total time."""
 
     __slots__ = ("phase", "phases_ms", "since")
 
@@ -26,11 +28,14 @@ class Stopwatch:
         self.phase = phase
         self.since = now
         self.phases_ms: dict[str, float] = {}
-        """The durations of the phases that have ended. If a retry repeats a phase, the durations are added."""
+        """The durations of the phases that have ended.
+        If a retry repeats a phase, the durations are added."""
 
     def enter(self, phase: str, now: float) -> None:
         """End the current phase, and begin ``phase``."""
-        self.phases_ms[self.phase] = round(self.phases_ms.get(self.phase, 0.0) + (now - self.since) * 1000, 3)
+        self.phases_ms[self.phase] = round(
+            self.phases_ms.get(self.phase, 0.0) + (now - self.since) * 1000, 3
+        )
         self.phase = phase
         self.since = now
 
@@ -42,22 +47,26 @@ class BallotTimes:
     watches: list[Stopwatch]
     """The stopwatches of the change's requests."""
     asked_at: float
-    """When the prepare was first sent to the peers. Until then, this field is the start time of the local write."""
+    """When the prepare was first sent to the peers.
+    Until then, this field is the start time of the local write."""
     open: bool = True
     """Whether votes still count, because the change has been neither decided nor abandoned."""
     heard: dict[NodeId, VoterReport] = field(default_factory=dict)
     incomplete: list[TransactionRecord] = field(default_factory=list)
-    """Records of committed transactions that still lack a live voter's vote. The vote is added when it arrives."""
+    """Records of committed transactions that still lack a live voter's vote.
+    The vote is added when it arrives."""
 
     def accepted(self, me: NodeId, disk_s: float, now: float, *, sent: bool) -> None:
-        """Record that this node has written the change. Unless it was ``sent`` meanwhile, it is sent next."""
+        """Record that this node has written the change.
+        Unless it was ``sent`` meanwhile, it is sent next."""
         held_ms = round((now - self.asked_at) * 1000, 3)
         self.heard[me] = VoterReport(me, "yes", "", held_ms, held_ms, round(disk_s * 1000, 3))
         if not sent:
             self.asked_at = now
 
     def record_reply(self, peer: NodeId, reply: Vote | Refused, now: float) -> VoterReport | None:
-        """Record and return a peer's report. Return ``None`` for a duplicate reply, which happens when a prepare is resent."""
+        """Record and return a peer's report.
+        Return ``None`` for a duplicate reply, which happens when a prepare is resent."""
         if peer in self.heard:
             return None
         after_ms = round((now - self.asked_at) * 1000, 3)
@@ -69,7 +78,9 @@ class BallotTimes:
             word = "refused"
             held_ms = None
             disk_ms = None
-        report = self.heard[peer] = VoterReport(peer, word, reply.reason, after_ms, held_ms, disk_ms, not self.open)
+        report = self.heard[peer] = VoterReport(
+            peer, word, reply.reason, after_ms, held_ms, disk_ms, not self.open
+        )
         return report
 
     def close(self, phase: str, now: float) -> None:
@@ -80,14 +91,20 @@ class BallotTimes:
                 watch.enter(phase, now)
 
 
-def with_times(counted: Iterable[VoterReport], heard: Mapping[NodeId, VoterReport]) -> tuple[VoterReport, ...]:
-    """Add vote timings to the coordinator's reports. The coordinator ignores late votes, but users want to see them too."""
+def with_times(
+    counted: Iterable[VoterReport], heard: Mapping[NodeId, VoterReport]
+) -> tuple[VoterReport, ...]:
+    """Add vote timings to the coordinator's reports.
+    The coordinator ignores late votes, but users want to see them too."""
     reports = []
     for report in counted:
         timed = heard.get(report.node)
         if timed is None:
             reports.append(report)
-        elif report.vote == "no answer" or (report.vote, report.reason) == (timed.vote, timed.reason):
+        elif report.vote == "no answer" or (report.vote, report.reason) == (
+            timed.vote,
+            timed.reason,
+        ):
             reports.append(timed)
         else:
             reports.append(replace(timed, vote=report.vote, reason=report.reason))

@@ -1,7 +1,9 @@
-"""Copies large packs to a quorum before their change is proposed, so that a slow transfer delays only its own push (O3).
+"""Copies large packs to a quorum before their change is proposed, so that a slow transfer delays
+only its own push (O3).
 
-The peers download from this node, so this node sees the progress of every transfer. A transfer never times out while it makes
-progress. No progress is visible while a peer checks a replacement pack (K2), so it gets extra time if it answers heartbeats.
+The peers download from this node, so this node sees the progress of every transfer. A transfer
+never times out while it makes progress. No progress is visible while a peer checks a replacement
+pack (K2), so it gets extra time if it answers heartbeats.
 """
 
 import asyncio
@@ -24,10 +26,11 @@ STRAGGLERS_S = 0.25
 SYNCS = 3
 """A peer syncs the pack, its index and their folder."""
 CHECKED_BYTES_PER_S = 25e6
-"""How fast a peer with a slow disk checks and syncs a pack after downloading it. The stall timeout allows for this work."""
+"""How fast a peer with a slow disk checks and syncs a pack after downloading it.
+The stall timeout allows for this work."""
 REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
-"""The extra time for checking a replacement pack (K2). The check runs at the lowest CPU priority, and a timeout would waste
-all its work."""
+"""The extra time for checking a replacement pack (K2). The check runs at the lowest CPU priority,
+and a timeout would waste all its work."""
 
 
 @dataclass(slots=True, eq=False)
@@ -48,7 +51,8 @@ class Distributor:
         self._transfers: dict[tuple[NodeId, str], set[_Transfer]] = {}
 
     def moved(self, peer: NodeId, sha256: str) -> bool:
-        """Record progress in sending this pack to ``peer``. Return whether at least one push is waiting for the transfer."""
+        """Record progress in sending this pack to ``peer``.
+        Return whether at least one push is waiting for the transfer."""
         transfers = self._transfers.get((peer, sha256), ())
         for transfer in transfers:
             transfer.moved_at = self._clock.now()
@@ -67,9 +71,12 @@ class Distributor:
         part: Literal["piece", "rest"] | Unset = UNSET,
         copied: Callable[[int], None] = lambda size_bytes: None,
     ) -> str:
-        """Copy large packs to a quorum before the vote (O3). Return "" or an error message. ``Stage`` explains the options.
-        The ``copied`` callback is called with the number of bytes that each peer has copied."""
-        message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent, part)
+        """Copy large packs to a quorum before the vote (O3). Return "" or an error message.
+        ``Stage`` explains the options. The ``copied`` callback is called with the number of bytes
+        that each peer has copied."""
+        message = Stage(
+            register.repository, packs, (self._config.me,), replaces, version, marked, parent, part
+        )
         voters = register.voters
         quorum = self._nodes.quorum(register.repository, register.voters)
         suspected = self._peers.suspected.intersection(voters.nodes)
@@ -79,7 +86,8 @@ class Distributor:
         problems: list[str] = [self._peers.describe_unreachable(node) for node in sorted(suspected)]
         if len(peers) < needed:
             return Reason.NO_QUORUM.worded(
-                f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; nothing was sent"
+                f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; "
+                "nothing was sent"
             )
         size = sum(pack.size_bytes for pack in packs) / 1e6
         progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
@@ -109,21 +117,27 @@ class Distributor:
         if staged >= needed:
             return ""
         return Reason.NO_QUORUM.worded(
-            f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; nothing was voted on"
+            f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; "
+            "nothing was voted on"
         )
 
     async def _stragglers(self, tasks: dict[asyncio.Task[str], NodeId]) -> bool:
-        """Once a quorum has the objects, wait briefly for the other peers, so that their votes need not wait for downloads."""
+        """Once a quorum has the objects, wait briefly for the other peers, so that their votes need
+        not wait for downloads."""
         _, pending = await asyncio.wait(tasks, timeout=STRAGGLERS_S)
         return bool(pending)
 
     def _syncs_s(self, peer: NodeId) -> float:
-        """How long the peer may need to sync a pack, which shows no progress. Its disk may be slow or stalled."""
+        """How long the peer may need to sync a pack, which shows no progress.
+        Its disk may be slow or stalled."""
         condition = self._peers.conditions.get(peer)
-        return min(SYNCS * condition.write_delay_s, self._config.timing.limit_s) if condition else 0.0
+        return (
+            min(SYNCS * condition.write_delay_s, self._config.timing.limit_s) if condition else 0.0
+        )
 
     async def _stage_on(self, peer: NodeId, message: Stage, copied: Callable[[int], None]) -> str:
-        """Stage the packs on ``peer``, and return "" or an error. Give up if the transfer stalls or the peer is silent."""
+        """Stage the packs on ``peer``, and return "" or an error.
+        Give up if the transfer stalls or the peer is silent."""
         packs = message.packs
         size = sum(pack.size_bytes for pack in message.packs)
         stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
@@ -133,14 +147,17 @@ class Distributor:
         keys = [(peer, pack.sha256) for pack in packs]
         for key in keys:
             self._transfers.setdefault(key, set()).add(transfer)
-        asking = asyncio.create_task(self._peers.request(peer, message, timeout_s=max(TRANSFER_TIMEOUT_S, patience_s)))
+        asking = asyncio.create_task(
+            self._peers.request(peer, message, timeout_s=max(TRANSFER_TIMEOUT_S, patience_s))
+        )
         try:
             while not asking.done():
                 await asyncio.wait({asking}, timeout=0.5)
                 now = self._clock.now()
                 heard_at = max(heard_at, transfer.moved_at) if peer in self._peers.silent else now
                 if not asking.done() and (
-                    now - transfer.moved_at > patience_s + self._syncs_s(peer) or now - heard_at > stall_s
+                    now - transfer.moved_at > patience_s + self._syncs_s(peer)
+                    or now - heard_at > stall_s
                 ):
                     return f"{peer} staged nothing for {now - transfer.moved_at:.0f} s"
             reply = asking.result()

@@ -1,6 +1,8 @@
-"""This node's copies of large files: copies uploads as they arrive, fetches missing files, and serves stored files (L1).
+"""This node's copies of large files: copies uploads as they arrive, fetches missing files, and
+serves stored files (L1).
 
-A copy counts only once it is complete, verified and durable. ``maintenance/repair/lfs_reconciler.py`` decides which to keep.
+A copy counts only once it is complete, verified and durable.
+``maintenance/repair/lfs_reconciler.py`` decides which to keep.
 """
 
 import asyncio
@@ -23,13 +25,15 @@ from node.protocol.model.lfs import LargeFile
 from node.replica.transfer.moves import Transfers
 
 VOTE_S = 0.5
-"""How long a voter waits for a missing file before it votes no. The coordinator asks again if it needs the vote (C3)."""
+"""How long a voter waits for a missing file before it votes no.
+The coordinator asks again if it needs the vote (C3)."""
 STAGED_S = 600.0
 """How long a copy of an uploaded file is kept while the upload is uncommitted."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
 WRITE_BYTES, WRITE_PIECES, WRITE_S = 1024**2, 1024, 0.5
-"""Received bytes are written once this many bytes or chunks have accumulated, or after this many seconds."""
+"""Received bytes are written once this many bytes or chunks have accumulated, or after this many
+seconds."""
 
 log = structlog.get_logger()
 
@@ -37,13 +41,17 @@ log = structlog.get_logger()
 class FileCopies:
     """Fetches and serves this node's copies of large files. ``close`` stops its tasks."""
 
-    def __init__(self, config: Config, peers: Peers, store: FileStore, transfers: Transfers) -> None:
+    def __init__(
+        self, config: Config, peers: Peers, store: FileStore, transfers: Transfers
+    ) -> None:
         self.wanted: dict[LargeFile, None] = {}
-        """Listed files that may be missing on this node, in the order in which they were requested."""
+        """Listed files that may be missing on this node, in the order in which they were
+        requested."""
         self.lost: set[LargeFile] = set()
         """The files in ``wanted`` that could not be fetched from any node at the last attempt."""
         self.came, self.activity = asyncio.Event(), asyncio.Event()
-        """Both events wake the reconciler. ``came`` is set when a file is wanted or arrives. Any change sets ``activity``."""
+        """Both events wake the reconciler. ``came`` is set when a file is wanted or arrives.
+        Any change sets ``activity``."""
         self._config = config
         self._peers = peers
         self._store = store
@@ -60,17 +68,21 @@ class FileCopies:
     # ------------------------------------------------------------ for changes
 
     async def follow(self, holder: NodeId, message: StageFile) -> str:
-        """Copy an upload as it arrives (L2). Return "" once it is durable, or an error. Cancellation does not stop the copy."""
+        """Copy an upload as it arrives (L2). Return "" once it is durable, or an error.
+        Cancellation does not stop the copy."""
         if (task := self._following.get(message.upload)) is None:
             if message.upload not in self._keeping:
                 keeping = self._keeping[message.upload] = self._tasks.spawn(self._keep(message))
                 keeping.add_done_callback(lambda _: self._keeping.pop(message.upload))
-            task = self._following[message.upload] = self._tasks.spawn(self._follow(holder, message))
+            task = self._following[message.upload] = self._tasks.spawn(
+                self._follow(holder, message)
+            )
             task.add_done_callback(lambda _: self._following.pop(message.upload))
         return await asyncio.shield(task)
 
     async def _keep(self, message: StageFile) -> None:
-        """Protect an uploaded file from deletion for ``STAGED_S``, or until ``committed`` cancels this task."""
+        """Protect an uploaded file from deletion for ``STAGED_S``, or until ``committed`` cancels
+        this task."""
         with self._store.kept([message.file]):
             await asyncio.wait([self._following[message.upload]])
             await asyncio.sleep(STAGED_S)
@@ -83,12 +95,15 @@ class FileCopies:
             self.came.set()
 
     async def for_vote(self, change: Change, holders: tuple[NodeId, ...] = ()) -> str:
-        """Fetch missing files, and wait briefly. Return "" if all are durable (L1), or an error. Raises ``StorageError``."""
+        """Fetch missing files, and wait briefly. Return "" if all are durable (L1), or an error.
+        Raises ``StorageError``."""
         lacking = await self._store.lacking(change.files, durably=True)
         if lacking:
             self._rely_on_uploads(change)
             coming = [
-                self._fetch(file, holders) for file in lacking if file in self._fetches or len(self._fetches) < FETCHES_MAX
+                self._fetch(file, holders)
+                for file in lacking
+                if file in self._fetches or len(self._fetches) < FETCHES_MAX
             ]
             if coming:
                 await asyncio.wait(coming, timeout=VOTE_S)
@@ -96,7 +111,8 @@ class FileCopies:
         return f"large file {lacking[0].sha256[:10]} has not arrived" if lacking else ""
 
     def committed(self, change: Change) -> None:
-        """Request the files of a committed change. The change takes effect without waiting for them (L1)."""
+        """Request the files of a committed change.
+        The change takes effect without waiting for them (L1)."""
         for upload in map(_upload_of, change.requests):
             if upload in self._keeping:
                 self._keeping[upload].cancel()
@@ -104,14 +120,20 @@ class FileCopies:
         self.want(change.files)
 
     def _rely_on_uploads(self, change: Change) -> None:
-        """Let fetches wait for this change's uploads, which are complete and valid. Uploads of other changes may be slow."""
+        """Let fetches wait for this change's uploads, which are complete and valid.
+        Uploads of other changes may be slow."""
         for request in change.requests:
             task = self._following.get(_upload_of(request))
-            if task is not None and request.lfs and (file := request.lfs.adds[0]) not in self._fetches:
+            if (
+                task is not None
+                and request.lfs
+                and (file := request.lfs.adds[0]) not in self._fetches
+            ):
                 self._share(file, task)
 
     def want(self, files: Collection[LargeFile]) -> int:
-        """Queue files for fetching, and return how many did not fit. The reconciler picks up the remaining files later."""
+        """Queue files for fetching, and return how many did not fit.
+        The reconciler picks up the remaining files later."""
         new = [file for file in files if file not in self.wanted]
         room = max(0, WANTED_MAX - len(self.wanted))
         self.wanted |= dict.fromkeys(new[:room])
@@ -122,11 +144,14 @@ class FileCopies:
     # ------------------------------------------------------------ fetching
 
     async def fetch(self, file: LargeFile, first: tuple[NodeId, ...] = ()) -> str:
-        """Fetch a file from any peer, preferring ``first``. Return "" or an error. Concurrent callers share one fetch."""
+        """Fetch a file from any peer, preferring ``first``. Return "" or an error.
+        Concurrent callers share one fetch."""
         return await asyncio.shield(self._fetch(file, first))
 
     def _fetch(self, file: LargeFile, first: tuple[NodeId, ...]) -> asyncio.Task[str]:
-        return self._fetches.get(file) or self._share(file, self._tasks.spawn(self._from_any_peer(file, first=first)))
+        return self._fetches.get(file) or self._share(
+            file, self._tasks.spawn(self._from_any_peer(file, first=first))
+        )
 
     def _share(self, file: LargeFile, task: asyncio.Task[str]) -> asyncio.Task[str]:
         self._fetches[file] = task
@@ -134,9 +159,14 @@ class FileCopies:
         return task
 
     async def _from_any_peer(
-        self, file: LargeFile, uploader: NodeId | None = None, upload: str = "", first: tuple[NodeId, ...] = ()
+        self,
+        file: LargeFile,
+        uploader: NodeId | None = None,
+        upload: str = "",
+        first: tuple[NodeId, ...] = (),
     ) -> str:
-        """Download a file. If a peer fails, resume from another peer. If a resumed download is corrupt, start over."""
+        """Download a file. If a peer fails, resume from another peer.
+        If a resumed download is corrupt, start over."""
         first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
         others = sorted(self._holders, key=lambda node: node not in first)
         holders = list(dict.fromkeys(filter(None, (uploader, *others))))
@@ -145,7 +175,9 @@ class FileCopies:
         try:
             for holder in islice(holders, 2 * len(holders)):
                 arriving = arriving or await self._store.begin(file)
-                question = DownloadFile(file, arriving.size_bytes, upload if holder == uploader else "")
+                question = DownloadFile(
+                    file, arriving.size_bytes, upload if holder == uploader else ""
+                )
                 try:
                     await self._download(arriving, holder, question)
                 except TransportError as error:
@@ -168,8 +200,11 @@ class FileCopies:
     def _holders(self) -> list[NodeId]:
         return sorted(self._peers.others - self._peers.silent)
 
-    async def _download(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
-        """Download from one holder. Heartbeats detect a dead holder, because a stall may only mean that the client is slow."""
+    async def _download(
+        self, arriving: IncomingFile, holder: NodeId, question: DownloadFile
+    ) -> None:
+        """Download from one holder.
+        Heartbeats detect a dead holder, because a stall may only mean that the client is slow."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
         pieces = self._peers.download(holder, question, stall_s=stall_s)
@@ -182,7 +217,8 @@ class FileCopies:
         await arriving.finish()
 
     async def _unless_silent(self, holder: NodeId, pieces: AsyncIterator[bytes]) -> bytes:
-        """Return the next chunk, or an empty one at the end. Raises ``NoAnswer`` if the holder stops answering heartbeats."""
+        """Return the next chunk, or an empty one at the end.
+        Raises ``NoAnswer`` if the holder stops answering heartbeats."""
         coming = asyncio.ensure_future(anext(pieces, b""))
         try:
             while not (await asyncio.wait([coming], timeout=self._config.suspect_after_s))[0]:
@@ -196,8 +232,11 @@ class FileCopies:
 
     # ------------------------------------------------------------ serving
 
-    async def own(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None] | None:
-        """Stream this node's copy of the file, or return ``None`` if there is none. The iterator raises ``NodeError``."""
+    async def own(
+        self, file: LargeFile, offset: int
+    ) -> AsyncGenerator[bytes | Stored, None] | None:
+        """Stream this node's copy of the file, or return ``None`` if there is none.
+        The iterator raises ``NodeError``."""
         return None if await self._store.lacking([file]) else self._watched(file, offset)
 
     async def _watched(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
@@ -211,7 +250,8 @@ class FileCopies:
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
-        """Stream a file to a client, from this node's copy if possible and otherwise from a peer. Raises ``NodeError``."""
+        """Stream a file to a client, from this node's copy if possible and otherwise from a peer.
+        Raises ``NodeError``."""
         own = await self.own(file, offset)
         if own is not None:
             try:
@@ -225,14 +265,19 @@ class FileCopies:
                     raise
         self.want([file])
         for holder in self._holders:
-            pieces = self._peers.download(holder, DownloadFile(file, offset), stall_s=self._config.stage_stall_timeout_s)
+            pieces = self._peers.download(
+                holder, DownloadFile(file, offset), stall_s=self._config.stage_stall_timeout_s
+            )
             with suppress(TransportError):
                 async with aclosing(pieces):
                     async for piece in pieces:
                         yield piece
                         offset += len(piece)
                 return
-        raise ReadUnavailable("no reachable node has this large file; try again, and tell an admin to run: gitquorum doctor")
+        raise ReadUnavailable(
+            "no reachable node has this large file; try again, and tell an admin to run: "
+            "gitquorum doctor"
+        )
 
 
 def _upload_of(request: Request) -> str:
@@ -241,7 +286,8 @@ def _upload_of(request: Request) -> str:
 
 
 async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Combine chunks into fewer, larger ones, because each chunk costs a call into a worker thread."""
+    """Combine chunks into fewer, larger ones, because each chunk costs a call into a worker
+    thread."""
     clock = asyncio.get_running_loop().time
     held = list[bytes]()
     size = 0

@@ -1,4 +1,5 @@
-"""Shared state for moving repositories: the copies that are arriving at this node, their rate limit, and progress."""
+"""Shared state for moving repositories: the copies that are arriving at this node, their rate
+limit, and progress."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
@@ -15,7 +16,8 @@ from node.replica.transactions.recorder import Transactions
 
 REMEMBERED_MAX = 16_384
 PAUSE_S_MIN = 0.01
-"""The minimum sleep time. Timers are imprecise, so shorter delays accumulate until they total this much."""
+"""The minimum sleep time.
+Timers are imprecise, so shorter delays accumulate until they total this much."""
 
 
 @dataclass(slots=True)
@@ -33,9 +35,11 @@ class Transfers:
     def __init__(self, bytes_per_s: float, clock: Clock, transactions: Transactions) -> None:
         self.incoming: dict[RepoId, Incoming] = {}
         self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
-        """When each copy was last needed for a handover. A copy that was needed recently is not deleted."""
+        """When each copy was last needed for a handover.
+        A copy that was needed recently is not deleted."""
         self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
-        """Repositories whose skipped history could not be fetched from any node at the last attempt."""
+        """Repositories whose skipped history could not be fetched from any node at the last
+        attempt."""
         self.progress = Progress()
         self.followed_regions: frozenset[str] = frozenset()
         """The home regions of this node's read replicas."""
@@ -55,16 +59,24 @@ class Transfers:
         self.needed_at[repository] = self._clock.now()
 
     def bringing(self, file: LargeFile) -> Incoming | None:
-        return next((each for each in self.incoming.values() if file.sha256 in each.register().files), None)
+        return next(
+            (each for each in self.incoming.values() if file.sha256 in each.register().files), None
+        )
 
-    async def throttled(self, incoming: Incoming, chunks: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
-        """Yield the chunks at the rate limit that all incoming copies share. The rate is halved while clients are writing."""
+    async def throttled(
+        self, incoming: Incoming, chunks: AsyncGenerator[bytes, None]
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the chunks at the rate limit that all incoming copies share.
+        The rate is halved while clients are writing."""
         async with aclosing(chunks):
             async for chunk in chunks:
                 incoming.received_bytes += len(chunk)
                 self.received_bytes += len(chunk)
                 now = self._clock.now()
-                self._free_at = max(now, self._free_at) + len(chunk) * (1 + self.clients_wait()) / self._bytes_per_s
+                self._free_at = (
+                    max(now, self._free_at)
+                    + len(chunk) * (1 + self.clients_wait()) / self._bytes_per_s
+                )
                 if self._free_at - now >= PAUSE_S_MIN:
                     await asyncio.sleep(self._free_at - now)
                 yield chunk

@@ -1,7 +1,7 @@
 """Finds one repository's packs on this node, and downloads the missing ones (O1).
 
-Small packs come with messages or are in the journal. Large ones are downloaded from any node that has them, and verified by
-checksum. A failed transfer resumes from another node.
+Small packs come with messages or are in the journal. Large ones are downloaded from any node that
+has them, and verified by checksum. A failed transfer resumes from another node.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -21,7 +21,8 @@ class PackUnavailable(NodeError):
 
 
 class Packs:
-    """Finds, downloads and stages one repository's packs, for its replica or while the repository is being restored."""
+    """Finds, downloads and stages one repository's packs, for its replica or while the repository
+    is being restored."""
 
     def __init__(
         self,
@@ -32,7 +33,8 @@ class Packs:
         repository: RepoId,
         voters: Callable[[], Iterable[NodeId]] | None = None,
     ) -> None:
-        """If the listed holders cannot provide a pack, the ``voters`` are asked. By default, all other nodes are asked."""
+        """If the listed holders cannot provide a pack, the ``voters`` are asked.
+        By default, all other nodes are asked."""
         self._voters = voters or (lambda: cluster.nodes.others)
         self._config = config
         self._storage = storage
@@ -40,21 +42,27 @@ class Packs:
         self._transfers = transfers
         self._repository = repository
         self._collected = 0
-        """The start version of the last garbage collection whose packs are known to be gone from the folder."""
+        """The start version of the last garbage collection whose packs are known to be gone from
+        the folder."""
 
     async def is_collected(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
-        """Whether all collected objects are now invisible to new git processes (K3). Raises ``StorageError``."""
+        """Whether all collected objects are now invisible to new git processes (K3).
+        Raises ``StorageError``."""
         marked = on_disk.marked
         obsolete_packs = self._storage.store.obsolete_packs
-        if marked not in (0, self._collected) and obsolete_packs is not None and not on_disk.marked_packs:
+        if (
+            marked not in (0, self._collected)
+            and obsolete_packs is not None
+            and not on_disk.marked_packs
+        ):
             shown = (await obsolete_packs.survey(on_disk.name)).shown
             if committed().marked == marked and all(name in committed().packs for name in shown):
                 self._collected = marked
         return committed().marked == marked and marked in (0, self._collected)
 
     async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
-        """Stage a fork's packs as links to its parent's files. Return the packs that still need to be staged.
-        Raises ``StorageError``."""
+        """Stage a fork's packs as links to its parent's files. Return the packs that still need to
+        be staged. Raises ``StorageError``."""
         store = self._storage.store
         for name in await store.cleanup.namesakes(parent):
             packs = tuple([pack for pack in packs if not await store.stage_linked(name, pack)])
@@ -68,26 +76,39 @@ class Packs:
         *,
         source: RepoId | None = None,
     ) -> str:
-        """Make these packs durable, or hold them in memory if they are small. Return "" or an error message. If ``source`` is
-        given, download them from that repository on the peers."""
+        """Make these packs durable, or hold them in memory if they are small. Return "" or an error
+        message. If ``source`` is given, download them from that repository on the peers."""
         along = {pack.sha256: pack for pack in inline}
         try:
             for pack in packs:
-                if pack.sha256 not in along and (kept := await self._storage.journal.inline_pack(pack)) is not None:
+                if (
+                    pack.sha256 not in along
+                    and (kept := await self._storage.journal.inline_pack(pack)) is not None
+                ):
                     along[pack.sha256] = kept
-            await self._storage.store.stage_inline([(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along])
+            await self._storage.store.stage_inline(
+                [(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along]
+            )
             others = tuple(pack for pack in packs if pack.sha256 not in along)
             if others:
-                live = tuple(peer for peer in self._voters() if peer not in self._cluster.peers.suspected)
-                await self._download(others, tuple(dict.fromkeys((*holders, *live))), source or self._repository)
+                live = tuple(
+                    peer for peer in self._voters() if peer not in self._cluster.peers.suspected
+                )
+                await self._download(
+                    others, tuple(dict.fromkeys((*holders, *live))), source or self._repository
+                )
         except NodeError as error:
             return str(error) or type(error).__name__
         return ""
 
     async def stage_change(
-        self, change: Change | Needs, holders: tuple[NodeId, ...], inline: tuple[InlinePack, ...] = ()
+        self,
+        change: Change | Needs,
+        holders: tuple[NodeId, ...],
+        inline: tuple[InlinePack, ...] = (),
     ) -> str:
-        """Like ``stage``, for all packs of ``change``. The store then keeps them for that change (O4)."""
+        """Like ``stage``, for all packs of ``change``.
+        The store then keeps them for that change (O4)."""
         known = {pack.sha256 for pack in inline}
         along = tuple(pack for pack in change.packs if pack.sha256 in known)
         missing = await self._storage.store.missing(change) if along != change.packs else ()
@@ -101,33 +122,45 @@ class Packs:
         return f"{missing[0].name} was staged and is gone" if missing else ""
 
     def _parent(self, change: Change | Needs) -> str:
-        """The repository that a fork may share packs with. A snapshot names no parent, so the repository list is consulted."""
+        """The repository that a fork may share packs with.
+        A snapshot names no parent, so the repository list is consulted."""
         if isinstance(change, Change):
             return change.requests[0].parent
         family = self._cluster.catalog.placement_id(self._repository)
         return family if family != self._repository else ""
 
     async def hold(self, changes: Iterable[Change], inline: tuple[InlinePack, ...]) -> None:
-        """Verify the ``inline`` packs that ``changes`` refer to, and keep them in memory until they are in the journal.
+        """Verify the ``inline`` packs that ``changes`` refer to, and keep them in memory until they
+        are in the journal.
 
         Raises:
             PackRefused: a pack does not match its change.
             Busy: there is no room for the packs; they can be downloaded instead.
         """
         along = {pack.sha256: pack for pack in inline}
-        named = {pack.sha256: pack for change in changes for pack in change.packs if pack.sha256 in along}
-        await self._storage.store.stage_inline([(pack, along[sha256]) for sha256, pack in named.items()])
+        named = {
+            pack.sha256: pack for change in changes for pack in change.packs if pack.sha256 in along
+        }
+        await self._storage.store.stage_inline(
+            [(pack, along[sha256]) for sha256, pack in named.items()]
+        )
 
     async def small(self, change: Change) -> dict[Digest, InlinePack]:
         """The packs of ``change`` that are in memory or in the journal."""
         packs = {pack.sha256: pack for pack in self._storage.store.inline(change.packs)}
         for pack in change.packs:
-            if pack.sha256 not in packs and (kept := await self._storage.journal.inline_pack(pack)) is not None:
+            if (
+                pack.sha256 not in packs
+                and (kept := await self._storage.journal.inline_pack(pack)) is not None
+            ):
                 packs[pack.sha256] = kept
         return packs
 
-    async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId) -> None:
-        """Raises ``PackUnavailable`` if no holder provides a valid pack, and ``StorageError`` if storing a pack fails."""
+    async def _download(
+        self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId
+    ) -> None:
+        """Raises ``PackUnavailable`` if no holder provides a valid pack, and ``StorageError`` if
+        storing a pack fails."""
         others = [node for node in holders if node in self._cluster.peers.others]
         for pack in packs:
             await self._download_one(pack, others, source)
@@ -138,7 +171,9 @@ class Packs:
 
             def read(index: bool, offset: int, holder: NodeId = holder) -> AsyncIterator[bytes]:
                 message = Download(source, pack, index, offset)
-                chunks = self._cluster.peers.download(holder, message, stall_s=self._config.stage_stall_timeout_s)
+                chunks = self._cluster.peers.download(
+                    holder, message, stall_s=self._config.stage_stall_timeout_s
+                )
                 incoming = self._transfers.incoming.get(self._repository)
                 return self._transfers.throttled(incoming, chunks) if incoming else chunks
 
@@ -148,4 +183,6 @@ class Packs:
                 failures.append(f"{holder}: {error}")
             else:
                 return
-        raise PackUnavailable(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'not found on any node'})")
+        raise PackUnavailable(
+            f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'not found on any node'})"
+        )

@@ -1,7 +1,7 @@
 """Relays an upload to a quorum as it arrives, before its change is proposed (L2).
 
-The peers download from this node, so this node sees each peer's progress. The client is slowed to the peers' pace throughout
-the upload, so it never has to wait long at the end.
+The peers download from this node, so this node sees each peer's progress. The client is slowed to
+the peers' pace throughout the upload, so it never has to wait long at the end.
 """
 
 import asyncio
@@ -24,7 +24,8 @@ from node.replica.transfer.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
 from node.replica.transfer.file_copies import FileCopies, gathered
 
 UPLOAD_S_MAX = 7 * 86_400.0
-"""The maximum duration of an upload. If the client or a peer stalls, other timeouts end the transfer much sooner."""
+"""The maximum duration of an upload.
+If the client or a peer stalls, other timeouts end the transfer much sooner."""
 
 
 class NoQuorum(NodeError):
@@ -34,7 +35,9 @@ class NoQuorum(NodeError):
 class _Relay:
     """The state of one upload that is being relayed."""
 
-    def __init__(self, file: LargeFile, arriving: IncomingFile, peers: list[NodeId], own: int, quorum: int) -> None:
+    def __init__(
+        self, file: LargeFile, arriving: IncomingFile, peers: list[NodeId], own: int, quorum: int
+    ) -> None:
         self.own = own
         self.quorum = quorum
         self.file = file
@@ -54,7 +57,8 @@ class _Relay:
         moved.set()
 
     async def until(self, claim: Callable[[], bool], stall_s: float | None = None) -> None:
-        """Wait until ``claim`` returns true. Raises ``TimeoutError`` if there is no progress for ``stall_s``."""
+        """Wait until ``claim`` returns true.
+        Raises ``TimeoutError`` if there is no progress for ``stall_s``."""
         while not claim():
             async with asyncio.timeout(stall_s):
                 await self._moved.wait()
@@ -63,7 +67,9 @@ class _Relay:
 class Relays:
     """Relays the uploads that arrive at this node to the other voters."""
 
-    def __init__(self, config: Config, store: ObjectStore, cluster: ClusterView, files: FileCopies) -> None:
+    def __init__(
+        self, config: Config, store: ObjectStore, cluster: ClusterView, files: FileCopies
+    ) -> None:
         self._config = config
         self._store = store
         self._cluster = cluster
@@ -75,7 +81,9 @@ class Relays:
         quorum = self._cluster.nodes.quorum(register.repository, register.voters)
         return self._cluster.peers.missing_quorum(register.voters.nodes, quorum)
 
-    async def on_quorum(self, register: Register, file: LargeFile, upload: TxnId, pieces: AsyncIterator[bytes]) -> None:
+    async def on_quorum(
+        self, register: Register, file: LargeFile, upload: TxnId, pieces: AsyncIterator[bytes]
+    ) -> None:
         """Returns when the file is durable here and on enough peers.
 
         Raises:
@@ -91,7 +99,11 @@ class Relays:
         peers = [node for node in voters.others(me) if node not in self._cluster.peers.suspected]
         with closing(await self._store.files.begin(file)) as arriving:
             relay = self._relays[upload] = _Relay(
-                file, arriving, peers, me in voters.nodes, self._cluster.nodes.quorum(repository, voters)
+                file,
+                arriving,
+                peers,
+                me in voters.nodes,
+                self._cluster.nodes.quorum(repository, voters),
             )
             relay.skipped.update(set(voters.others(me)).difference(peers))
             try:
@@ -112,24 +124,37 @@ class Relays:
         async for piece in gathered(pieces):
             await arriving.append(piece)
             relay.move()
-            await self._enough(relay, lambda peer: relay.sent[peer] >= arriving.size_bytes - SYNC_BYTES)
+            await self._enough(
+                relay, lambda peer: relay.sent[peer] >= arriving.size_bytes - SYNC_BYTES
+            )
         await arriving.finish()
         await self._enough(relay, relay.staged.__contains__)
-        with suppress(TimeoutError):  # wait briefly for the remaining peers, so that they can vote too
+        # Wait briefly for the remaining peers, so that they can vote too.
+        with suppress(TimeoutError):
             async with asyncio.timeout(STRAGGLERS_S):
                 await relay.until(lambda: len(relay.staged) == len(relay.sent))
 
     async def _enough(self, relay: _Relay, holds: Callable[[NodeId], bool]) -> None:
-        """Wait until ``holds(peer)`` is true for enough peers to form a quorum. Raises ``NoQuorum``."""
+        """Wait until ``holds(peer)`` is true for enough peers to form a quorum.
+        Raises ``NoQuorum``."""
         stall_s = self._config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
         needed = relay.quorum - relay.own
         try:
-            await relay.until(lambda: not sum(map(holds, relay.sent)) < needed <= len(relay.sent), stall_s)
+            await relay.until(
+                lambda: not sum(map(holds, relay.sent)) < needed <= len(relay.sent), stall_s
+            )
         except TimeoutError:
-            relay.problems += (f"{peer} received nothing for {stall_s:.0f} s" for peer in relay.sent if not holds(peer))
+            relay.problems += (
+                f"{peer} received nothing for {stall_s:.0f} s"
+                for peer in relay.sent
+                if not holds(peer)
+            )
         count = sum(map(holds, relay.sent))
         if count < needed:
-            said = f"quorum not reached ({relay.own + count}/{relay.quorum}): {', '.join(relay.problems)}"
+            said = (
+                f"quorum not reached ({relay.own + count}/{relay.quorum}): "
+                f"{', '.join(relay.problems)}"
+            )
             raise NoQuorum(Reason.NO_QUORUM.worded(said))
 
     async def _stage_on(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
@@ -151,8 +176,11 @@ class Relays:
             relay.staged.add(peer)
         relay.move()
 
-    async def serve(self, peer: NodeId, question: DownloadFile) -> AsyncGenerator[bytes, None] | None:
-        """Stream an upload to a peer as it arrives. If there is no such upload, stream the stored file, or return ``None``."""
+    async def serve(
+        self, peer: NodeId, question: DownloadFile
+    ) -> AsyncGenerator[bytes, None] | None:
+        """Stream an upload to a peer as it arrives.
+        If there is no such upload, stream the stored file, or return ``None``."""
         relay = self._relays.get(question.upload)
         if relay is None or relay.file != question.file:
             own = await self._files.own(question.file, question.offset)
@@ -161,7 +189,8 @@ class Relays:
 
 
 async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes, None]:
-    """Stream an upload from offset ``at``. If the upload fails, the stream ends early, and the peer notices the wrong size."""
+    """Stream an upload from offset ``at``.
+    If the upload fails, the stream ends early, and the peer notices the wrong size."""
     while at < relay.file.size_bytes:
         await relay.until(lambda: relay.broken or relay.arriving.size_bytes > at)  # noqa: B023
         if relay.broken or not (piece := await relay.arriving.read(at)):

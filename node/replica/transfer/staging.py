@@ -21,7 +21,12 @@ class Staging:
     """Performs one repository's ``StageObjects`` effects."""
 
     def __init__(
-        self, store: ObjectStore, files: FileCopies, packs: Packs, feed: Callable[[Event], None], tasks: Tasks
+        self,
+        store: ObjectStore,
+        files: FileCopies,
+        packs: Packs,
+        feed: Callable[[Event], None],
+        tasks: Tasks,
     ) -> None:
         self._store = store
         self._files = files
@@ -30,8 +35,11 @@ class Staging:
         self._tasks = tasks
         self._staging: dict[Digest, asyncio.Lock] = {}
 
-    def stage(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> ObjectsStaged | None:
-        """Returns the result if it is known immediately. Otherwise the result is passed to ``feed`` later."""
+    def stage(
+        self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]
+    ) -> ObjectsStaged | None:
+        """Returns the result if it is known immediately.
+        Otherwise the result is passed to ``feed`` later."""
         try:
             if packs and self._store.at_hand(change, packs) is not None:
                 return ObjectsStaged(change.position.digest)
@@ -40,15 +48,20 @@ class Staging:
         self._tasks.spawn(self._stage_slowly(change, holders, packs))
         return None
 
-    async def _stage_slowly(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> None:
+    async def _stage_slowly(
+        self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]
+    ) -> None:
         digest = change.position.digest
         lock = self._staging.setdefault(digest, asyncio.Lock())
         problem = "staging was interrupted"
         try:
             async with lock:
-                problem = await self._packs.stage_change(change, holders, packs) or await self._files.for_vote(change, holders)
+                problem = await self._packs.stage_change(
+                    change, holders, packs
+                ) or await self._files.for_vote(change, holders)
         except NodeError as error:
             problem = str(error) or type(error).__name__
         finally:
             self._staging.pop(digest, None)
-            self._feed(ObjectsStaged(digest, problem))  # the machine waits for this event, so send it even after an error
+            # The machine waits for this event, so send it even after an error.
+            self._feed(ObjectsStaged(digest, problem))

@@ -1,16 +1,20 @@
-"""Makes this node's access decisions: follows ``gitquorum/access``, and keeps the ``AccessState`` of its records.
+"""Makes this node's access decisions: follows ``gitquorum/access``, and keeps the ``AccessState``
+of its records.
 
 A decision needs no other node, except in two cases:
 
-- The records are valid for ``access_max_age_s`` from the start of the last majority read. A node that is cut off, frozen or
-  rolled back therefore stops serving after that time.
-- Before the node refuses a client with a credential, it queries a majority, since the right may just have been granted. The
-  query starts after the request arrived, and all waiters share it. The limit is ten queries per second, plus one per change.
+- The records are valid for ``access_max_age_s`` from the start of the last majority read. A node
+  that is cut off, frozen or rolled back therefore stops serving after that time.
+- Before the node refuses a client with a credential, it queries a majority, since the right may
+  just have been granted. The query starts after the request arrived, and all waiters share it. The
+  limit is ten queries per second, plus one per change.
 
-A client waits for the query like any read: while a majority is working, and at most for ``Timing.limit_s``.
+A client waits for the query like any read: while a majority is working, and at most for
+``Timing.limit_s``.
 
-If the query fails, the node answers "unknown" instead of refusing the client, because git forgets a password that was refused.
-It does the same if a credential's end lies between the earliest and the latest time that the clocks allow.
+If the query fails, the node answers "unknown" instead of refusing the client, because git forgets a
+password that was refused. It does the same if a credential's end lies between the earliest and the
+latest time that the clocks allow.
 """
 
 import asyncio
@@ -27,7 +31,16 @@ import structlog
 from node.access import logins, operators, rules, sessions
 from node.access import tickets as lfs_tickets
 from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import CLUSTER, UNDECIDED_EXPIRY, Credential, Decision, Right, Ruling, Target, Who
+from node.access.rules import (
+    CLUSTER,
+    UNDECIDED_EXPIRY,
+    Credential,
+    Decision,
+    Right,
+    Ruling,
+    Target,
+    Who,
+)
 from node.access.signed import Form
 from node.access.state import AccessState
 from node.catalog.repositories import (
@@ -65,14 +78,16 @@ from node.service.access.recent_uses import RecentUses
 from node.service.routing import current
 
 QUERY_TIMEOUT_S = 1.0
-"""How long a client keeps waiting although a query has failed, and how long a probe waits at all."""
+"""How long a client keeps waiting although a query has failed, and how long a probe waits at
+all."""
 PAUSE_S = 0.1
 """The minimum interval between two queries."""
 FOLLOW_SHARE = 0.4
-"""The node queries a majority again after this fraction of ``access_max_age_s``, in case it has missed a change. This leaves
-time to retry a failed query."""
+"""The node queries a majority again after this fraction of ``access_max_age_s``, in case it has
+missed a change. This leaves time to retry a failed query."""
 VOTER_SHARE, NON_VOTER_SHARE = 0.3, 0.6
-"""A large cluster uses these instead of ``FOLLOW_SHARE``. Non-voters wait longer, so they can reuse a voter's result (B6)."""
+"""A large cluster uses these instead of ``FOLLOW_SHARE``.
+Non-voters wait longer, so they can reuse a voter's result (B6)."""
 
 NOW_S = 0.05
 
@@ -83,7 +98,8 @@ UNREADABLE_MAX = 1000
 """No more unreadable records than this are logged, and counted as alarms."""
 
 SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
-"""Limits for the cache of small list entries. The cache saves git calls, because most new repositories have the same entry."""
+"""Limits for the cache of small list entries.
+The cache saves git calls, because most new repositories have the same entry."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
@@ -105,7 +121,8 @@ class Access:
     ) -> None:
         self.state = AccessState()
         self.stored = self.state
-        """Like ``state``, but includes the rights even in an open cluster. A rename must still update those rights."""
+        """Like ``state``, but includes the rights even in an open cluster.
+        A rename must still update those rights."""
         self.refs = EMPTY
         """The Git tags in which the loaded access records are stored."""
         self.changed = asyncio.Event()
@@ -137,9 +154,12 @@ class Access:
         self._logged: set[str] = set()
         self._failure = ""
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
-        """Cached blobs by object ID. Each entry also has the name of a tag that pointed to the blob."""
+        """Cached blobs by object ID. Each entry also has the name of a tag that pointed to the
+        blob."""
         self._catalog = cluster.catalog
-        self._follower = ListFollower(env, storage, replicas, index_folder, self.load) if index_folder else None
+        self._follower = (
+            ListFollower(env, storage, replicas, index_folder, self.load) if index_folder else None
+        )
         self._on_disk = False
         """Whether names and rights are kept on disk instead of in memory (N7)."""
 
@@ -151,8 +171,8 @@ class Access:
     # ------------------------------------------------------------ decisions
 
     async def credential(self, secret: str, *, tickets: bool = False) -> Credential:
-        """Returns the credential for a client's secret, which may be a token, an operator's secret, a company login, or empty.
-        Only Git LFS accepts ``tickets``."""
+        """Returns the credential for a client's secret, which may be a token, an operator's secret,
+        a company login, or empty. Only Git LFS accepts ``tickets``."""
         if not secret:
             return Credential()
         if not (secret.startswith((lfs_tickets.PREFIX, operators.PREFIX)) or logins.is_jwt(secret)):
@@ -160,13 +180,16 @@ class Access:
         time = self.time
         by = await self._credential(secret, time, tickets)
         if by.flaw and time.known and not self._env.clock.bounds().known:
-            # No majority backs this latest time, so it cannot prove that a secret is from the future.
+            # No majority backs this latest time, so it cannot prove that a secret is from the
+            # future.
             return await self._credential(secret, time._replace(latest_ms=END_MS), tickets)
         return by
 
     async def _credential(self, secret: str, time: Now, tickets: bool) -> Credential:
         if tickets and secret.startswith(lfs_tickets.PREFIX):
-            return lfs_tickets.credential(secret, self._env.config.cluster, time, self._env.signer.verify)
+            return lfs_tickets.credential(
+                secret, self._env.config.cluster, time, self._env.signer.verify
+            )
         if secret.startswith(operators.PREFIX):
             config = self._env.config
             signer = self._env.signer
@@ -178,16 +201,22 @@ class Access:
         return Credential.of(secret)
 
     def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
-        """Issues a Git LFS ticket, which may be empty. See ``access/tickets.py``. Raises ``AccessRefused``."""
-        if (credential.only or not credential.key) and self.time.doubt_ms >= 1000 * lfs_tickets.LIFETIME_S:
+        """Issues a Git LFS ticket, which may be empty. See ``access/tickets.py``.
+        Raises ``AccessRefused``."""
+        if (
+            credential.only or not credential.key
+        ) and self.time.doubt_ms >= 1000 * lfs_tickets.LIFETIME_S:
             return ""  # an HTTP client can repeat its own credential instead
         config = self._env.config
         now_s = self._issued_at_s(lfs_tickets.LIFETIME_S)
         repository = self._catalog.lists.home_id(repository)
-        return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._env.signer.sign)
+        return lfs_tickets.issue(
+            credential, repository, right, config.cluster, config.me, now_s, self._env.signer.sign
+        )
 
     def signing_in(self, secret: str) -> Credential:
-        """Returns the credential for the secret entered in the sign-in form: a token, or the secret from ``gitquorum open``."""
+        """Returns the credential for the secret entered in the sign-in form: a token, or the secret
+        from ``gitquorum open``."""
         if not secret.startswith(operators.PREFIX):
             return Credential.of(secret)
         cluster = self._env.config.cluster
@@ -197,40 +226,61 @@ class Access:
     def begin_session(self, credential: Credential) -> str:
         """Returns a session cookie for the credential. Raises ``AccessRefused``."""
         config = self._env.config
-        now_s = self.time.best_ms // 1000 if credential.operator else self._issued_at_s(sessions.lifetime_s(credential))
+        now_s = (
+            self.time.best_ms // 1000
+            if credential.operator
+            else self._issued_at_s(sessions.lifetime_s(credential))
+        )
         return sessions.begin(credential, config.cluster, config.me, now_s, self._env.signer.sign)
 
     def session(self, cookie: str) -> Credential:
-        """Returns a cookie's credential. A forged or expired cookie is anonymous. Only the web UI accepts cookies."""
+        """Returns a cookie's credential. A forged or expired cookie is anonymous.
+        Only the web UI accepts cookies."""
         if not cookie:
             return Credential()
         config = self._env.config
         by = sessions.credential(cookie, config.cluster, self.time, self._env.signer.verify)
-        return Credential() if by.login and all(each.name != by.login.issuer for each in config.issuers) else by
+        return (
+            Credential()
+            if by.login and all(each.name != by.login.issuer for each in config.issuers)
+            else by
+        )
 
     def seal(self, form: Form, words: Sequence[str], lifetime_s: int) -> str:
-        """Returns a signed cookie that contains ``words``. Any node can read it with ``unseal`` until it expires."""
+        """Returns a signed cookie that contains ``words``.
+        Any node can read it with ``unseal`` until it expires."""
         config = self._env.config
         ends_s = self._issued_at_s(lifetime_s) + lifetime_s
-        return form.seal([quote(word) for word in words], config.cluster, config.me, ends_s, self._env.signer.sign)
+        return form.seal(
+            [quote(word) for word in words],
+            config.cluster,
+            config.me,
+            ends_s,
+            self._env.signer.sign,
+        )
 
     def unseal(self, form: Form, cookie: str) -> list[str] | None:
-        payload = form.open(cookie, self._env.config.cluster, self.time.latest_ms, self._env.signer.verify)
+        payload = form.open(
+            cookie, self._env.config.cluster, self.time.latest_ms, self._env.signer.verify
+        )
         return payload and [unquote(word) for word in payload.words]
 
     def _issued_at_s(self, lifetime_s: int) -> int:
-        """Returns the start of a new credential's lifetime. Raises ``AccessRefused`` if this node would not accept it."""
+        """Returns the start of a new credential's lifetime.
+        Raises ``AccessRefused`` if this node would not accept it."""
         time = self.time
         if time.doubt_ms >= 1000 * lifetime_s:
             raise undecided()
         return time.earliest_ms // 1000
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
-        """Returns the repository's current name, with its ID as ``key``. Every entry point must call this method first, because
-        the services treat an unresolved name as an ID. The method checks no rights, so pass its result to ``require``.
+        """Returns the repository's current name, with its ID as ``key``. Every entry point must
+        call this method first, because the services treat an unresolved name as an ID. The method
+        checks no rights, so pass its result to ``require``.
 
-        A known name rarely needs a majority query, because labels record renames (N5). An unknown name needs a query, because
-        it may be new. The query runs only if the caller has read access to the name, so the delay leaks no information.
+        A known name rarely needs a majority query, because labels record renames (N5). An unknown
+        name needs a query, because it may be new. The query runs only if the caller has read access
+        to the name, so the delay leaks no information.
         """
         catalog = self._catalog
         if not catalog.loaded:
@@ -242,15 +292,25 @@ class Access:
             return name
         known = catalog.lists.id_of(self.state.detour(name.key) or name.key)
         allowed = (await self.decide(by, Right.FETCH, known)).answer is Ruling.ALLOWED
-        if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
-            await self._confirm()  # no label announces a recovery; if the refresh fails, local reads use the old ID
+        if (
+            allowed
+            and (holder := catalog.lists.holder(name.key))
+            and self._may_be_recovered(holder)
+        ):
+            # No label announces a recovery; if the refresh fails, local reads use the old ID.
+            await self._confirm()
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._confirm()
         found = catalog.lists.resolve(name, self.state.detour(requested_name(name).key))
-        return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
+        return (
+            found
+            if confirmed
+            else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
+        )
 
     def _may_be_recovered(self, repository: RepoId) -> bool:
-        """Whether the repository may have been recovered: it has no majority, its lost voters were drained, and the repository
-        list still has a majority. A mere outage does not qualify, because it must not slow down local reads."""
+        """Whether the repository may have been recovered: it has no majority, its lost voters were
+        drained, and the repository list still has a majority. A mere outage does not qualify,
+        because it must not slow down local reads."""
         silent = self._cluster.peers.silent
         listing = self._catalog.get(repository)
         if not silent or listing is None or silent.intersection(self._catalog.wanted(repository)):
@@ -265,7 +325,8 @@ class Access:
         return lost(newest) and not lost(self.voters or self._catalog.founders)
 
     def nearest(self, name: RepositoryName) -> RepositoryName:
-        """Returns the outpost that serves this repository to this node's clients, or ``name`` if there is no such outpost."""
+        """Returns the outpost that serves this repository to this node's clients, or ``name`` if
+        there is no such outpost."""
         if not (isinstance(name, Resolved) and name.has_outposts):
             return name
         listing = self._catalog.get(name.key)
@@ -275,7 +336,9 @@ class Access:
             return name
         forwarded = request is not None and not request.resolves_name
         if not (
-            request.repository == outpost.id if request and forwarded else self._cluster.outposts.in_use(name.key, outpost)
+            request.repository == outpost.id
+            if request and forwarded
+            else self._cluster.outposts.in_use(name.key, outpost)
         ):
             return name
         if request is not None:
@@ -290,7 +353,8 @@ class Access:
         return decision.who
 
     async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision:
-        """Applies ``rules.decide``, refreshing the records first if they are too old for the decision to be trusted."""
+        """Applies ``rules.decide``, refreshing the records first if they are too old for the
+        decision to be trusted."""
         if self.open:
             if (
                 right > Right.READ
@@ -298,21 +362,31 @@ class Access:
                 and (on if isinstance(on, str) else on.key) == ACCESS_REPOSITORY.key
             ):
                 return Decision(
-                    Ruling.FORBIDDEN, EVERYBODY, f"{ACCESS_REPOSITORY} is reserved for the lists of nodes and repositories"
+                    Ruling.FORBIDDEN,
+                    EVERYBODY,
+                    f"{ACCESS_REPOSITORY} is reserved for the lists of nodes and repositories",
                 )
             return Decision(Ruling.ALLOWED, EVERYBODY)
         if self.known or credential.operator or credential.flaw:
             decision = self.judge(credential, right, on)
-            if credential.operator and decision.answer is Ruling.FORBIDDEN and await self.try_refresh():
-                return self.judge(credential, right, on)  # the repository may have just been unarchived
+            if (
+                credential.operator
+                and decision.answer is Ruling.FORBIDDEN
+                and await self.try_refresh()
+            ):
+                # The repository may have just been unarchived.
+                return self.judge(credential, right, on)
             final = decision.answer in (Ruling.ALLOWED, Ruling.UNKNOWN)
             if final or credential.operator or credential.flaw or credential == Credential():
                 return decision
         give_up_at = self._env.clock.now() + self._limit_s
         while await self._confirm(give_up_at - self._env.clock.now()):
-            if self.known or self.age_s <= QUERY_TIMEOUT_S:  # a query that has waited long may be too old when it ends
+            # A query that has waited long may be too old when it ends.
+            if self.known or self.age_s <= QUERY_TIMEOUT_S:
                 return self.judge(credential, right, on)
-        reason = "this node cannot confirm access rights with its peers: try again, or use another node"
+        reason = (
+            "this node cannot confirm access rights with its peers: try again, or use another node"
+        )
         return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
 
     def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
@@ -322,7 +396,11 @@ class Access:
         used = credential.key or credential.sha256
         if used and not (decision.who.problem or credential.login):
             self.uses.note(used, time.best_ms // DAY_MS)
-        if decision.answer is Ruling.UNIDENTIFIED and decision.who.problem and (decision.who.ends or decision.who.expires_at):
+        if (
+            decision.answer is Ruling.UNIDENTIFIED
+            and decision.who.problem
+            and (decision.who.ends or decision.who.expires_at)
+        ):
             who = rules.identify(self.state, credential, time.earliest)
             if not who.problem:
                 return Decision(Ruling.UNKNOWN, decision.who, UNDECIDED_EXPIRY)
@@ -346,14 +424,20 @@ class Access:
 
     @property
     def age_s(self) -> float:
-        """The time since a majority confirmed the records, or since startup if they were never confirmed."""
-        return self._env.clock.now() - (self._started_at if isinf(self._age.confirmed_at) else self._age.confirmed_at)
+        """The time since a majority confirmed the records, or since startup if they were never
+        confirmed."""
+        return self._env.clock.now() - (
+            self._started_at if isinf(self._age.confirmed_at) else self._age.confirmed_at
+        )
 
     @property
     def problem(self) -> str:
         """The problem to report in /health, or an empty string."""
         if unreadable := self.unreadable:
-            return f"alarm on {ACCESS_REPOSITORY}: the record {min(unreadable)} cannot be read: repair it, or upgrade this node"
+            return (
+                f"alarm on {ACCESS_REPOSITORY}: the record {min(unreadable)} cannot be read: "
+                "repair it, or upgrade this node"
+            )
         return "" if self.known else "this node cannot confirm access rights with its peers"
 
     @property
@@ -367,7 +451,8 @@ class Access:
         return self._age.time()
 
     def _cached_time(self) -> tuple[Now, datetime]:
-        """Returns the bounds and the latest time. They are cached for ``NOW_S``, because each push reads them seven times."""
+        """Returns the bounds and the latest time.
+        They are cached for ``NOW_S``, because each push reads them seven times."""
         now = self._env.clock.now()
         if now >= self._time[0] or not self._time[1].known:
             time = self._age.time()
@@ -378,14 +463,17 @@ class Access:
 
     @property
     def _version(self) -> int:
-        """The version of the loaded records. It is 0 if they were loaded before a rejoin, which may have replaced history."""
+        """The version of the loaded records.
+        It is 0 if they were loaded before a rejoin, which may have replaced history."""
         incarnation, version = self._loaded
         return version if incarnation == self._storage.journal.identity.incarnation else 0
 
     @property
     def _incomplete(self) -> bool:
         """Whether this node has lost the blob of a record."""
-        return bool(self._unread) or (self._on_disk and self._follower is not None and self._follower.incomplete)
+        return bool(self._unread) or (
+            self._on_disk and self._follower is not None and self._follower.incomplete
+        )
 
     async def run(self) -> None:
         """Keep the access records up to date until this task is cancelled."""
@@ -399,10 +487,13 @@ class Access:
             while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
                 try:
                     replica = await self._replicas.get(ACCESS_REPOSITORY.key)
-                    refuse_if_set_aside(replica)  # for a set-aside replica, the wait below would return at once
+                    # For a set-aside replica, the wait below would return at once.
+                    refuse_if_set_aside(replica)
                     if self._follower is not None:
                         self._follower.move_if_due(replica.applied_register)
-                    damaged = self._on_disk and self._follower is not None and self._follower.damaged
+                    damaged = (
+                        self._on_disk and self._follower is not None and self._follower.damaged
+                    )
                     if damaged or await replica.wait_applied(self._version + 1, left_s):
                         await self._apply(await self._reader.local(replica))
                 except NodeError as error:
@@ -417,27 +508,34 @@ class Access:
 
     @property
     def confirmation(self) -> tuple[int, float] | Unset:
-        """The last version that a majority confirmed, and the age of that confirmation. Heartbeat replies include this pair."""
+        """The last version that a majority confirmed, and the age of that confirmation.
+        Heartbeat replies include this pair."""
         return UNSET if self._storage.fence.refusal else self._age.shared
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
-        """Adopts a peer's confirmation (B6). Only non-voters do this. Voters always query a majority themselves."""
+        """Adopts a peer's confirmation (B6). Only non-voters do this.
+        Voters always query a majority themselves."""
         if not pong.access:
             return
         version, age_s = pong.access
         replica = self._replicas.peek(ACCESS_REPOSITORY.key)
-        usable = replica is not None and not (replica.votes or replica.aside or self._incomplete or self._storage.fence.refusal)
+        usable = replica is not None and not (
+            replica.votes or replica.aside or self._incomplete or self._storage.fence.refusal
+        )
         if usable and 0 < version <= self._version:
             self._age.adopt(version, age_s, self._cluster.peers.heartbeats.asked_at(peer))
 
     async def _resume(self) -> None:
-        """Loads the stored access records at startup, so that a node can serve even if it restarts during a partition."""
+        """Loads the stored access records at startup, so that a node can serve even if it restarts
+        during a partition."""
         with suppress(NodeError):
             stamp = await self._age.stored()
             if stamp:
                 while self._storage.fence.refusal:  # noqa: ASYNC110 - once in a process
                     await asyncio.sleep(PAUSE_S)
-                await self._apply(await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key)))
+                await self._apply(
+                    await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key))
+                )
                 if self._version >= stamp.version:
                     self._age.resume(stamp)
 
@@ -446,12 +544,14 @@ class Access:
         return self.open or await self._confirm()
 
     async def require_fresh(self) -> None:
-        """Like ``try_refresh``, for a write. Even "not found" or "unchanged" needs this. Raises ``ReadUnavailable``."""
+        """Like ``try_refresh``, for a write. Even "not found" or "unchanged" needs this.
+        Raises ``ReadUnavailable``."""
         if not await self.try_refresh():
             raise ReadUnavailable("access rights cannot be changed without a majority")
 
     async def probe(self) -> bool:
-        """Like ``try_refresh``, for a caller that must answer promptly even if the voters are slow."""
+        """Like ``try_refresh``, for a caller that must answer promptly even if the voters are
+        slow."""
         return self.open or await self._confirm(QUERY_TIMEOUT_S)
 
     async def refresh(self) -> None:
@@ -464,12 +564,15 @@ class Access:
         replica = await self._replicas.get(ACCESS_REPOSITORY.key)
         if at_least or ENABLED_TAG in replica.register.refs:
             await self._read_repair.wait_in_service(ACCESS_REPOSITORY.key)
-            await self._apply(await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key), at_least))
+            await self._apply(
+                await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key), at_least)
+            )
         self._catalog.loaded = True
 
     async def _confirm(self, limit_s: float | None = None) -> bool:
-        """Waits for a new query. A read gives up on silence by itself, but this one may have to wait for an earlier query. If
-        that query fails, the caller does not sit through the same silence again."""
+        """Waits for a new query. A read gives up on silence by itself, but this one may have to
+        wait for an earlier query. If that query fails, the caller does not sit through the same
+        silence again."""
         query = self._shared_query()
         failures = self._failures
         with suppress(TimeoutError):
@@ -489,7 +592,8 @@ class Access:
         clock = self._env.clock
         async with self._querying:  # waits for the previous query
             await asyncio.sleep(self._queried_at + PAUSE_S - clock.now())
-            self._next, self._queried_at = None, clock.now()  # requests that arrive from now on need a later query
+            # Requests that arrive from now on need a later query.
+            self._next, self._queried_at = None, clock.now()
             try:
                 await self._read_repair.wait_in_service(ACCESS_REPOSITORY.key)
                 replica = await self._replicas.get(ACCESS_REPOSITORY.key)
@@ -506,7 +610,8 @@ class Access:
             return True
 
     def _is_new(self, trouble: str) -> bool:
-        """Whether to log this problem. A problem is not logged again until a majority has answered."""
+        """Whether to log this problem.
+        A problem is not logged again until a majority has answered."""
         known = trouble in self._logged
         self._logged.add(trouble)
         return not known
@@ -525,28 +630,46 @@ class Access:
             wanted = {refs[ref].oid for ref in changed if ref in refs}
             blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
             if changed:
-                blobs |= await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, wanted - blobs.keys())
+                blobs |= await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(
+                    register, wanted - blobs.keys()
+                )
             read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
             stored = await self._updated(stored, register, read) if read else stored
-            followed = await follower.follow(register, continuous=incarnation == self._loaded[0]) if follower else None
+            followed = (
+                await follower.follow(register, continuous=incarnation == self._loaded[0])
+                if follower
+                else None
+            )
             # There must be no await from here on, so that names and rights change together (N4).
             if followed:
-                stored = replace(followed.rights, lists=replace(stored.lists, entries=followed.entries))
+                stored = replace(
+                    followed.rights, lists=replace(stored.lists, entries=followed.entries)
+                )
                 read = {**read, **followed.changed}
             if stored is not self.stored:
-                self.stored, self.state = stored, AccessState(lists=stored.lists) if self.open else stored
+                self.stored, self.state = (
+                    stored,
+                    AccessState(lists=stored.lists) if self.open else stored,
+                )
                 self.changed.set()
-            self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
+            self._unread = frozenset(
+                ref for ref in changed if ref in refs and refs[ref].oid not in blobs
+            )
             if version > self._version:
-                self._queried_at = float("-inf")  # skip the pause, so that a client who just lost access is refused at once
+                # Skip the pause, so that a client who just lost access is refused at once.
+                self._queried_at = float("-inf")
             self.refs = refs
             self._loaded = (incarnation, version)
             self._on_disk = bool(followed)
             listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
-            self._catalog.advance(stored.lists, version, listed, followed.index if followed else None)
+            self._catalog.advance(
+                stored.lists, version, listed, followed.index if followed else None
+            )
             self._note_unreadable(read)
             if self._unread:
-                self._storage.damage_signs.add(register, f"records are missing: {min(self._unread)}")
+                self._storage.damage_signs.add(
+                    register, f"records are missing: {min(self._unread)}"
+                )
             for tag, blob in islice(read.items(), SHARED_MAX):
                 if blob and len(blob) <= SHARED_BYTES_MAX and tag.startswith(ENTRY_PREFIX):
                     self.shared[refs[tag].oid] = tag, blob
@@ -560,29 +683,46 @@ class Access:
             self.unreadable = list(found)
 
     def _changes(self, register: Register) -> tuple[AccessState, set[RefName]]:
-        """Returns the state to update and the tags to load into it. If names and rights are on disk, their tags are skipped.
-        Raises ``ReadUnavailable`` if a long list is about to move to disk, to avoid loading that list into memory."""
+        """Returns the state to update and the tags to load into it. If names and rights are on
+        disk, their tags are skipped. Raises ``ReadUnavailable`` if a long list is about to move to
+        disk, to avoid loading that list into memory."""
         refs = register.refs
         if self._follower is not None and refs.resident is not refs:
             changed = refs.resident.keys_changed_since(self.refs.resident) | self._unread
             return self.stored, {tag for tag in changed if tag.startswith(CLUSTER_PREFIX)}
         stored, before = (AccessState(), EMPTY) if self._on_disk else (self.stored, self.refs)
-        if self._follower is not None and self._follower.move_if_due(register) and len(refs) > len(before) + IN_MEMORY_MAX:
-            raise ReadUnavailable("this node is moving the list of repositories to disk; try again, or ask another node")
+        if (
+            self._follower is not None
+            and self._follower.move_if_due(register)
+            and len(refs) > len(before) + IN_MEMORY_MAX
+        ):
+            raise ReadUnavailable(
+                "this node is moving the list of repositories to disk; try again, "
+                "or ask another node"
+            )
         return stored, refs.keys_changed_since(before) | self._unread
 
-    async def _updated(self, stored: AccessState, register: Register, read: Mapping[RefName, bytes | None]) -> AccessState:
-        """Builds the next state. A bad record denies access. A bad list entry raises an error, so its name is not reused."""
-        missing = [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]
+    async def _updated(
+        self, stored: AccessState, register: Register, read: Mapping[RefName, bytes | None]
+    ) -> AccessState:
+        """Builds the next state. A bad record denies access.
+        A bad list entry raises an error, so its name is not reused."""
+        missing = [
+            tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)
+        ]
         if missing:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
-            raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")
+            raise ReadUnavailable(
+                f"the record {min(missing)} is missing on this node; ask another node"
+            )
         try:
             if len(read) > RECORDS_INLINE_MAX:
                 return await asyncio.to_thread(stored.updated, read)
             return stored.updated(read)
         except ValueError as error:
-            raise ReadUnavailable(f"this node cannot read the list of repositories: {error}") from error
+            raise ReadUnavailable(
+                f"this node cannot read the list of repositories: {error}"
+            ) from error
 
 
 def undecided() -> AccessRefused:

@@ -1,8 +1,9 @@
-"""Finds the claims that an ID token lacks: at the UserInfo endpoint, in aggregated and distributed claims (OpenID Connect Core
-1.0, sections 5.3 and 5.6.2), or in Microsoft Graph.
+"""Finds the claims that an ID token lacks: at the UserInfo endpoint, in aggregated and distributed
+claims (OpenID Connect Core 1.0, sections 5.3 and 5.6.2), or in Microsoft Graph.
 
-A claim that no source mentions is absent. A claim that is said to be elsewhere is never taken as absent: it is either read or
-reported as an error. The person's access token goes only to the UserInfo endpoint and to the configured ``graph_url``.
+A claim that no source mentions is absent. A claim that is said to be elsewhere is never taken as
+absent: it is either read or reported as an error. The person's access token goes only to the
+UserInfo endpoint and to the configured ``graph_url``.
 """
 
 import json
@@ -25,7 +26,8 @@ Claims = Mapping[str, Any]
 
 
 class ClaimWithheld(Exception):
-    """The issuer has left out a claim, and the configuration does not allow reading it. The message names the way out."""
+    """The issuer has left out a claim, and the configuration does not allow reading it.
+    The message names the way out."""
 
 
 class _MemberObjects(msgspec.Struct):
@@ -49,7 +51,8 @@ class ClaimSources:
     _user_info: Claims | None = None
 
     async def claim(self, name: str) -> object:
-        """Returns a claim, or ``None`` if it is absent. Raises ``ClaimWithheld``, and the errors of a request."""
+        """Returns a claim, or ``None`` if it is absent.
+        Raises ``ClaimWithheld``, and the errors of a request."""
         value = await self._within(self.id_token, name)
         if value is not None or not self.userinfo_endpoint:
             return value
@@ -71,8 +74,13 @@ class ClaimSources:
             token = await self._distributed(name, source)
         signed = await self.issuers.signed_claims(token, self.now)
         # Another issuer has subjects of its own, which cannot be compared.
-        if signed["iss"] == self.issuer.url and signed.get("sub") not in (None, self.id_token["sub"]):
-            raise BadAnswer(f"the source of the claim {name} returned the claims of a different user")
+        if signed["iss"] == self.issuer.url and signed.get("sub") not in (
+            None,
+            self.id_token["sub"],
+        ):
+            raise BadAnswer(
+                f"the source of the claim {name} returned the claims of a different user"
+            )
         if (value := signed.get(name)) is None:
             raise BadAnswer(f"the source of the claim {name} did not return it")
         return value
@@ -83,36 +91,56 @@ class ClaimSources:
         if answer.lstrip().startswith(b"{"):
             claims = decoded(url, answer, dict[str, Any])
         else:
-            claims = await self.issuers.signed_claims(answer.decode().strip(), self.now, for_client_of=self.issuer)
+            claims = await self.issuers.signed_claims(
+                answer.decode().strip(), self.now, for_client_of=self.issuer
+            )
         if claims.get("sub") != self.id_token["sub"]:
             raise BadAnswer(f"{url} returned the claims of a different user")
         return claims
 
     async def _distributed(self, name: str, source: Claims) -> str:
-        """Returns the JWT from a claim's endpoint, which is sent only the token that came with the claim."""
+        """Returns the JWT from a claim's endpoint, which is sent only the token that came with the
+        claim."""
         endpoint = str(source.get("endpoint", ""))
         origin = _origin(endpoint)
         if origin and origin in (_origin(self.issuer.url), *self.issuer.claim_origins):
-            answer = await read(self.session, endpoint, _bearer(source["access_token"]) if "access_token" in source else None)
+            answer = await read(
+                self.session,
+                endpoint,
+                _bearer(source["access_token"]) if "access_token" in source else None,
+            )
             token = answer.decode(errors="replace").strip()
             if logins.claimed(token):
                 return token
             ways = [f"make {origin} return the claim as a JWT"]
         else:
             ways = [f"add {origin} to the issuer's claim_origins"] if origin else []
-        raise ClaimWithheld(", or ".join([*ways, "make the issuer put the claim into the ID token"]))
+        raise ClaimWithheld(
+            ", or ".join([*ways, "make the issuer put the claim into the ID token"])
+        )
 
     async def _groups_in_graph(self) -> list[str]:
-        """Asks Microsoft Graph. Entra ID advises against the claim's endpoint, which may belong to a retired API."""
+        """Asks Microsoft Graph.
+        Entra ID advises against the claim's endpoint, which may belong to a retired API."""
         if not self.issuer.graph_url:
-            raise ClaimWithheld("set the issuer's graph_url, or make Entra ID send only the groups assigned to the application")
+            raise ClaimWithheld(
+                "set the issuer's graph_url, or make Entra ID send only the groups assigned "
+                "to the application"
+            )
         if not all(map(GUID.fullmatch, self.issuer.groups)):
-            raise ClaimWithheld("list the issuer's groups by object ID, because Microsoft Graph returns no names")
+            raise ClaimWithheld(
+                "list the issuer's groups by object ID, because Microsoft Graph returns no names"
+            )
         url = f"{self.issuer.graph_url}/me/getMemberObjects"
         headers = {**_bearer(self.access_token), "Content-Type": "application/json"}
-        answer = await read(self.session, url, headers, json.dumps({"securityEnabledOnly": False}), (200, 401, 403))
+        answer = await read(
+            self.session, url, headers, json.dumps({"securityEnabledOnly": False}), (200, 401, 403)
+        )
         if "error" in decoded(url, answer, dict[str, Any]):
-            raise ClaimWithheld("add User.Read to the issuer's scopes, because Microsoft Graph refused the access token")
+            raise ClaimWithheld(
+                "add User.Read to the issuer's scopes, "
+                "because Microsoft Graph refused the access token"
+            )
         groups = decoded(url, answer, _MemberObjects)
         if groups.next_page:
             raise BadAnswer(f"{url} returned only some of the groups")

@@ -28,7 +28,8 @@ def reason_of(error: Exception) -> str:
 
 
 def client_session() -> aiohttp.ClientSession:
-    """Returns a session without decompression, because a small response could expand into a large one."""
+    """Returns a session without decompression, because a small response could expand into a large
+    one."""
     return aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"})
 
 
@@ -39,12 +40,15 @@ async def read(
     body: str | None = None,
     statuses: tuple[int, ...] = (200,),
 ) -> bytes:
-    """Sends a GET, or a POST of ``body``. Returns the response's body if its status is one of ``statuses``."""
+    """Sends a GET, or a POST of ``body``.
+    Returns the response's body if its status is one of ``statuses``."""
     if not is_protected(url):
         raise BadAnswer(f"{url} does not begin with https://")
     method = "POST" if body else "GET"
     proxy = proxy_options(url)
-    async with session.request(method, url, headers=headers, data=body, allow_redirects=False, **proxy) as response:
+    async with session.request(
+        method, url, headers=headers, data=body, allow_redirects=False, **proxy
+    ) as response:
         if response.status not in statuses:
             raise BadAnswer(f"{url} answered {response.status}")
         answer = bytearray()

@@ -1,8 +1,9 @@
-"""Tells when tokens and keys were last used. Nothing is replicated: each node saves the uses that it has seen to a local file,
-in the background, and a listing asks all nodes.
+"""Tells when tokens and keys were last used. Nothing is replicated: each node saves the uses that
+it has seen to a local file, in the background, and a listing asks all nodes.
 
-A node also reports since when its record has no gap. A gap is a crash, a lost or damaged file, a rejoin, or the removal of
-another node, whose record leaves with it. A gap only makes answers less precise (``access/last_use.py``).
+A node also reports since when its record has no gap. A gap is a crash, a lost or damaged file, a
+rejoin, or the removal of another node, whose record leaves with it. A gap only makes answers less
+precise (``access/last_use.py``).
 """
 
 import asyncio
@@ -39,9 +40,12 @@ log = structlog.get_logger()
 
 
 class LastUses:
-    """Without a ``file``, and below the cluster level that allows one, uses are kept only in memory."""
+    """Without a ``file``, and below the cluster level that allows one, uses are kept only in
+    memory."""
 
-    def __init__(self, access: Access, peers: Peers, journal: Journal, file: UseFile | None) -> None:
+    def __init__(
+        self, access: Access, peers: Peers, journal: Journal, file: UseFile | None
+    ) -> None:
         self._access = access
         self._recent = access.uses
         self._peers = peers
@@ -49,14 +53,16 @@ class LastUses:
         self._file = file
         self._complete_after = 0
         self._gap_at: float | None = peers.clock.now()
-        """The monotonic time of a gap that has no date yet. Dating it takes a majority of the clocks."""
+        """The monotonic time of a gap that has no date yet.
+        Dating it takes a majority of the clocks."""
         self._cluster_state = self._current_state()
         self._pruned_on = 0
         self._failing = False
         self._querying = asyncio.Semaphore(QUERIES_MAX)
 
     async def of(self, credentials: Mapping[Label, Token | Key]) -> dict[Label, LastUse]:
-        """Returns the last use of up to ``CREDENTIALS_MAX`` credentials. The caller checks the right to see them."""
+        """Returns the last use of up to ``CREDENTIALS_MAX`` credentials.
+        The caller checks the right to see them."""
         if not credentials:
             return {}
         identities = {label: identity_of(each) for label, each in credentials.items()}
@@ -72,12 +78,18 @@ class LastUses:
             with suppress(TimeoutError):
                 async with asyncio.timeout(QUERY_TIMEOUT_S), self._querying:
                     await asyncio.gather(*map(ask, others - self._peers.silent))
-        found = combined(query.credentials, [await self.report(query), *map(reports.get, others)], self._today)
+        found = combined(
+            query.credentials, [await self.report(query), *map(reports.get, others)], self._today
+        )
         return {label: found[identity] for label, identity in identities.items()}
 
     async def report(self, query: UseQuery) -> UseReport:
         """Returns this node's own record."""
-        unsaved = {each: self._recent.unsaved[each] for each in query.credentials if each in self._recent.unsaved}
+        unsaved = {
+            each: self._recent.unsaved[each]
+            for each in query.credentials
+            if each in self._recent.unsaved
+        }
         try:
             saved = await self._file.days(query.credentials) if self._file else {}
         except StorageError as error:
@@ -89,7 +101,8 @@ class LastUses:
         self._coverage()
 
     def _coverage(self) -> int | None:
-        """Looks for new gaps. Returns the day after which the record is complete, or ``None`` if the time is unknown."""
+        """Looks for new gaps.
+        Returns the day after which the record is complete, or ``None`` if the time is unknown."""
         now = self._peers.clock.now()
         state = self._current_state()
         time = self._access.time
@@ -111,12 +124,16 @@ class LastUses:
         except StorageError as error:
             self._on_failure(error)
             return
-        if left and (left.boot + 1, left.cluster_state) == (self._journal.epochs.epoch.boot, self._cluster_state):
+        if left and (left.boot + 1, left.cluster_state) == (
+            self._journal.epochs.epoch.boot,
+            self._cluster_state,
+        ):
             self._complete_after = left.complete_after
             self._gap_at = None
 
     async def run(self) -> None:
-        """Saves new uses until this task is cancelled. After a failure, the next use causes another attempt."""
+        """Saves new uses until this task is cancelled.
+        After a failure, the next use causes another attempt."""
         while self._file:
             await self._recent.pending.wait()
             await asyncio.sleep(SAVE_AFTER_S)
@@ -135,7 +152,9 @@ class LastUses:
             day = self._coverage()
             boot = self._journal.epochs.epoch.boot
             try:
-                await self._save(self._file, None if day is None else Coverage(day, boot, self._cluster_state))
+                await self._save(
+                    self._file, None if day is None else Coverage(day, boot, self._cluster_state)
+                )
             except StorageError as error:
                 self._on_failure(error)
 
@@ -160,7 +179,9 @@ class LastUses:
             if not self._access.known or state.unreadable:
                 return
             try:
-                revoked = [each for each in page if not (state.token(each) or state.key_holders(each))]
+                revoked = [
+                    each for each in page if not (state.token(each) or state.key_holders(each))
+                ]
             except ListUnreadable:
                 return
             await file.forget(revoked)

@@ -1,15 +1,19 @@
-"""Keeps the on-disk index of names and rights in sync with ``gitquorum/access`` (N7). It is called by ``authorizer.py``.
+"""Keeps the on-disk index of names and rights in sync with ``gitquorum/access`` (N7). It is called
+by ``authorizer.py``.
 
-The index file records its position in history. There are three ways to update it to a newer register, cheapest first:
+The index file records its position in history. There are three ways to update it to a newer
+register, cheapest first:
 
 1. While the node runs, the changed tags are found by comparing the two registers' refs.
 2. After a restart, they are found in the history between the two positions.
-3. Otherwise a new file is built from all tags. This also migrates from memory or from an older format, and repairs a damaged
-   file. A build changes no replicated data, so it simply starts over after a crash.
+3. Otherwise a new file is built from all tags. This also migrates from memory or from an older
+   format, and repairs a damaged file. A build changes no replicated data, so it simply starts over
+   after a crash.
 
 Changes take effect in memory and are saved a moment later, so they never wait for the file.
 
-If the packs have lost a record's blob, it is stored as an empty blob, which is unreadable, and read again with each update.
+If the packs have lost a record's blob, it is stored as an empty blob, which is unreadable, and read
+again with each update.
 """
 
 import asyncio
@@ -27,7 +31,14 @@ from node.access.records import ACCESS_REPOSITORY
 from node.access.state import AccessState, StoredBlobs, term_changes
 from node.access.terms import Term, unreadable_term
 from node.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
-from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, is_access_tag, key_of, stays_on_disk
+from node.catalog.repositories import (
+    Entry,
+    belongs_on_disk,
+    decode_entry,
+    is_access_tag,
+    key_of,
+    stays_on_disk,
+)
 from node.catalog.stored_entries import StoredEntries
 from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
@@ -41,20 +52,24 @@ from node.replica.replicas import Replicas
 
 SAVE_DELAY_S = 1.0
 QUIET_POLL_S, QUIET_WAIT_S = 0.02, 10.0
-"""A move to disk polls at this interval until ``gitquorum/access`` is idle. After the timeout, the move interrupts requests."""
+"""A move to disk polls at this interval until ``gitquorum/access`` is idle.
+After the timeout, the move interrupts requests."""
 MOVE_PAUSE_S = 60.0
 """The pause after a move to disk has failed. The list stays in memory meanwhile."""
 CHANGES_MAX = 20_000
-"""The index file may lag by this many changes or tags. Beyond that it is rebuilt, as catching up would need more memory."""
+"""The index file may lag by this many changes or tags.
+Beyond that it is rebuilt, as catching up would need more memory."""
 HISTORY_PAGE = 128
 BUILD_PAGE = 10_000
 INLINE_MAX = 1000
 """More tags than this are read and decoded in a thread."""
 BUILD_WAIT_S = 10.0
-"""Requests wait for an index build until it has run this long. After that they are refused, so clients try another node."""
+"""Requests wait for an index build until it has run this long.
+After that they are refused, so clients try another node."""
 BEING_BUILT = "its index is being built; try again, or ask another node"
 DECODED_MAX = 4096
-"""How many decoded blobs are cached. Repositories with the same initial voters share one blob until they are renamed."""
+"""How many decoded blobs are cached.
+Repositories with the same initial voters share one blob until they are renamed."""
 
 Moves = dict[RefName, tuple[Oid | None, Oid | None]]
 """The old and the new object ID of each tag that has changed."""
@@ -67,7 +82,8 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """One version of names and rights. ``changed`` maps each tag that differs from the previous version to its blob."""
+    """One version of names and rights.
+    ``changed`` maps each tag that differs from the previous version to its blob."""
 
     entries: StoredEntries
     index: Index
@@ -86,7 +102,8 @@ class _IndexedList:
         self.rights = AccessState()
         """The records at ``position``, once they were followed in this process."""
         self.unread: set[RefName] | None = None
-        """The records to read again. After a start these are all unreadable ones, and later those whose blobs are lost."""
+        """The records to read again.
+        After a start these are all unreadable ones, and later those whose blobs are lost."""
         self.register: Register | None = None
         """The register at ``position``, if it was seen in this process."""
         self.unsaved: dict[Oid, bytes] = {}
@@ -123,7 +140,12 @@ class ListFollower:
     """Owns this node's index file. Calls of ``follow`` must not overlap."""
 
     def __init__(
-        self, env: Environment, storage: Storage, replicas: Replicas, folder: IndexFolder, load: Callable[[], Awaitable[None]]
+        self,
+        env: Environment,
+        storage: Storage,
+        replicas: Replicas,
+        folder: IndexFolder,
+        load: Callable[[], Awaitable[None]],
     ) -> None:
         """The ``load`` callback reloads the register after the list has moved to disk."""
         self._env = env
@@ -148,22 +170,28 @@ class ListFollower:
 
     @property
     def damaged(self) -> bool:
-        """Whether the index is damaged. If so, ``follow`` must be called again, even if the register is unchanged."""
+        """Whether the index is damaged.
+        If so, ``follow`` must be called again, even if the register is unchanged."""
         return self._list is not None and self._list.damaged
 
     @property
     def builds(self) -> bool:
-        """Whether names and rights cannot be followed until a running build has ended. A move to disk does not count."""
-        building, moving = (task is not None and not task.done() for task in (self._building, self._moving))
+        """Whether names and rights cannot be followed until a running build has ended.
+        A move to disk does not count."""
+        building, moving = (
+            task is not None and not task.done() for task in (self._building, self._moving)
+        )
         return building and not moving
 
     @property
     def incomplete(self) -> bool:
-        """Whether the blob of a record is lost. If so, each call of ``follow`` looks for it again."""
+        """Whether the blob of a record is lost.
+        If so, each call of ``follow`` looks for it again."""
         return self._list is not None and bool(self._list.unread)
 
     async def follow(self, register: Register, *, continuous: bool) -> Followed:
-        """Returns the names and rights in ``register``. ``continuous`` must be false on the first call after the node rejoins.
+        """Returns the names and rights in ``register``. ``continuous`` must be false on the first
+        call after the node rejoins.
 
         Raises:
             NodeError: the list cannot be read now.
@@ -191,8 +219,9 @@ class ListFollower:
         return await self._advance(known, register, {})
 
     async def _build_once(self, register: Register, limit_s: float | None = None) -> None:
-        """Builds a new index file for ``register``, or waits for the running build. The wait ends when the build has run for
-        ``limit_s``. Neither this timeout nor a cancellation stops the build. Raises ``ListUnreadable``."""
+        """Builds a new index file for ``register``, or waits for the running build. The wait ends
+        when the build has run for ``limit_s``. Neither this timeout nor a cancellation stops the
+        build. Raises ``ListUnreadable``."""
         now = self._env.clock.now()
         if self._building is None or self._building.done():
             self._building = self._tasks.spawn(self._build_or_report(register))
@@ -206,7 +235,8 @@ class ListFollower:
     # ------------------------------------------------------------ moving to disk
 
     def move_if_due(self, register: Register) -> bool:
-        """Starts moving names and rights from memory to disk if they belong there. Returns whether a move is running."""
+        """Starts moving names and rights from memory to disk if they belong there.
+        Returns whether a move is running."""
         refs = register.refs
         level = self._storage.journal.levels.current.active
         if self._moving is not None and not self._moving.done():
@@ -218,13 +248,16 @@ class ListFollower:
         return True
 
     async def _move(self, register: Register) -> None:
-        """Builds the index while the in-memory list still serves requests, then reloads the replica from the journal."""
+        """Builds the index while the in-memory list still serves requests, then reloads the replica
+        from the journal."""
         clock = self._env.clock
         try:
             await self._build_once(register)
             await (await self._replicas.get(ACCESS_REPOSITORY.key)).write_out()
             until = clock.now() + QUIET_WAIT_S
-            while (replica := await self._replicas.get(ACCESS_REPOSITORY.key)).is_in_use and clock.now() < until:  # noqa: ASYNC110
+            while (
+                replica := await self._replicas.get(ACCESS_REPOSITORY.key)
+            ).is_in_use and clock.now() < until:  # noqa: ASYNC110
                 await asyncio.sleep(QUIET_POLL_S)
             if replica.aside:  # the repair reloads the replica
                 self._move_at = clock.now() + QUIET_WAIT_S
@@ -242,20 +275,33 @@ class ListFollower:
 
     # ------------------------------------------------------------ following
 
-    async def _moves(self, known: _IndexedList, register: Register, continuous: bool) -> Moves | None:
-        """Returns the tags that differ between ``known`` and ``register``, or ``None`` if the index must be rebuilt."""
+    async def _moves(
+        self, known: _IndexedList, register: Register, continuous: bool
+    ) -> Moves | None:
+        """Returns the tags that differ between ``known`` and ``register``, or ``None`` if the index
+        must be rebuilt."""
         if known.position == register.position:
             return {}
         if continuous and (before := known.register) is not None:
             try:
-                tags = [tag for tag in register.refs.keys_changed_since(before.refs) if _is_indexed(tag)]
+                tags = [
+                    tag for tag in register.refs.keys_changed_since(before.refs) if _is_indexed(tag)
+                ]
                 if len(tags) > CHANGES_MAX:
                     return None
-                return {tag: (_oid(before.refs.get(tag)), _oid(register.refs.get(tag))) for tag in tags}
+                return {
+                    tag: (_oid(before.refs.get(tag)), _oid(register.refs.get(tag))) for tag in tags
+                }
             except ListUnreadable:
-                pass  # fall back to the history, which does not need the damaged row (it may have been overwritten by now)
+                # Fall back to the history, which does not need the damaged row (it may have been
+                # overwritten by now).
+                pass
         try:
-            return await self._moves_in_history(known.position, register.position) if known.position else None
+            return (
+                await self._moves_in_history(known.position, register.position)
+                if known.position
+                else None
+            )
         except (HistorySkipped, JournalDamaged):
             return None
 
@@ -265,14 +311,31 @@ class ListFollower:
             left = goal.version - at.version
             if not 0 < left <= CHANGES_MAX:
                 return None
-            entries = await self._storage.journal.history(ACCESS_REPOSITORY.key, at.version, min(left, HISTORY_PAGE))
+            entries = await self._storage.journal.history(
+                ACCESS_REPOSITORY.key, at.version, min(left, HISTORY_PAGE)
+            )
             if not entries:
                 return None
             for change in (entry.change for entry in entries):
-                if change.base != at or change.kind is ChangeKind.DELETE or len(moves) + change.update_count > CHANGES_MAX:
+                if (
+                    change.base != at
+                    or change.kind is ChangeKind.DELETE
+                    or len(moves) + change.update_count > CHANGES_MAX
+                ):
                     return None
-                for update in (update for request in change.requests for update in request.updates if _is_indexed(update.ref)):
-                    old = moves[update.ref][0] if update.ref in moves else update.old if update.old.strip("0") else None
+                for update in (
+                    update
+                    for request in change.requests
+                    for update in request.updates
+                    if _is_indexed(update.ref)
+                ):
+                    old = (
+                        moves[update.ref][0]
+                        if update.ref in moves
+                        else update.old
+                        if update.old.strip("0")
+                        else None
+                    )
                     moves[update.ref] = old, None if update.deletes else update.new
                 at = change.position
         return moves
@@ -281,29 +344,48 @@ class ListFollower:
         refs = register.refs
         unread = known.unread
         if unread is None:
-            unread = set(map(RefName, AccessState(index=FrozenIndex(known.index)).names(Term.UNREADABLE)))
-        moves = {tag: (oid, oid) for tag in unread - moves.keys() if (oid := _oid(refs.get(tag)))} | moves
-        held = {oid: known.blob(oid) for oid in {oid for pair in moves.values() for oid in pair if oid}}
-        wanted = {(tag, oid) for tag, pair in moves.items() for oid in pair if oid and not held[oid]}
+            unread = set(
+                map(RefName, AccessState(index=FrozenIndex(known.index)).names(Term.UNREADABLE))
+            )
+        moves = {
+            tag: (oid, oid) for tag in unread - moves.keys() if (oid := _oid(refs.get(tag)))
+        } | moves
+        held = {
+            oid: known.blob(oid) for oid in {oid for pair in moves.values() for oid in pair if oid}
+        }
+        wanted = {
+            (tag, oid) for tag, pair in moves.items() for oid in pair if oid and not held[oid]
+        }
         new, lost = await self._read(register, wanted)
         blobs = {**held, **new}
-        before, after = ({tag: blobs[oid] if (oid := pair[side]) else None for tag, pair in moves.items()} for side in (0, 1))
+        before, after = (
+            {tag: blobs[oid] if (oid := pair[side]) else None for tag, pair in moves.items()}
+            for side in (0, 1)
+        )
         terms = await _run(len(moves), _changes, before | dict.fromkeys(unread), after)
-        for term in map(unreadable_term, unread):  # such a tag had only this term, whatever its blob yields now
+        # Such a tag had only this term, whatever its blob yields now.
+        for term in map(unreadable_term, unread):
             if not terms.pop(term, False):
                 terms[term] = False
         known.unsaved |= {oid: blob for oid, blob in new.items() if blob != held[oid]}
-        known.version, known.unread = known.version.updated(terms), {tag for tag in lost if after[tag] == b""}
+        known.version, known.unread = (
+            known.version.updated(terms),
+            {tag for tag in lost if after[tag] == b""},
+        )
         known.position = register.position
         known.register = register
         if self._saving is None or self._saving.done():
             self._saving = self._tasks.spawn(self._save())
-        known.rights = known.rights.followed_by(StoredBlobs(refs, known.needed_blob, {}), FrozenIndex(known.version), moves)
+        known.rights = known.rights.followed_by(
+            StoredBlobs(refs, known.needed_blob, {}), FrozenIndex(known.version), moves
+        )
         return Followed(StoredEntries(refs, known.entry, {}), known.index, known.rights, after)
 
-    async def _read(self, register: Register, tags: Collection[tuple[RefName, Oid]]) -> tuple[dict[Oid, bytes], set[RefName]]:
-        """Reads blobs from the packs. Also returns the records whose blobs are lost. A lost list entry is an error, or else its
-        repository name would appear unused."""
+    async def _read(
+        self, register: Register, tags: Collection[tuple[RefName, Oid]]
+    ) -> tuple[dict[Oid, bytes], set[RefName]]:
+        """Reads blobs from the packs. Also returns the records whose blobs are lost. A lost list
+        entry is an error, or else its repository name would appear unused."""
         oids = {oid for _, oid in tags}
         blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, oids)
         lost = {tag for tag, oid in tags if oid not in blobs}
@@ -315,27 +397,37 @@ class ListFollower:
         return {oid: blobs.get(oid, b"") for oid in oids}, lost
 
     async def _save(self) -> None:
-        """Saves all pending changes. After a failure they stay in memory, and the next change triggers a retry."""
-        while (known := self._list) is not None and known.position != known.file.position and not known.damaged:
+        """Saves all pending changes.
+        After a failure they stay in memory, and the next change triggers a retry."""
+        while (
+            (known := self._list) is not None
+            and known.position != known.file.position
+            and not known.damaged
+        ):
             await asyncio.sleep(SAVE_DELAY_S)
             terms = known.index.unsaved.copy()
             blobs = known.unsaved.copy()
             position = known.position
             try:
-                await self._storage.journal.flush()  # after a crash, the index file is useless if it is ahead of the journal
+                # After a crash, the index file is useless if it is ahead of the journal.
+                await self._storage.journal.flush()
                 await known.file.save(terms, blobs, position)
             except NodeError as error:
                 log.warning("list index not saved", reason=str(error))
                 return
             known.index.mark_saved(terms)
-            known.unsaved = {oid: blob for oid, blob in known.unsaved.items() if blobs.get(oid) != blob}
+            known.unsaved = {
+                oid: blob for oid, blob in known.unsaved.items() if blobs.get(oid) != blob
+            }
 
     # ------------------------------------------------------------ building and checking
 
     async def _build_or_report(self, register: Register) -> None:
         began_at = self._env.clock.now()
         self._failure = ""
-        log.info("building the list index", version=register.position.version, refs=len(register.refs))
+        log.info(
+            "building the list index", version=register.position.version, refs=len(register.refs)
+        )
         try:
             self._list = await self._build(register)
         except NodeError as error:
@@ -349,14 +441,19 @@ class ListFollower:
         refs = iter(register.refs.items())
         while (page := await _run(len(register.refs), _next_page, refs)) is not None:
             blobs, _ = await self._read(register, page.items())
-            await file.save(await _run(len(page), _changes, {}, {tag: blobs[oid] for tag, oid in page.items()}), blobs, None)
+            await file.save(
+                await _run(len(page), _changes, {}, {tag: blobs[oid] for tag, oid in page.items()}),
+                blobs,
+                None,
+            )
         await self._storage.journal.flush()
         await file.save({}, {}, register.position)
         self._opened = True
         return _IndexedList(file)
 
     async def _check_regularly(self) -> None:
-        """Verifies the file once per scrub interval, and sets the ``damaged`` flag if the check fails."""
+        """Verifies the file once per scrub interval, and sets the ``damaged`` flag if the check
+        fails."""
         while True:
             await asyncio.sleep(self._env.config.scrub_interval_s)
             try:
@@ -375,16 +472,22 @@ def _is_indexed(tag: str) -> bool:
 
 
 def _next_page(refs: Iterator[tuple[RefName, Ref]]) -> dict[RefName, Oid] | None:
-    """Reads the next page of refs and returns its names and rights. Returns ``None`` when no refs are left."""
+    """Reads the next page of refs and returns its names and rights.
+    Returns ``None`` when no refs are left."""
     page = list(islice(refs, BUILD_PAGE))
     return {tag: ref.oid for tag, ref in page if _is_indexed(tag)} if page else None
 
 
-def _changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName, bytes | None]) -> Changes:
+def _changes(
+    before: Mapping[RefName, bytes | None], after: Mapping[RefName, bytes | None]
+) -> Changes:
     """Returns the terms to add and remove when these tags change. Raises ``ListUnreadable``."""
     read = cache(_decoded)
     sides = (before, after)
-    entries = ({key: read(blob) for tag, blob in each.items() if blob is not None and (key := key_of(tag))} for each in sides)
+    entries = (
+        {key: read(blob) for tag, blob in each.items() if blob is not None and (key := key_of(tag))}
+        for each in sides
+    )
     rights = ({tag: blob for tag, blob in each.items() if is_access_tag(tag)} for each in sides)
     return changes_between(*entries) | term_changes(*rights)
 

@@ -1,4 +1,5 @@
-"""Notes in memory which tokens and keys this node has accepted. This is all that a request does to record a use."""
+"""Notes in memory which tokens and keys this node has accepted.
+This is all that a request does to record a use."""
 
 import asyncio
 

@@ -1,1 +1,2 @@
-"""Edits the accounts, rights, webhooks, and lists of nodes and repositories that are stored in ``gitquorum/access``."""
+"""Edits the accounts, rights, webhooks, and lists of nodes and repositories that are stored in
+``gitquorum/access``."""

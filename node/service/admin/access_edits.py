@@ -1,5 +1,6 @@
-"""Edits of accounts, groups, tokens and rights. Each is written to ``gitquorum/access`` like a push, with the expected old
-values, so concurrent edits never overwrite each other. The edit that loses a race is revalidated against the new records."""
+"""Edits of accounts, groups, tokens and rights. Each is written to ``gitquorum/access`` like a
+push, with the expected old values, so concurrent edits never overwrite each other. The edit that
+loses a race is revalidated against the new records."""
 
 import asyncio
 import secrets
@@ -34,7 +35,16 @@ from node.access.hooks import Deleted, Hook
 from node.access.new_tokens import PURGED_MAX, new_token, with_tokens
 from node.access.new_tokens import TokenRequest as TokenRequest
 from node.access.parts import ID_BYTES
-from node.access.records import KEYS_TAG, Name, RecordRefused, Removed, check_level, check_name, tag_of, tokens_of
+from node.access.records import (
+    KEYS_TAG,
+    Name,
+    RecordRefused,
+    Removed,
+    check_level,
+    check_name,
+    tag_of,
+    tokens_of,
+)
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.state import AccessState
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
@@ -57,16 +67,21 @@ from node.service.read.reads import Consistency, Reads
 from node.service.write.writes import Writes
 
 TRIES = 20
-"""The maximum number of attempts per edit. Each node serializes its own edits, so only other nodes cause retries."""
+"""The maximum number of attempts per edit.
+Each node serializes its own edits, so only other nodes cause retries."""
 WAITING_MAX = 16
-"""How many edits one client may queue on this node. The limit stops a client from delaying its own revocation."""
+"""How many edits one client may queue on this node.
+The limit stops a client from delaying its own revocation."""
 WAITING_TOKENS_MAX = 1000
-"""How many requests for tokens one client may queue on this node. They count toward ``WAITING_MAX`` only while they are being
-written, as one edit for each write, so they delay a revocation no longer than other edits do."""
+"""How many requests for tokens one client may queue on this node. They count toward ``WAITING_MAX``
+only while they are being written, as one edit for each write, so they delay a revocation no longer
+than other edits do."""
 TOKEN_WRITES_MAX = 8
-"""For how many holders at once one client's tokens are written. The rest of ``WAITING_MAX`` is left for its other edits."""
+"""For how many holders at once one client's tokens are written.
+The rest of ``WAITING_MAX`` is left for its other edits."""
 FORGET_S = 2.0
-"""How long the reply to a deletion waits for the repository's access record to be removed. The removal then continues."""
+"""How long the reply to a deletion waits for the repository's access record to be removed.
+The removal then continues."""
 
 _T = TypeVar("_T")
 Patch = Mapping[str, object]
@@ -132,17 +147,23 @@ class AccessEdits:
         self._on_removal: list[Callable[[str], None]] = []
 
     def subscribe_to_removals(self, removed: Callable[[str], None]) -> None:
-        """``removed`` is called with the name of each account or group that an edit on this node may have removed."""
+        """``removed`` is called with the name of each account or group that an edit on this node
+        may have removed."""
         self._on_removal.append(removed)
 
-    async def edit(self, by: Credential, patch: Patch, expect: Check | None = None) -> Outcome | None:
-        """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch changes nothing.
+    async def edit(
+        self, by: Credential, patch: Patch, expect: Check | None = None
+    ) -> Outcome | None:
+        """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch
+        changes nothing.
 
-        ``expect`` is called with the records to which the patch is about to be applied, and may raise to cancel the edit.
-        In place of a record's patch, ``patch`` may have a function that computes it from that record in each attempt.
+        ``expect`` is called with the records to which the patch is about to be applied, and may
+        raise to cancel the edit. In place of a record's patch, ``patch`` may have a function that
+        computes it from that record in each attempt.
 
         Raises:
-            AccessRefused, RecordRefused, NameRefused, RepositoryAbsent, ReadUnavailable, Busy: nothing was changed.
+            AccessRefused, RecordRefused, NameRefused, RepositoryAbsent, ReadUnavailable, Busy:
+                nothing was changed.
         """
         return (await self.apply(by, patch, expect)).outcome
 
@@ -156,19 +177,26 @@ class AccessEdits:
         dry_run: bool = False,
         wikis: bool = True,
     ) -> Edited:
-        """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the write. Without ``wikis``,
-        the wikis of the patched repositories do not follow (``catalog/wiki_edits.py``). If the client gives the ``basis`` of
-        its patch, this may raise ``BasisChanged``."""
+        """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the
+        write. Without ``wikis``, the wikis of the patched repositories do not follow
+        (``catalog/wiki_edits.py``). If the client gives the ``basis`` of its patch, this may raise
+        ``BasisChanged``."""
 
         def attempt(names: Sequence[str]) -> Awaitable[Edited]:
-            return self._apply(by, dict(zip(names, patch.values(), strict=True)), expect, basis, dry_run, wikis)
+            return self._apply(
+                by, dict(zip(names, patch.values(), strict=True)), expect, basis, dry_run, wikis
+            )
 
         return await self._under_present_names(by, list(patch), attempt)
 
     async def _under_present_names(
-        self, by: Credential, names: Sequence[str], attempt: Callable[[Sequence[str]], Awaitable[_T]]
+        self,
+        by: Credential,
+        names: Sequence[str],
+        attempt: Callable[[Sequence[str]], Awaitable[_T]],
     ) -> _T:
-        """Calls ``attempt`` with the present names, and again if one of the repositories is renamed before it has written."""
+        """Calls ``attempt`` with the present names, and again if one of the repositories is renamed
+        before it has written."""
         present = [await self.present_name(by, name) for name in names]
         for _ in range(TRIES):
             try:
@@ -179,27 +207,41 @@ class AccessEdits:
         raise Busy("other requests keep renaming the repository; try again")
 
     async def _apply(
-        self, by: Credential, patch: Patch, expect: Check | None, basis: str, dry_run: bool, wikis: bool
+        self,
+        by: Credential,
+        patch: Patch,
+        expect: Check | None,
+        basis: str,
+        dry_run: bool,
+        wikis: bool,
     ) -> Edited:
         result = Edited()
         notes = list[str]()
 
         def wished(access: AccessState, who: Who) -> Changed:
-            self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
+            # The token may have been replaced since.
+            self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))
             if expect:
                 expect(access)
-            now = {name: wish(access.record(name)) if callable(wish) else wish for name, wish in patch.items()}
+            now = {
+                name: wish(access.record(name)) if callable(wish) else wish
+                for name, wish in patch.items()
+            }
             require_basis(access, now, basis)
             cluster_admin = right_of(access, who, CLUSTER) >= Right.ADMIN
             try:
                 whole, notes[:] = wiki_edits.with_wikis(access, who, now, follow=wikis)
-                changed = stamped(access, edited(access, whole), who.name, cluster_admin=cluster_admin)
+                changed = stamped(
+                    access, edited(access, whole), who.name, cluster_admin=cluster_admin
+                )
             except LoginTaken:
                 self._judge(by, CLUSTER)
                 raise
             except KeyTaken as taken:
                 if cluster_admin:
-                    raise RecordRefused(f"this SSH key already belongs to {taken.holder}, and cannot be shared") from taken
+                    raise RecordRefused(
+                        f"this SSH key already belongs to {taken.holder}, and cannot be shared"
+                    ) from taken
                 raise
             if needs_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
@@ -215,9 +257,11 @@ class AccessEdits:
         return result
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
-        """Creates a token. Waiting requests with the same credential and holder share one write, unless they rotate a token.
-        Raises the same errors as ``edit``, and also ``TokenExists``."""
-        return await self._under_present_names(by, [wish.holder], lambda names: self._create_token(by, names[0], wish))
+        """Creates a token. Waiting requests with the same credential and holder share one write,
+        unless they rotate a token. Raises the same errors as ``edit``, and also ``TokenExists``."""
+        return await self._under_present_names(
+            by, [wish.holder], lambda names: self._create_token(by, names[0], wish)
+        )
 
     async def _create_token(self, by: Credential, name: str, wish: TokenRequest) -> NewToken:
         holder = check_name(name)
@@ -231,12 +275,16 @@ class AccessEdits:
         with _counted(self._waiting_tokens, client, WAITING_TOKENS_MAX, "requests for tokens"):
             return await self._combiner.submit((by, holder, client), wish)
 
-    async def _create_waiting(self, key: _TokenQueue, wishes: Sequence[TokenRequest]) -> list[NewToken | Exception]:
+    async def _create_waiting(
+        self, key: _TokenQueue, wishes: Sequence[TokenRequest]
+    ) -> list[NewToken | Exception]:
         by, holder, client = key
         async with self._token_writes.setdefault(client, asyncio.Semaphore(TOKEN_WRITES_MAX)):
             return await self._create_tokens(by, holder, wishes)
 
-    async def _create_tokens(self, by: Credential, holder: Name, wishes: Sequence[TokenRequest]) -> list[NewToken | Exception]:
+    async def _create_tokens(
+        self, by: Credential, holder: Name, wishes: Sequence[TokenRequest]
+    ) -> list[NewToken | Exception]:
         made = [new_secret(secrets.token_bytes(RANDOM_BYTES)) for _ in wishes]
         results: dict[int, Token | Exception] = {}
 
@@ -250,17 +298,31 @@ class AccessEdits:
                 old = new.get(wish.name) or tokens.get(wish.name)
                 try:
                     require_basis(access, {holder: {"tokens": {wish.name: {}}}}, wish.basis)
-                    results[number] = token = new_token(wish, sha256_of(made[number]), old, who.name, now)
+                    results[number] = token = new_token(
+                        wish, sha256_of(made[number]), old, who.name, now
+                    )
                 except RecordRefused as error:
                     results[number] = error
                     continue
-                if token.ended(time.latest) or (wish.rotate and time.doubt_ms >= DAY_MS):  # a replaced token lasts a day
+                # A replaced token lasts a day.
+                if token.ended(time.latest) or (wish.rotate and time.doubt_ms >= DAY_MS):
                     results[number] = undecided()
                     continue
                 new[wish.name] = token
-                patches[number] = added(wish.name, token, None if old and old.expires_at and old.ended(now) else old, now)
-            changed, refused = with_tokens(access, holder, [*patches.values()], now, self._levels.current.active)
-            results.update((number, refused[position]) for position, number in enumerate(patches) if position in refused)
+                patches[number] = added(
+                    wish.name,
+                    token,
+                    None if old and old.expires_at and old.ended(now) else old,
+                    now,
+                )
+            changed, refused = with_tokens(
+                access, holder, [*patches.values()], now, self._levels.current.active
+            )
+            results.update(
+                (number, refused[position])
+                for position, number in enumerate(patches)
+                if position in refused
+            )
             return changed
 
         def result_of(number: int) -> NewToken | Exception:
@@ -283,27 +345,41 @@ class AccessEdits:
         parent: str = "",
         object_format: ObjectFormat | None = None,
     ) -> Outcome:
-        """Create a repository before the repository list is enabled. A deleted namesake's settings are not inherited."""
+        """Create a repository before the repository list is enabled.
+        A deleted namesake's settings are not inherited."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
-        create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent, object_format=object_format)
+        create = partial(
+            self._writes.create,
+            name,
+            by=by,
+            head=head,
+            key=key,
+            parent=parent,
+            object_format=object_format,
+        )
         if self._access.open:
             return await create()
-        if not await self._writes.deleted_at(name):  # no quorum read is needed: the coordinator verifies that the name is new
+        # No quorum read is needed: the coordinator verifies that the name is new.
+        if not await self._writes.deleted_at(name):
             outcome = await create(after=0)
             if outcome.kind is not OutcomeKind.REJECTED or not await self._writes.deleted_at(name):
                 return outcome
         return await create(after=await self._forget(by, name))
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        """Delete a repository, then its tokens, grants and hooks, in a cluster without lists. ``create`` removes leftovers."""
+        """Delete a repository, then its tokens, grants and hooks, in a cluster without lists.
+        ``create`` removes leftovers."""
         notes = await self._hide_wiki(by, name)
         outcome = await self._writes.delete(name, by=by, key=key)
         if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
-            await asyncio.wait([self._tasks.spawn(self._forget_or_report(by, name))], timeout=FORGET_S)
+            await asyncio.wait(
+                [self._tasks.spawn(self._forget_or_report(by, name))], timeout=FORGET_S
+            )
         return with_notes(outcome, notes)
 
     async def _hide_wiki(self, by: Credential, name: RepositoryName) -> list[str]:
-        """Hides a repository's wiki before the repository is deleted, so that a crash in between leaves it hidden too."""
+        """Hides a repository's wiki before the repository is deleted, so that a crash in between
+        leaves it hidden too."""
         wiki = wiki_edits.wiki_of(self._access.state, name.key)
         if not wiki:
             return []
@@ -316,7 +392,10 @@ class AccessEdits:
 
         outcome = await self.change(by, {name.key: Right.ADMIN}, wished)
         if outcome and outcome.kind is not OutcomeKind.COMMITTED:
-            raise ReadUnavailable(f"nothing was deleted, because the wiki {wiki} could not be made private: {outcome.reason}")
+            raise ReadUnavailable(
+                f"nothing was deleted, because the wiki {wiki} could not be made private: "
+                f"{outcome.reason}"
+            )
         return notes
 
     async def _forget_or_report(self, by: Credential, name: RepositoryName) -> None:
@@ -326,25 +405,34 @@ class AccessEdits:
             log.warning("access record not removed", repository=name.key, reason=str(error))
 
     async def _forget(self, by: Credential, name: RepositoryName) -> int:
-        """Remove the settings record of a deleted repository. This reads the record, checks that the repository is absent, and
-        removes the record only if it is unchanged. So if two creations race, the loser cannot remove the winner's settings.
+        """Remove the settings record of a deleted repository. This reads the record, checks that
+        the repository is absent, and removes the record only if it is unchanged. So if two
+        creations race, the loser cannot remove the winner's settings.
 
-        Return the version of the last deletion, or 0. A later deletion may leave another record behind."""
+        Return the version of the last deletion, or 0. A later deletion may leave another record
+        behind."""
         for _ in range(TRIES):
             exists, deleted_at = await self.last_deletion(name)
             if exists or not deleted_at:
                 return deleted_at
             await self._access.require_fresh()
             old = self._access.refs
-            hooks = hook_edits.retired(self._access.state, Deleted(name.key, deleted_at, self._access.time.best_ms))
+            hooks = hook_edits.retired(
+                self._access.state, Deleted(name.key, deleted_at, self._access.time.best_ms)
+            )
             if tag_of(name.key) not in old and not hooks:
                 return deleted_at
             if (await self.last_deletion(name)) != (False, deleted_at):
                 continue
-            outcome = await self._write(by, {name.key: Right.ADMIN}, {name.key: None}, old, hook_edits.tags_of(hooks))
+            outcome = await self._write(
+                by, {name.key: Right.ADMIN}, {name.key: None}, old, hook_edits.tags_of(hooks)
+            )
             if outcome.kind is OutcomeKind.COMMITTED:
                 return deleted_at
-        raise Busy("cannot clear the settings of a deleted repository with this name: concurrent edits conflict; try again")
+        raise Busy(
+            "cannot clear the settings of a deleted repository with this name: "
+            "concurrent edits conflict; try again"
+        )
 
     async def last_deletion(self, name: RepositoryName) -> tuple[bool, int]:
         """Return whether the repository exists, and the version of its last deletion."""
@@ -362,22 +450,33 @@ class AccessEdits:
 
     # ------------------------------------------------------------ writing
 
-    async def change(self, by: Credential, needed: Needed, wished: Wished, *, dry_run: bool = False) -> Outcome | None:
-        """Authorize and write an edit. Edits of one record are serialized. Only authorized clients may queue edits, and only a
-        few each. Otherwise a client could block its own revocation by keeping the record busy."""
+    async def change(
+        self, by: Credential, needed: Needed, wished: Wished, *, dry_run: bool = False
+    ) -> Outcome | None:
+        """Authorize and write an edit. Edits of one record are serialized. Only authorized clients
+        may queue edits, and only a few each. Otherwise a client could block its own revocation by
+        keeping the record busy."""
         client = await self._client(by, needed)
-        with _counted(self._waiting, client, inf if by.operator else WAITING_MAX, "changes to access rights"):
+        with _counted(
+            self._waiting, client, inf if by.operator else WAITING_MAX, "changes to access rights"
+        ):
             async with AsyncExitStack() as stack:
                 for name in sorted(needed):
                     await stack.enter_async_context(self._turns.setdefault(name, asyncio.Lock()))
                 return await self._change_now(by, needed, wished, dry_run)
 
     async def _client(self, by: Credential, needed: Needed) -> str:
-        """Requires every right in ``needed``, and returns the client whose limits apply. Raises ``AccessRefused``."""
-        who, *_ = [await self._access.require(by, right, self._target(name)) for name, right in sorted(needed.items())]
+        """Requires every right in ``needed``, and returns the client whose limits apply.
+        Raises ``AccessRefused``."""
+        who, *_ = [
+            await self._access.require(by, right, self._target(name))
+            for name, right in sorted(needed.items())
+        ]
         return client_of(who.name)
 
-    async def _change_now(self, by: Credential, needed: Needed, wished: Wished, dry_run: bool) -> Outcome | None:
+    async def _change_now(
+        self, by: Credential, needed: Needed, wished: Wished, dry_run: bool
+    ) -> Outcome | None:
         for _ in range(TRIES):
             await self._access.require_fresh()
             old = self._access.refs
@@ -385,14 +484,25 @@ class AccessEdits:
             if not changed:
                 return None
             lists = self._access.state.lists
-            named = (*changed, *(each for each in new_patterns(self._access.state, changed) if not each.endswith("*")))
+            named = (
+                *changed,
+                *(
+                    each
+                    for each in new_patterns(self._access.state, changed)
+                    if not each.endswith("*")
+                ),
+            )
             guards = {tag: blob for name in named for tag, blob in touched(lists, name).items()}
             guards |= authority(self._access.state, changed, who.holder)
-            if adds_unique(self._access.state, changed):  # the check has read other records, so serialize such edits (S3)
+            # The check has read other records, so serialize such edits (S3).
+            if adds_unique(self._access.state, changed):
                 guards[KEYS_TAG] = secrets.token_hex().encode()
             for name, record in changed.items():
                 if "/" in name and name.endswith("."):
-                    raise RecordRefused(f"{name} ends in a dot, so it cannot have settings of its own; fork it to another name")
+                    raise RecordRefused(
+                        f"{name} ends in a dot, so it cannot have settings of its own; "
+                        "fork it to another name"
+                    )
                 check_level(record, self._levels.current.active)
                 if isinstance(record, Hook):
                     self._hooks.check_all_able()
@@ -403,43 +513,62 @@ class AccessEdits:
                 ):
                     if tag_of(name) not in old:
                         raise RepositoryAbsent(f"repository {name} does not exist")
-                    self._judge(by, check_name(name.partition("/")[0]))  # a deleted repository's grants no longer count
+                    # A deleted repository's grants no longer count.
+                    self._judge(by, check_name(name.partition("/")[0]))
             if dry_run:
                 return None
             outcome = await self._write(by, needed, changed, old, guards)
             if outcome.kind is not OutcomeKind.REJECTED:
-                for removed in (name for name, record in changed.items() if isinstance(record, Removed)):
+                for removed in (
+                    name for name, record in changed.items() if isinstance(record, Removed)
+                ):
                     for subscriber in self._on_removal:
                         subscriber(removed)
                 return outcome
         raise Busy("other requests keep changing the same access records; try again")
 
     async def _write(
-        self, by: Credential, needed: Needed, changed: Changed, old: Mapping[RefName, Ref], guards: Tags
+        self,
+        by: Credential,
+        needed: Needed,
+        changed: Changed,
+        old: Mapping[RefName, Ref],
+        guards: Tags,
     ) -> Outcome:
         async def admit() -> None:
             for name, right in needed.items():
                 await self._access.require(by, right, self._target(name))
 
-        tags = storable(changed, self._levels.current.active, partial(secrets.token_hex, ID_BYTES), self._access.state.record)
+        tags = storable(
+            changed,
+            self._levels.current.active,
+            partial(secrets.token_hex, ID_BYTES),
+            self._access.state.record,
+        )
         return await self._writer.write(self._judge_all(by, needed).name, admit, tags | guards, old)
 
     def _target(self, name: Name) -> Target:
-        """Resolve a record's name to the target of an access check. Records are keyed by name, but checks use IDs."""
+        """Resolve a record's name to the target of an access check.
+        Records are keyed by name, but checks use IDs."""
         return self._access.state.lists.resolve(RepositoryName.parse(name)) if "/" in name else name
 
     async def present_name(self, by: Credential, name: str) -> str:
-        """Map a repository's former name to its current one, if the client may fetch it. So is the former owner in a
-        pattern such as ``acme/*``. Other names are returned as given."""
+        """Map a repository's former name to its current one, if the client may fetch it. So is the
+        former owner in a pattern such as ``acme/*``. Other names are returned as given."""
         if name.endswith("/*"):
             return f"{self._access.state.present_owner(name.removesuffix('/*'))}/*"
         if "/" not in name or not self._access.state.lists.enabled:
             return name
         found = await self._access.resolve(RepositoryName.parse(check_name(name)), by)
-        return str(found).lower() if self._access.judge(by, Right.FETCH, found).answer is Ruling.ALLOWED else name
+        return (
+            str(found).lower()
+            if self._access.judge(by, Right.FETCH, found).answer is Ruling.ALLOWED
+            else name
+        )
 
     def _judge_all(self, by: Credential, needed: Needed) -> Who:
-        """Check every right in ``needed``, and return the client's identity. Raises ``AccessRefused``."""
+        """Check every right in ``needed``, and return the client's identity.
+        Raises ``AccessRefused``."""
         who, *_ = [self._judge(by, name, right) for name, right in needed.items()]
         return who
 

@@ -1,9 +1,12 @@
-"""Remembers which issuers send ``auth_time``, so that no node accepts a confirmation without it (``code_flow.py``).
+"""Remembers which issuers send ``auth_time``, so that no node accepts a confirmation without it
+(``code_flow.py``).
 
-The fact is a cluster record. A cookie could not hold it, because whoever controls the browser can start a new session. Issuers
-configure claims for each client, so the record is about one client ID, and a new client starts without it.
+The fact is a cluster record. A cookie could not hold it, because whoever controls the browser can
+start a new session. Issuers configure claims for each client, so the record is about one client ID,
+and a new client starts without it.
 
-Until the cluster level and a majority allow the write, the fact is only in this node's memory, and each sign-in tries again.
+Until the cluster level and a majority allow the write, the fact is only in this node's memory, and
+each sign-in tries again.
 """
 
 from contextlib import suppress
@@ -42,7 +45,8 @@ class AuthTimeSenders:
                 await self._writer.update(f"operator/sign-in-{issuer.name}", record)
 
     async def is_expected(self, issuer: Issuer) -> bool:
-        """Whether the issuer advertises the claim, or has sent it. Raises ``SignInUnavailable`` if that is unknown."""
+        """Whether the issuer advertises the claim, or has sent it.
+        Raises ``SignInUnavailable`` if that is unknown."""
         key = _key(issuer)
         if key in self._seen or await advertises_auth_time(self._access.issuers, issuer):
             return True

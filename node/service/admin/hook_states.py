@@ -28,7 +28,8 @@ class HookState:
     waited_s: float = 0.0
     problem: str = ""
     stopped: bool = False
-    """Whether the hook omits some of its repositories, because the account that it reads as has lost the right."""
+    """Whether the hook omits some of its repositories, because the account that it reads as has
+    lost the right."""
 
 
 class HookStates(list[HookState]):
@@ -48,20 +49,37 @@ class HookReports:
         for report in reports:
             self._troubles = dict(report.troubles) | self._troubles
             for hook_id, repository, waited_s in report.waiting or ():
-                self._waiting[hook_id][repository] = max(waited_s, self._waiting[hook_id].get(repository, 0.0))
+                self._waiting[hook_id][repository] = max(
+                    waited_s, self._waiting[hook_id].get(repository, 0.0)
+                )
 
     def state(self, access: AccessState, name: str, hook: Hook, now: datetime) -> HookState:
-        """Returns a hook's state, counting only the repositories that ``hook`` lists and may read."""
+        """Returns a hook's state, counting only the repositories that ``hook`` lists and may
+        read."""
         sender = self._sender
         hook_id = id_of(name, hook)
         short = name.removeprefix(PREFIX)
         counted = islice(self._waiting[hook_id].items(), COUNTED_MAX)
         backlog = sender.backlogs.get(hook_id)
-        waited = [waited_s for repository, waited_s in counted if sender.delivery.ruling(hook, repository) is Ruling.ALLOWED]
+        waited = [
+            waited_s
+            for repository, waited_s in counted
+            if sender.delivery.ruling(hook, repository) is Ruling.ALLOWED
+        ]
         problems = [sender.delivery.obstacle(hook), sender.paused(hook_id)]
         if waited:
             problems += [self._troubles.get(hook_id, ""), backlog.peer_trouble if backlog else ""]
         advice = f": to resume, run gitquorum hook adopt {short}" if hook.owned is False else ""
         stopped = hook_rights.stopped(access, hook, now)
-        problems += [f"{account} may no longer read {pattern}{advice}" for pattern, account in stopped.items()]
-        return HookState(short, hook, len(waited), max(waited, default=0.0), next(filter(None, problems), ""), bool(stopped))
+        problems += [
+            f"{account} may no longer read {pattern}{advice}"
+            for pattern, account in stopped.items()
+        ]
+        return HookState(
+            short,
+            hook,
+            len(waited),
+            max(waited, default=0.0),
+            next(filter(None, problems), ""),
+            bool(stopped),
+        )

@@ -1,6 +1,7 @@
 """Migrates the webhooks of earlier releases, and removes the hooks whose repositories were erased.
 
-Both edits are pure functions of the records (``catalog/hook_edits.py``), so any node may make them, any number of times.
+Both edits are pure functions of the records (``catalog/hook_edits.py``), so any node may make them,
+any number of times.
 """
 
 import asyncio
@@ -43,7 +44,13 @@ class HookUpkeep:
     """One responsive node does this work for all."""
 
     def __init__(
-        self, me: NodeId, clock: ClusterClock, peers: Peers, levels: LevelStore, access: Access, writer: ListWriter
+        self,
+        me: NodeId,
+        clock: ClusterClock,
+        peers: Peers,
+        levels: LevelStore,
+        access: Access,
+        writer: ListWriter,
     ) -> None:
         self._me = me
         self._clock = clock
@@ -58,7 +65,10 @@ class HookUpkeep:
         for number in count(1):
             await asyncio.sleep(ROUND_S)
             alive = {self._me, *self._peers.others} - self._peers.suspected
-            is_mine = self._me in alive and preferred(ACCESS_REPOSITORY.key, VoterSet.of(alive), alive) == self._me
+            is_mine = (
+                self._me in alive
+                and preferred(ACCESS_REPOSITORY.key, VoterSet.of(alive), alive) == self._me
+            )
             if not (is_mine and self._levels.current.allows(Feature.OWNED_HOOKS)):
                 continue
             try:
@@ -85,9 +95,14 @@ class HookUpkeep:
 
 def _edited(names: list[str], edit: Edit, access: AccessState) -> Tags:
     hooks = ((name, hook) for name in names if (hook := access.hook(name)))
-    return hook_edits.tags_of({name: new for name, hook in hooks if (new := edit(access, hook)) != hook})
+    return hook_edits.tags_of(
+        {name: new for name, hook in hooks if (new := edit(access, hook)) != hook}
+    )
 
 
 def _migrated(access: AccessState, hook: Hook) -> Hook | None:
-    """An unreadable record may be the one that gives the creator its rights, so the migration waits for its repair."""
-    return hook_edits.migrated(access, hook) if hook.owned is None and not access.unreadable else hook
+    """An unreadable record may be the one that gives the creator its rights, so the migration waits
+    for its repair."""
+    return (
+        hook_edits.migrated(access, hook) if hook.owned is None and not access.unreadable else hook
+    )

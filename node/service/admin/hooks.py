@@ -1,4 +1,5 @@
-"""Adds, changes, lists, tests and removes webhooks. A hook is an access record; ``node/hooks`` sends its events."""
+"""Adds, changes, lists, tests and removes webhooks.
+A hook is an access record; ``node/hooks`` sends its events."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -47,15 +48,18 @@ STATES_AT_ONCE = 100
 """A listing yields to the event loop after this many hooks."""
 
 START_DOUBT_MS_MAX = 3_600_000
-"""A hook starts at the earliest time that the clocks allow, so that it misses no push. It may report pushes this much older."""
+"""A hook starts at the earliest time that the clocks allow, so that it misses no push.
+It may report pushes this much older."""
 
 TESTS_MAX = 8
-"""The maximum number of concurrent hook tests on a node. Each account may run only one at a time."""
+"""The maximum number of concurrent hook tests on a node.
+Each account may run only one at a time."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewHook:
-    """The result of adding a hook. Show ``secret`` only once, and only if the change was committed."""
+    """The result of adding a hook.
+    Show ``secret`` only once, and only if the change was committed."""
 
     secret: str = field(repr=False)
     hook: Hook
@@ -63,9 +67,17 @@ class NewHook:
 
 
 class HookService:
-    """Manages the hooks of a cluster. Each method may raise ``AccessRefused`` and ``NameRefused``."""
+    """Manages the hooks of a cluster.
+    Each method may raise ``AccessRefused`` and ``NameRefused``."""
 
-    def __init__(self, clock: ClusterClock, levels: LevelStore, access: Access, edits: AccessEdits, sender: Sender) -> None:
+    def __init__(
+        self,
+        clock: ClusterClock,
+        levels: LevelStore,
+        access: Access,
+        edits: AccessEdits,
+        sender: Sender,
+    ) -> None:
         self._clock = clock
         self._levels = levels
         self._access = access
@@ -74,16 +86,32 @@ class HookService:
         self._testing: set[str] = set()
 
     async def add(
-        self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None, **fields: object
+        self,
+        by: Credential,
+        name: str,
+        url: str,
+        repos: Sequence[str],
+        format_: Format | None = None,
+        **fields: object,
     ) -> NewHook:
-        """Adds a hook. For ``fields``, see ``update``. Raises ``HookExists`` and the errors of ``AccessEdits.edit``."""
+        """Adds a hook. For ``fields``, see ``update``.
+        Raises ``HookExists`` and the errors of ``AccessEdits.edit``."""
         if self._access.open:
-            raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
+            raise RecordRefused(
+                "webhooks need access control, which this cluster does not use: "
+                'set access = "tokens"'
+            )
         record = hook_name(name)
         made = list[Hook]()
-        repos = [await self._edits.present_name(by, each) if "/" in check_pattern(each) else each for each in repos]
+        repos = [
+            await self._edits.present_name(by, each) if "/" in check_pattern(each) else each
+            for each in repos
+        ]
         known = self._access.state
-        repos = [each if known.lists.holder(each) else hook_edits.present_pattern(known, each) for each in repos]
+        repos = [
+            each if known.lists.holder(each) else hook_edits.present_pattern(known, each)
+            for each in repos
+        ]
         level = self._levels.current.active
         owned = Feature.OWNED_HOOKS.allowed_at(level)
         absent = await self._absent(by, repos) if owned else {}
@@ -91,40 +119,56 @@ class HookService:
         def wished(access: AccessState, who: Who) -> Changed:
             now = self._clock.bounds()
             if now.doubt_ms > START_DOUBT_MS_MAX:
-                raise ReadUnavailable(f"{UNDECIDED}, so the hook was not added: try again, or use another node")
-            names = [_present(access, each) if owned and each not in absent else each for each in repos]
+                raise ReadUnavailable(
+                    f"{UNDECIDED}, so the hook was not added: try again, or use another node"
+                )
+            names = [
+                _present(access, each) if owned and each not in absent else each for each in repos
+            ]
             hook = new_hook(access, record, url, names, _maker(who), now.earliest_ms, format_)
             if owned:
-                past = tuple(Deleted(each, version, now.best_ms) for each, version in absent.items() if version)
+                past = tuple(
+                    Deleted(each, version, now.best_ms)
+                    for each, version in absent.items()
+                    if version
+                )
                 hook = msgspec.structs.replace(hook, owned=True, deleted=past)
             _check_room(access, hook, level)
             made[:] = [self._with_fields(hook, {"url": url, **fields})]
             return {record: made[0]}
 
-        needed = _admin_of([*map(check_pattern, repos), *(each.partition("/")[0] for each in absent)])
+        needed = _admin_of(
+            [*map(check_pattern, repos), *(each.partition("/")[0] for each in absent)]
+        )
         outcome = await self._edits.change(by, needed or {SELF: Right.ADMIN}, wished)
         assert outcome is not None, "a new hook is always a change"
         return NewHook(self._sender.delivery.secret(record, made[0]), made[0], outcome)
 
     async def _absent(self, by: Credential, repos: Sequence[str]) -> dict[str, int]:
-        """Returns the names that no repository has. The hook goes to the next repository of such a name, so it needs an admin
-        of the owner. Without a complete list, each name is mapped to its last deletion, which must not end the new hook."""
+        """Returns the names that no repository has. The hook goes to the next repository of such a
+        name, so it needs an admin of the owner. Without a complete list, each name is mapped to its
+        last deletion, which must not end the new hook."""
         absent = {}
         for name in (each for each in repos if "/" in check_pattern(each)):
             resolved = await self._access.resolve(RepositoryName.parse(name), by)
-            await self._access.require(by, Right.ADMIN, resolved)  # others must not learn whether it exists
+            # Others must not learn whether it exists.
+            await self._access.require(by, Right.ADMIN, resolved)
             lists = self._access.state.lists
             exists, deleted_at = (
-                (lists.is_live(resolved.key), 0) if lists.complete else await self._edits.last_deletion(resolved)
+                (lists.is_live(resolved.key), 0)
+                if lists.complete
+                else await self._edits.last_deletion(resolved)
             )
             if not exists:
                 absent[name] = deleted_at
         return absent
 
     async def update(self, by: Credential, name: str, **fields: object) -> Outcome | None:
-        """Changes fields of a hook's record, and keeps its pending events. A ``secret`` is given as plain text.
+        """Changes fields of a hook's record, and keeps its pending events. A ``secret`` is given as
+        plain text.
 
-        Whoever changes the URL becomes the creator, whose rights decide whether a transfer keeps the hook.
+        Whoever changes the URL becomes the creator, whose rights decide whether a transfer keeps
+        the hook.
 
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
@@ -137,10 +181,13 @@ class HookService:
                 changed = msgspec.structs.replace(changed, by=_maker(who))
             return {} if changed == hook else {record: changed}
 
-        return await self._edits.change(by, _admin_of([record] if found.owned else [record, *found.scopes]), wished)
+        return await self._edits.change(
+            by, _admin_of([record] if found.owned else [record, *found.scopes]), wished
+        )
 
     async def adopt(self, by: Credential, name: str) -> Outcome | None:
-        """Gives a hook to its repositories and owners, in the caller's name. Its secret and its cursors stay.
+        """Gives a hook to its repositories and owners, in the caller's name. Its secret and its
+        cursors stay.
 
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
@@ -156,36 +203,51 @@ class HookService:
         return await self._edits.change(by, _admin_of(found.scopes), wished)
 
     def _with_fields(self, hook: Hook, fields: Mapping[str, object]) -> Hook:
-        """Returns the hook with these fields applied, and encrypts any new secret. The URL or secret can change only if this
-        node's ``hook_targets`` setting allows the URL. A node without that setting has no encryption key."""
+        """Returns the hook with these fields applied, and encrypts any new secret. The URL or
+        secret can change only if this node's ``hook_targets`` setting allows the URL. A node
+        without that setting has no encryption key."""
         delivery = self._sender.delivery
         secret = str(fields.get("secret", ""))
         if secret:
             if len(secret.encode()) > SECRET_BYTES_MAX:
-                raise RecordRefused(f"invalid webhook secret: must be at most {SECRET_BYTES_MAX} bytes")
+                raise RecordRefused(
+                    f"invalid webhook secret: must be at most {SECRET_BYTES_MAX} bytes"
+                )
             fields = {**fields, "secret": delivery.encrypted(secret)}
         try:
             changed = msgspec.convert(msgspec.to_builtins(hook) | fields, Hook)
         except msgspec.ValidationError as error:
             raise RecordRefused(str(error)) from error
         if ("url" in fields or secret) and (obstacle := delivery.unlisted(changed)):
-            raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
+            raise RecordRefused(
+                f"{obstacle}: ask an operator to list it in node.toml on every node"
+            )
         return changed
 
-    async def states(self, by: Credential, repository: str = "", after: str = "", limit: int = PAGE) -> HookStates:
-        """Returns a page of the hooks that the caller may see, or all of those that cover ``repository``."""
-        await self._access.try_refresh()  # without a majority, this node's own records are still useful
-        name = repository and await self._edits.present_name(by, RepositoryName.parse(repository).key)
+    async def states(
+        self, by: Credential, repository: str = "", after: str = "", limit: int = PAGE
+    ) -> HookStates:
+        """Returns a page of the hooks that the caller may see, or all of those that cover
+        ``repository``."""
+        # Without a majority, this node's own records are still useful.
+        await self._access.try_refresh()
+        name = repository and await self._edits.present_name(
+            by, RepositoryName.parse(repository).key
+        )
         who = await self._access.require(by, Right.ADMIN, SELF)
         access = self._access.state
         states = HookStates()
         if name:
             hooks = hook_listing.of_repository(access, who, name)
         else:
-            hooks, states.next = await asyncio.to_thread(hook_listing.page, access, who, after, limit)
+            hooks, states.next = await asyncio.to_thread(
+                hook_listing.page, access, who, after, limit
+            )
         hook_ids = [id_of(*each) for each in hooks]
         elsewhere = await self._sender.statuses(hook_ids) if access.lists.enabled else ()
-        progress = HookReports(self._sender, (self._sender.status(hook_ids), *elsewhere) if hooks else ())
+        progress = HookReports(
+            self._sender, (self._sender.status(hook_ids), *elsewhere) if hooks else ()
+        )
         for number, each in enumerate(sorted(hooks), start=1):
             states.append(progress.state(access, *each, self._access.now))
             if number % STATES_AT_ONCE == 0:
@@ -193,19 +255,27 @@ class HookService:
         return states
 
     def overview(self, limit: int) -> HookStates:
-        """Returns some hooks for a cluster admin, beginning with those that have events waiting. It contacts no peer."""
+        """Returns some hooks for a cluster admin, beginning with those that have events waiting.
+        It contacts no peer."""
         access = self._access.state
         states = HookStates()
-        busy = islice((backlog.name for backlog in self._sender.backlogs if backlog.waiting), limit + 1)
+        busy = islice(
+            (backlog.name for backlog in self._sender.backlogs if backlog.waiting), limit + 1
+        )
         names = dict.fromkeys((*busy, *islice(access.names(Term.KIND, "hook"), limit + 1)))
-        hooks: list[Named] = [(name, hook) for name in names if (hook := access.hook(name)) and not hook.ended]
-        progress = HookReports(self._sender, [self._sender.status([id_of(*each) for each in hooks])] if hooks else ())
+        hooks: list[Named] = [
+            (name, hook) for name in names if (hook := access.hook(name)) and not hook.ended
+        ]
+        progress = HookReports(
+            self._sender, [self._sender.status([id_of(*each) for each in hooks])] if hooks else ()
+        )
         states.extend(progress.state(access, *each, self._access.now) for each in hooks[:limit])
         states.next = hooks[limit - 1][0] if len(hooks) > limit else None
         return states
 
     async def test(self, by: Credential, name: str) -> Reception:
-        """Send one ``hook.test`` from this node. Raises ``HookAbsent``, ``RecordRefused`` and ``Busy``."""
+        """Send one ``hook.test`` from this node.
+        Raises ``HookAbsent``, ``RecordRefused`` and ``Busy``."""
         who, record, hook = await self._find_whole(by, name)
         if who.holder in self._testing or len(self._testing) >= TESTS_MAX:
             raise Busy("another hook is being tested: try again in ten seconds")
@@ -216,7 +286,8 @@ class HookService:
             self._testing.discard(who.holder)
 
     async def remove(self, by: Credential, name: str) -> Outcome:
-        """Removes a hook. A caller who administers only some of its repositories removes it from those.
+        """Removes a hook. A caller who administers only some of its repositories removes it from
+        those.
 
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
@@ -230,7 +301,9 @@ class HookService:
                 raise HookAbsent(name)
             return {record: None if shown == hook else hook_edits.without(hook, shown.repos)}
 
-        outcome = await self._edits.change(by, _admin_of([record] if whole else found.scopes), wished)
+        outcome = await self._edits.change(
+            by, _admin_of([record] if whole else found.scopes), wished
+        )
         assert outcome is not None, "a removal is always a change"
         return outcome
 
@@ -244,9 +317,14 @@ class HookService:
         if hook and (shown := hook_listing.visible(access, who, record, hook)):
             return who, record, shown
         if not is_fresh:
-            raise ReadUnavailable("this node cannot look up the hook without a majority: try again, or ask another node")
+            raise ReadUnavailable(
+                "this node cannot look up the hook without a majority: try again, "
+                "or ask another node"
+            )
         if hook is None and access.unreadable:
-            raise ReadUnavailable("this node cannot read every access record: try again, or ask another node")
+            raise ReadUnavailable(
+                "this node cannot read every access record: try again, or ask another node"
+            )
         raise HookAbsent(name)
 
     async def _find_whole(self, by: Credential, name: str) -> tuple[Who, HookName, Hook]:
@@ -255,20 +333,27 @@ class HookService:
             return who, record, hook
         if hook != self._access.state.hook(record):
             raise _shared(name)
-        raise RecordRefused(f"the hook {name} belongs to {hook.by}: to take it over, run gitquorum hook adopt {name}")
+        raise RecordRefused(
+            f"the hook {name} belongs to {hook.by}: to take it over, "
+            f"run gitquorum hook adopt {name}"
+        )
 
 
 def _check_room(access: AccessState, hook: Hook, level: int) -> None:
     for pattern in hook.repos:
         if len(of_pattern(access, pattern)) >= HOOKS_MAX:
-            raise RecordRefused(f"{pattern} has {HOOKS_MAX} hooks already: remove one, or let one receiver pass the events on")
+            raise RecordRefused(
+                f"{pattern} has {HOOKS_MAX} hooks already: remove one, "
+                "or let one receiver pass the events on"
+            )
     refusal = Feature.OWNED_HOOKS.refusal(f"having more than {IMPORTED_MAX} hooks", level)
     if refusal and len(access.hooks) >= IMPORTED_MAX:
         raise RecordRefused(refusal)
 
 
 def _present(access: AccessState, pattern: str) -> str:
-    """Follows a rename that has happened since the request arrived. Raises ``RepositoryAbsent`` after a deletion."""
+    """Follows a rename that has happened since the request arrived.
+    Raises ``RepositoryAbsent`` after a deletion."""
     if "/" not in check_pattern(pattern):
         return pattern
     repository = access.lists.id_of(pattern)
@@ -278,7 +363,8 @@ def _present(access: AccessState, pattern: str) -> str:
 
 
 def _same(access: AccessState, record: HookName, found: Hook) -> Hook:
-    """Returns the hook's present record. Raises ``HookAbsent`` if the hook has been removed or replaced."""
+    """Returns the hook's present record.
+    Raises ``HookAbsent`` if the hook has been removed or replaced."""
     hook = access.hook(record)
     if hook is None or hook.since != found.since:
         raise HookAbsent(record.partition(":")[2])
@@ -286,7 +372,9 @@ def _same(access: AccessState, record: HookName, found: Hook) -> Hook:
 
 
 def _shared(name: str) -> RecordRefused:
-    return RecordRefused(f"the hook {name} also has repositories that you do not administer: ask a cluster admin")
+    return RecordRefused(
+        f"the hook {name} also has repositories that you do not administer: ask a cluster admin"
+    )
 
 
 def _maker(who: Who) -> str:

@@ -1,11 +1,14 @@
-"""Writes tags of ``gitquorum/access`` by compare-and-set, and enables the node and repository lists on a running cluster.
+"""Writes tags of ``gitquorum/access`` by compare-and-set, and enables the node and repository lists
+on a running cluster.
 
 Enabling the lists needs no coordinator, so a crash only causes a delay. The steps are:
 
-1. Any node writes the record ``ENABLED``. Once a member has read it, the member creates no repository without a list entry.
+1. Any node writes the record ``ENABLED``. Once a member has read it, the member creates no
+   repository without a list entry.
 2. Each member waits for its earlier creations and deletions, and records that it is ``ready``.
-3. When all members are ready, each one adds its journal's repositories to the list and records that it is ``done``. A member
-   that started earlier could mistake a repository that is still being created for an absent one.
+3. When all members are ready, each one adds its journal's repositories to the list and records that
+   it is ``done``. A member that started earlier could mistake a repository that is still being
+   created for an absent one.
 4. When all members are done, any member writes ``COMPLETE``.
 """
 
@@ -45,15 +48,19 @@ TRIES = 20
 PAGE = 1000
 """How many journal rows are added to the list in one write."""
 ENABLE_S = 20.0
-"""How long a client waits for the lists to be enabled while a founder is silent. The work continues after this timeout."""
+"""How long a client waits for the lists to be enabled while a founder is silent.
+The work continues after this timeout."""
 POLL_S = 0.05
 RETRY_S = 0.5
 RACING_MAX = 7
-"""With more founding nodes than this, the nodes take turns to write, because each competing claim is sent to all of them."""
+"""With more founding nodes than this, the nodes take turns to write, because each competing claim
+is sent to all of them."""
 LAST_STEP_S = 5.0
-"""In a large cluster, the last founding node marks the lists as complete. The other nodes wait this long before they try."""
+"""In a large cluster, the last founding node marks the lists as complete.
+The other nodes wait this long before they try."""
 FIRST_STEP_S = 10.0
-"""In a large cluster, founding nodes try in turn to enable the lists. Each node waits this much longer than the one before."""
+"""In a large cluster, founding nodes try in turn to enable the lists.
+Each node waits this much longer than the one before."""
 
 log = structlog.get_logger()
 
@@ -62,13 +69,18 @@ class NotWritten(ReadUnavailable):
     """A write was aborted, or its outcome is unknown."""
 
     def __init__(self, outcome: Outcome) -> None:
-        unknown = f"outcome unknown, transaction {outcome.txn}: " if outcome.kind is OutcomeKind.UNKNOWN else ""
+        unknown = (
+            f"outcome unknown, transaction {outcome.txn}: "
+            if outcome.kind is OutcomeKind.UNKNOWN
+            else ""
+        )
         super().__init__(unknown + outcome.reason)
         self.outcome = outcome
 
 
 class ListWriter:
-    """Writes this node's updates to ``gitquorum/access``, and does its part in enabling the lists."""
+    """Writes this node's updates to ``gitquorum/access``, and does its part in enabling the
+    lists."""
 
     def __init__(
         self,
@@ -81,7 +93,8 @@ class ListWriter:
         pushes: Pushes,
     ) -> None:
         self._unlisted = 0
-        """The number of running creations and deletions that have no entry in the list of repositories."""
+        """The number of running creations and deletions that have no entry in the list of
+        repositories."""
         self._env = env
         self._storage = storage
         self._cluster = cluster
@@ -95,35 +108,57 @@ class ListWriter:
     def on_lists_changed(self) -> None:
         self._changed.set()
 
-    async def write(self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]) -> Outcome:
-        """Write ``tags`` atomically. The outcome is REJECTED if a tag's current value differs from the value in ``old``."""
+    async def write(
+        self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]
+    ) -> Outcome:
+        """Write ``tags`` atomically.
+        The outcome is REJECTED if a tag's current value differs from the value in ``old``."""
         refs = self._access.refs
-        if refs is old or all(refs.get(tag) == old.get(tag) for tag in tags):  # otherwise it is rejected
+        # Otherwise it is rejected.
+        if refs is old or all(refs.get(tag) == old.get(tag) for tag in tags):
             tags = tags | dropped_by(self._access.stored, tags)
         pack, oids = packed([content for content in tags.values() if content is not None])
         commands = [
-            Command(tag, old[tag].oid if tag in old else ZERO_OID, ZERO_OID if content is None else oids[content])
+            Command(
+                tag,
+                old[tag].oid if tag in old else ZERO_OID,
+                ZERO_OID if content is None else oids[content],
+            )
             for tag, content in tags.items()
             if content is not None or tag in old
         ]
-        if oids and all(self._is_stored(oid, old) for oid in oids.values()):  # no pack is needed, so git is not run
+        # No pack is needed, so git is not run.
+        if oids and all(self._is_stored(oid, old) for oid in oids.values()):
             updates = tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
-            request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), updates)
-            return await self._writes.submit(WriteRequest(ChangeKind.UPDATE, ACCESS_REPOSITORY, request, admit, atomic=True))
+            request = Request(
+                self._env.entropy.txn_id(),
+                actor,
+                self._env.config.me,
+                self._env.clock.wall_ms(),
+                updates,
+            )
+            return await self._writes.submit(
+                WriteRequest(ChangeKind.UPDATE, ACCESS_REPOSITORY, request, admit, atomic=True)
+            )
         if not old:
-            await self._writes.make(ACCESS_REPOSITORY, actor, admit)  # REJECTED only means that the register already exists
+            # REJECTED only means that the register already exists.
+            await self._writes.make(ACCESS_REPOSITORY, actor, admit)
         return await self._pushes.run(
-            PushRequest(ACCESS_REPOSITORY, commands, as_stream(pack), atomic=True), Pusher(actor, admit)
+            PushRequest(ACCESS_REPOSITORY, commands, as_stream(pack), atomic=True),
+            Pusher(actor, admit),
         )
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
-        """Whether a tag is known to point to the blob. If so, the blob is stored, as ``gitquorum/access`` is never garbage
-        collected."""
+        """Whether a tag is known to point to the blob. If so, the blob is stored, as
+        ``gitquorum/access`` is never garbage collected."""
         known = self._access.shared.get(oid)
         return known is not None and refs.get(known[0]) == Ref(oid)
 
-    async def change(self, actor: str, edit: Callable[[AccessState], Tags], admit: Admit = always) -> Outcome | None:
-        """Apply ``edit`` to the newest records, write the result, and read it back. Return ``None`` if nothing changes.
+    async def change(
+        self, actor: str, edit: Callable[[AccessState], Tags], admit: Admit = always
+    ) -> Outcome | None:
+        """Apply ``edit`` to the newest records, write the result, and read it back. Return ``None``
+        if nothing changes.
 
         Raises:
             NotWritten, ReadUnavailable, Busy, and whatever ``edit`` and ``admit`` raise.
@@ -139,16 +174,24 @@ class ListWriter:
                 try:
                     await self._access.load(outcome.position.version)
                 except NodeError as error:
-                    raise NotWritten(outcome.with_reason(error.sentence, OutcomeKind.UNKNOWN)) from error
+                    raise NotWritten(
+                        outcome.with_reason(error.sentence, OutcomeKind.UNKNOWN)
+                    ) from error
                 return outcome
             if outcome.kind is not OutcomeKind.REJECTED:
                 raise NotWritten(outcome)
-        raise Busy("cannot save the change: other requests keep changing the same records; try again")
+        raise Busy(
+            "cannot save the change: other requests keep changing the same records; try again"
+        )
 
     async def update(self, actor: str, edit: Edit) -> None:
-        """Writes the cluster records that ``edit`` returns, and retries if any of them has changed since ``edit`` read it.
-        Raises ``NodeError`` if the write has failed, or its outcome is unknown."""
-        await self.change(actor, lambda access: {cluster_tag(key): blob for key, blob in edit(access.lists).items()})
+        """Writes the cluster records that ``edit`` returns, and retries if any of them has changed
+        since ``edit`` read it. Raises ``NodeError`` if the write has failed, or its outcome is
+        unknown."""
+        await self.change(
+            actor,
+            lambda access: {cluster_tag(key): blob for key, blob in edit(access.lists).items()},
+        )
 
     # ------------------------------------------------------------ enabling
 
@@ -158,12 +201,16 @@ class ListWriter:
 
     @property
     def wants_trash(self) -> bool:
-        """Whether deletions should use the trash. If so, they must wait until the list of repositories is enabled."""
-        return bool(self._env.config.trash_days) and self._storage.journal.levels.current.allows(Feature.REPOSITORY_LIST)
+        """Whether deletions should use the trash.
+        If so, they must wait until the list of repositories is enabled."""
+        return bool(self._env.config.trash_days) and self._storage.journal.levels.current.allows(
+            Feature.REPOSITORY_LIST
+        )
 
     async def prepare(self) -> None:
-        """Refresh ``catalog.enabled`` before a creation or deletion. If a new cluster is configured to use the repository list,
-        wait until the list is enabled. Placement and the trash then work for the first repositories too."""
+        """Refresh ``catalog.enabled`` before a creation or deletion. If a new cluster is configured
+        to use the repository list, wait until the list is enabled. Placement and the trash then
+        work for the first repositories too."""
         if not self._catalog.loaded:
             await self._access.load()
         allowed = self._storage.journal.levels.current.allows(Feature.REPOSITORY_LIST)
@@ -172,7 +219,8 @@ class ListWriter:
 
     @contextmanager
     def unlisted(self) -> Iterator[None]:
-        """Track an in-progress creation or deletion that has no list entry, for the duration of the context."""
+        """Track an in-progress creation or deletion that has no list entry, for the duration of the
+        context."""
         self._unlisted += 1
         try:
             yield
@@ -180,32 +228,44 @@ class ListWriter:
             self._unlisted -= 1
 
     async def adopt(self, repository: RepoId) -> None:
-        """Adds an existing repository to the list of repositories right away. Does nothing if the repository does not exist."""
+        """Adds an existing repository to the list of repositories right away.
+        Does nothing if the repository does not exist."""
         try:
             name = await self._name_of(repository)
             if name:
                 await self._add({repository: Listing(self._catalog.founders.nodes, name)})
-        except ReadUnavailable:  # once the list is complete, voters do not answer for an unlisted ID
+        except ReadUnavailable:
+            # Once the list is complete, voters do not answer for an unlisted ID.
             await self._catalog.refresh()
             if not self._catalog.complete:
                 raise
 
     async def enable(self, actor: str) -> None:
-        """Builds the lists, and waits until they are complete. Raises ``NodeError``, or ``UpgradeRefused`` below level 2."""
+        """Builds the lists, and waits until they are complete.
+        Raises ``NodeError``, or ``UpgradeRefused`` below level 2."""
         if self._catalog.complete:
             return
         await self._begin(actor)
         began_at = self._env.clock.now()
         while not self._catalog.complete:
             late = self._late("ready") or self._late("done")
-            limit_s = ENABLE_S if self._cluster.peers.silent.intersection(late) else self._env.config.timing.limit_s
+            limit_s = (
+                ENABLE_S
+                if self._cluster.peers.silent.intersection(late)
+                else self._env.config.timing.limit_s
+            )
             if self._env.clock.now() - began_at >= limit_s:
                 names = ", ".join(late) or "the cluster"
-                raise ReadUnavailable(f"the list of repositories is still being built (waiting for {names}); try again")
+                raise ReadUnavailable(
+                    f"the list of repositories is still being built (waiting for {names}); "
+                    "try again"
+                )
             await asyncio.sleep(POLL_S)
 
     async def _begin(self, actor: str) -> None:
-        refusal = Feature.REPOSITORY_LIST.refusal("this", self._storage.journal.levels.current.active)
+        refusal = Feature.REPOSITORY_LIST.refusal(
+            "this", self._storage.journal.levels.current.active
+        )
         if refusal:
             raise UpgradeRefused(refusal)
 
@@ -213,7 +273,10 @@ class ListWriter:
             if lists.enabled:
                 return {}
             if silent := self._cluster.peers.silent:
-                raise ReadUnavailable(f"cannot build the list of repositories until you start {', '.join(sorted(silent))}")
+                raise ReadUnavailable(
+                    "cannot build the list of repositories until you start "
+                    f"{', '.join(sorted(silent))}"
+                )
             founders = msgspec.json.encode(self._catalog.founders.nodes)
             days = b"%d" % self._env.config.trash_days
             nodes = encode_nodes(self._cluster.nodes.first_list(self._env.config.replicas))
@@ -222,7 +285,8 @@ class ListWriter:
         await self.update(actor, begin)
 
     async def run(self) -> None:
-        """Runs this member's steps to enable the node and repository lists. Returns when the lists are complete."""
+        """Runs this member's steps to enable the node and repository lists.
+        Returns when the lists are complete."""
         told = ""
         while not self._catalog.complete:
             self._changed.clear()
@@ -240,7 +304,9 @@ class ListWriter:
 
     async def _begin_in_turn(self) -> None:
         founders = self._catalog.founders.nodes
-        if len(founders) > RACING_MAX and (earlier := sum(node < self._env.config.me for node in founders)):
+        if len(founders) > RACING_MAX and (
+            earlier := sum(node < self._env.config.me for node in founders)
+        ):
             with suppress(TimeoutError):
                 async with asyncio.timeout(earlier * FIRST_STEP_S):
                     while not self._catalog.enabled:  # noqa: ASYNC110 - once in a cluster's life
@@ -271,27 +337,42 @@ class ListWriter:
         me = self._env.config.me
         peers = self._cluster.peers
         while len(self._catalog.founders.nodes) > RACING_MAX:
-            if next((node for node in self._late(step) if node not in peers.silent), me) == me or me not in self._late(step):
+            if next(
+                (node for node in self._late(step) if node not in peers.silent), me
+            ) == me or me not in self._late(step):
                 break
             await asyncio.sleep(POLL_S)
         await self.update(SYSTEM, lambda _: {_record(step, me): b"true"})
 
     def _late(self, step: str) -> list[NodeId]:
         """The founders that have not taken this step yet."""
-        return [node for node in self._catalog.founders.nodes if _record(step, node) not in self._catalog.lists.cluster]
+        return [
+            node
+            for node in self._catalog.founders.nodes
+            if _record(step, node) not in self._catalog.lists.cluster
+        ]
 
     async def _list_page(self, after: str) -> str | None:
-        """Add a page of journal rows to the list. Return where the next page begins, or ``None`` after the last."""
+        """Add a page of journal rows to the list.
+        Return where the next page begins, or ``None`` after the last."""
         journal = self._storage.journal
         founders = self._catalog.founders
         self._storage.fence.check()
         rows, more = await journal.epochs.records(after, PAGE, founders)
-        names = {register.repository: register.name for register in await journal.repositories(after, len(rows))}
+        names = {
+            register.repository: register.name
+            for register in await journal.repositories(after, len(rows))
+        }
         listings = {}
         for row in rows:
-            if row.repository != ACCESS_REPOSITORY.key and self._catalog.get(row.repository) is None:
+            if (
+                row.repository != ACCESS_REPOSITORY.key
+                and self._catalog.get(row.repository) is None
+            ):
                 name = names.get(row.repository) or await self._name_of(row.repository)
-                listings[row.repository] = Listing(founders.nodes, name or row.repository, "live" if name else "erased")
+                listings[row.repository] = Listing(
+                    founders.nodes, name or row.repository, "live" if name else "erased"
+                )
         if listings:
             await self._add(listings)
         self._storage.fence.check()
@@ -299,7 +380,11 @@ class ListWriter:
 
     async def _add(self, listings: Mapping[RepoId, Listing]) -> None:
         def add(access: AccessState) -> Tags:
-            new = (listed(access.lists, key, each) for key, each in listings.items() if key not in access.lists.entries)
+            new = (
+                listed(access.lists, key, each)
+                for key, each in listings.items()
+                if key not in access.lists.entries
+            )
             return {tag: blob for tags in new for tag, blob in tags.items()}
 
         await self.change(SYSTEM, add)
@@ -307,7 +392,9 @@ class ListWriter:
     async def _name_of(self, repository: RepoId) -> str:
         """Return the repository's name, or "" if a majority confirms that it does not exist."""
         with suppress(RepositoryAbsent):
-            return (await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)).name
+            return (
+                await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
+            ).name
         return ""
 
 

@@ -1,5 +1,5 @@
-"""Notes on a committed change: sentences that tell the caller what has happened to a wiki (``catalog/wiki_edits.py``),
-and the changes of rights in a transfer."""
+"""Notes on a committed change: sentences that tell the caller what has happened to a wiki
+(``catalog/wiki_edits.py``), and the changes of rights in a transfer."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
@@ -18,10 +18,16 @@ class _Noted(Outcome):
     changes: tuple[SettingChange, ...] = ()
 
 
-def with_notes(outcome: Outcome, notes: Sequence[str], changes: Sequence[SettingChange] = ()) -> Outcome:
+def with_notes(
+    outcome: Outcome, notes: Sequence[str], changes: Sequence[SettingChange] = ()
+) -> Outcome:
     if not (notes or changes) or outcome.kind is not OutcomeKind.COMMITTED:
         return outcome
-    rest = [f"{len(notes) - NOTES_MAX} more notes on wikis are omitted"] if len(notes) > NOTES_MAX else []
+    rest = (
+        [f"{len(notes) - NOTES_MAX} more notes on wikis are omitted"]
+        if len(notes) > NOTES_MAX
+        else []
+    )
     return _Noted(
         **{each.name: getattr(outcome, each.name) for each in fields(Outcome)},
         notes=(*notes[:NOTES_MAX], *rest),

@@ -1,4 +1,5 @@
-"""Removes the entries of dropped parts in the background (``catalog/dropped_parts.py``). One responsive node does this."""
+"""Removes the entries of dropped parts in the background (``catalog/dropped_parts.py``).
+One responsive node does this."""
 
 import asyncio
 
@@ -22,7 +23,9 @@ log = structlog.get_logger()
 
 
 class PartRemoval:
-    def __init__(self, me: NodeId, cluster: ClusterView, access: Access, writer: ListWriter) -> None:
+    def __init__(
+        self, me: NodeId, cluster: ClusterView, access: Access, writer: ListWriter
+    ) -> None:
         self._me = me
         self._peers = cluster.peers
         self._access = access

@@ -1,7 +1,8 @@
-"""Company login in the browser: runs the authorization code flow, and updates the account and its groups as configured.
+"""Company login in the browser: runs the authorization code flow, and updates the account and its
+groups as configured.
 
-A login is matched to an account only by its links. A name from a claim is used only to name a new account, because people
-can often choose that name themselves.
+A login is matched to an account only by its links. A name from a claim is used only to name a new
+account, because people can often choose that name themselves.
 """
 
 import asyncio
@@ -57,23 +58,34 @@ class SignIns:
         self._directory = directory
         self._auth_time = AuthTimeSenders(levels, access, writer)
         self._redeeming = asyncio.Semaphore(REDEEMING_MAX)
-        self.issuers = {issuer.name: issuer for issuer in config.issuers if issuer.client_id and not access.open}
+        self.issuers = {
+            issuer.name: issuer for issuer in config.issuers if issuer.client_id and not access.open
+        }
         """The issuers that offer sign-in in the browser, by name."""
 
     async def start(self, issuer: Issuer, redirect_uri: str, *, again: bool) -> tuple[Attempt, str]:
         """Returns a new attempt, and the URL to which the browser must go."""
         self._check_level()
-        return await code_flow.start(self._access.issuers, issuer, redirect_uri, self._access.time, again=again)
+        return await code_flow.start(
+            self._access.issuers, issuer, redirect_uri, self._access.time, again=again
+        )
 
-    async def finish(self, issuer: Issuer, attempt: Attempt, query: Mapping[str, str], *, again: bool) -> Credential:
-        """Completes a sign-in, and returns the credential if the account is enabled. May raise like ``AccessEdits.edit``."""
+    async def finish(
+        self, issuer: Issuer, attempt: Attempt, query: Mapping[str, str], *, again: bool
+    ) -> Credential:
+        """Completes a sign-in, and returns the credential if the account is enabled.
+        May raise like ``AccessEdits.edit``."""
         if self._redeeming.locked():
-            raise SignInUnavailable(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
+            raise SignInUnavailable(
+                f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment"
+            )
         issuers = self._access.issuers
         now = self._access.time
         needed = partial(self._needed_claims, issuer)
         async with self._redeeming:
-            login, claims = await code_flow.finish(issuers, issuer, attempt, query, now, needed=needed)
+            login, claims = await code_flow.finish(
+                issuers, issuer, attempt, query, now, needed=needed
+            )
             await self._auth_time.observe(issuer, claims)
             if again and await self._auth_time.is_expected(issuer):
                 code_flow.check_auth_time(issuer, attempt, claims, now)
@@ -82,7 +94,8 @@ class SignIns:
         return await self._admit(Credential(login=login))
 
     async def pasted(self, secret: str) -> Credential:
-        """Returns the credential for a pasted secret. It includes a JWT's hash, so the user can confirm forms with that JWT."""
+        """Returns the credential for a pasted secret.
+        It includes a JWT's hash, so the user can confirm forms with that JWT."""
         if self._access.open or not logins.is_jwt(secret):
             return await self._admit(self._access.signing_in(secret))
         self._check_level()
@@ -96,7 +109,9 @@ class SignIns:
             yield issuer.groups_claim
 
     def _check_level(self) -> None:
-        refusal = Feature.BROWSER_LOGIN.refusal("company login in the browser", self._levels.current.active)
+        refusal = Feature.BROWSER_LOGIN.refusal(
+            "company login in the browser", self._levels.current.active
+        )
         if refusal:
             raise SignInRefused(refusal)
 
@@ -107,47 +122,72 @@ class SignIns:
         if decision.answer is not Ruling.ALLOWED:
             raise SignInRefused(decision.reason)
         if by.login and "/" in decision.who.holder:
-            raise SignInRefused("cannot sign in: the login belongs to a CI job, not a person; use a token")
-        if by.login and (link := link_of(self._access.state, by.login)):  # a session names only the linked subject
+            raise SignInRefused(
+                "cannot sign in: the login belongs to a CI job, not a person; use a token"
+            )
+        # A session names only the linked subject.
+        if by.login and (link := link_of(self._access.state, by.login)):
             return replace(by, login=replace(by.login, subject=link.subject))
         return by
 
     async def _enroll(self, issuer: Issuer, login: Login, claims: Mapping[str, Any]) -> None:
-        """Creates the account and updates its groups in one change. A sign-in that changes nothing writes nothing."""
+        """Creates the account and updates its groups in one change.
+        A sign-in that changes nothing writes nothing."""
         by = Credential(actor=f"operator/sign-in-{issuer.name}")
         await self._access.refresh()
         state = self._access.state
         name = ""
         if issuer.create_accounts and not _account_of(state, login):
-            _check_no_account(state, login, map(claims.get, (issuer.name_claim, "preferred_username", "email")))
+            _check_no_account(
+                state, login, map(claims.get, (issuer.name_claim, "preferred_username", "email"))
+            )
             name = await self._new_name(issuer, login, claims.get(issuer.name_claim))
         for group in issuer.filled_groups:
             if not isinstance(state.record(state.present_owner(group)) or Group(), Group):
                 log.warning("group of an issuer not filled", issuer=issuer.name, group=group)
         roles = _roles(issuer, claims.get(issuer.groups_claim))
         # Nodes of earlier releases know no user IDs.
-        subject = (Feature.FURTHER_LINKS.allowed_at(self._levels.current.active) and login.user_id) or login.subject
+        subject = (
+            Feature.FURTHER_LINKS.allowed_at(self._levels.current.active) and login.user_id
+        ) or login.subject
         patch = partial(_patch, login=login, new_name=name, new_subject=subject, roles=roles)
         if patch(state):
-            outcome = await self._edits.change(by, {CLUSTER: Right.ADMIN}, lambda access, _: edited(access, patch(access)))
+            outcome = await self._edits.change(
+                by, {CLUSTER: Right.ADMIN}, lambda access, _: edited(access, patch(access))
+            )
             if outcome is not None and outcome.kind is not OutcomeKind.COMMITTED:
-                raise SignInUnavailable("too few nodes confirmed the change to your account: sign in again")
+                raise SignInUnavailable(
+                    "too few nodes confirmed the change to your account: sign in again"
+                )
             await self._access.refresh()
 
     async def _new_name(self, issuer: Issuer, login: Login, claim: object) -> str:
-        """Returns the name for a new account. If the claim is an email address, only the part before the @ is used."""
+        """Returns the name for a new account.
+        If the claim is an email address, only the part before the @ is used."""
         try:
             name = check_owner(claim.partition("@")[0].lower() if isinstance(claim, str) else "")
         except NameRefused:
-            raise _not_created(login, f"the claim {issuer.name_claim} contains no valid account name") from None
-        prefix = unquote(urlsplit(self._config.public_url or "").path).lower().strip("/").partition("/")[0]
-        reserved = {*RESERVED, prefix, *(group for each in self._config.issuers for group in each.filled_groups)}
+            raise _not_created(
+                login, f"the claim {issuer.name_claim} contains no valid account name"
+            ) from None
+        prefix = (
+            unquote(urlsplit(self._config.public_url or "").path)
+            .lower()
+            .strip("/")
+            .partition("/")[0]
+        )
+        reserved = {
+            *RESERVED,
+            prefix,
+            *(group for each in self._config.issuers for group in each.filled_groups),
+        }
         if name in reserved or await self._owns_repositories(name):
             raise _not_created(login, f"the name {name} is taken")
         return name
 
     async def _owns_repositories(self, name: str) -> bool:
-        """Whether ``name`` owns a repository, even if no such account exists. A new account would gain that repository."""
+        """Whether ``name`` owns a repository, even if no such account exists.
+        A new account would gain that repository."""
         await self._access.refresh()
         return await self._directory.owns_any(name)
 
@@ -158,22 +198,35 @@ def _account_of(access: AccessState, login: Login) -> str:
 
 
 def _check_no_account(access: AccessState, login: Login, names: Iterable[object]) -> None:
-    """Refuses a new account if one of the person's ``names`` is linked, as the subject of Okta's access tokens may be. The
-    new account would take over that person's access with git."""
-    if any(isinstance(name, str) and _account_of(access, replace(login, subject=name)) for name in names):
+    """Refuses a new account if one of the person's ``names`` is linked, as the subject of Okta's
+    access tokens may be. The new account would take over that person's access with git."""
+    if any(
+        isinstance(name, str) and _account_of(access, replace(login, subject=name))
+        for name in names
+    ):
         raise _not_created(login, "an account is linked to your login name")
 
 
 def _roles(issuer: Issuer, claim: object) -> Mapping[str, str | None]:
-    """Returns the user's highest role (or ``None``) in each mapped group. A missing claim means that the user has no groups."""
+    """Returns the user's highest role (or ``None``) in each mapped group.
+    A missing claim means that the user has no groups."""
     values = claim if isinstance(claim, list) else [claim]
-    given = [pair for value, roles in issuer.groups.items() if value in values for pair in roles.items()]
+    given = [
+        pair for value, roles in issuer.groups.items() if value in values for pair in roles.items()
+    ]
     given.sort(key=lambda pair: RIGHTS[pair[1]])
     return {**dict.fromkeys(issuer.filled_groups), **dict(given)}
 
 
-def _patch(access: AccessState, login: Login, new_name: str, new_subject: str, roles: Mapping[str, str | None]) -> Patch:
-    """Returns the changes that a sign-in causes. The new name and subject are used only if no account has the login."""
+def _patch(
+    access: AccessState,
+    login: Login,
+    new_name: str,
+    new_subject: str,
+    roles: Mapping[str, str | None],
+) -> Patch:
+    """Returns the changes that a sign-in causes.
+    The new name and subject are used only if no account has the login."""
     patch: dict[str, object] = {}
     account = _account_of(access, login)
     if not account and new_name:
@@ -187,9 +240,13 @@ def _patch(access: AccessState, login: Login, new_name: str, new_subject: str, r
         return {}
     highest: dict[str, str | None] = {}
     for name, role in sorted(roles.items(), key=lambda pair: RIGHTS.get(pair[1] or "", Right.NONE)):
-        highest[access.present_owner(name)] = role  # the configuration may have a group's former names
+        # The configuration may have a group's former names.
+        highest[access.present_owner(name)] = role
     for group, role in highest.items():
-        if isinstance(access.record(group) or Group(), Group) and access.role_among(access.members(group), account) != role:
+        if (
+            isinstance(access.record(group) or Group(), Group)
+            and access.role_among(access.members(group), account) != role
+        ):
             patch[group] = {"kind": "group", "members": {account: role}}
     return patch
 

@@ -1,14 +1,17 @@
 """Tells when the peers count this node in their quorums again, after it has started or rejoined.
 
-Until then the node is not ready, so that nothing restarts the next one. A peer counts the node once its own heartbeat has
-arrived here, and its answers no longer list the node as unheard. All releases give both signs. The node does not wait for:
+Until then the node is not ready, so that nothing restarts the next one. A peer counts the node once
+its own heartbeat has arrived here, and its answers no longer list the node as unheard. All releases
+give both signs. The node does not wait for:
 
     a peer that no node hears         it is down, and its own readiness says so
     a peer that is no member yet      it counts no votes
-    a peer that hears no node         if another peer counts this node: the fault is the silent peer's
+    a peer that hears no node         if another peer counts this node: the fault is the silent
+                                      peer's
     a peer in another region          the two never vote together
 
-Once it is counted, the node stays so. Later faults must not take all nodes out of the load balancer together.
+Once it is counted, the node stays so. Later faults must not take all nodes out of the load balancer
+together.
 """
 
 import math
@@ -22,10 +25,12 @@ from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberState
 
 PATIENCE = 3
-"""A node outside Kubernetes waits for this many times ``suspect_after_s``. It has kept its address, so a peer that needs
-longer has a fault, which ``doctor`` reports. A pod waits as long as its peers' DNS caches take."""
+"""A node outside Kubernetes waits for this many times ``suspect_after_s``. It has kept its address,
+so a peer that needs longer has a fault, which ``doctor`` reports. A pod waits as long as its peers'
+DNS caches take."""
 ALONE_S = 120.0
-"""How long a pod that hears no peer supposes that they are up, at addresses that it does not know yet."""
+"""How long a pod that hears no peer supposes that they are up, at addresses that it does not know
+yet."""
 
 
 class Arrival:
@@ -75,11 +80,19 @@ class Arrival:
             return tuple(near) if self._is_pod and waited_s < ALONE_S else ()
         up = set(pongs).union(*(set(pong.members) - set(pong.unheard) for pong in pongs.values()))
         counting = set(filter(self._counts, pongs))
-        excused = {node for node, pong in pongs.items() if not _is_member(pong) or (counting and _is_cut_off(pong))}
+        excused = {
+            node
+            for node, pong in pongs.items()
+            if not _is_member(pong) or (counting and _is_cut_off(pong))
+        }
         return tuple(node for node in near if node in up - counting - excused)
 
     def _pongs(self) -> dict[NodeId, Pong]:
-        return {node: pong for node in self._peers.heartbeats.heard if (pong := self._peers.pongs.get(node))}
+        return {
+            node: pong
+            for node in self._peers.heartbeats.heard
+            if (pong := self._peers.pongs.get(node))
+        }
 
     def _counts(self, peer: NodeId) -> bool:
         return peer in self._pinged_by and self._me not in self._peers.pongs[peer].unheard

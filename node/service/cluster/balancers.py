@@ -1,7 +1,8 @@
 """Lets a node leave its load balancers before it stops serving.
 
-A load balancer needs several failed probes to drop a node. So a node that is about to stop or to be removed first fails
-``/readyz``, and goes on serving for a while. A node that nothing probes regularly has no load balancer, and does not wait.
+A load balancer needs several failed probes to drop a node. So a node that is about to stop or to be
+removed first fails ``/readyz``, and goes on serving for a while. A node that nothing probes
+regularly has no load balancer, and does not wait.
 """
 
 import math
@@ -12,7 +13,8 @@ from node.ports.system import Clock
 PROBED_S = 30.0
 """A node has a load balancer if it has passed two probes within this time."""
 STOP_NOTICE_S = 7.0
-"""By default, HAProxy and the Helm chart drop a node after three failed probes that are 2 s apart."""
+"""By default, HAProxy and the Helm chart drop a node after three failed probes that are 2 s
+apart."""
 REMOVAL_NOTICE_S = 15.0
 """This is longer, because a removed node cannot finish the requests that it has accepted."""
 REMOVAL_S = 90.0

@@ -18,14 +18,22 @@ from node.service.disk import Disk
 
 REMEMBERED_MAX = 1024
 REMEMBERED_S = 2 * STAGE_S
-"""How long an answer is cached for duplicate messages. A sender resends a message only right after a connection breaks."""
+"""How long an answer is cached for duplicate messages.
+A sender resends a message only right after a connection breaks."""
 
 
 class DelegatedWrites:
-    """Submits delegated requests. The sender has already validated each one and checked the client's rights."""
+    """Submits delegated requests.
+    The sender has already validated each one and checked the client's rights."""
 
     def __init__(
-        self, env: Environment, storage: Storage, files: FileCopies, replicas: Replicas, disk: Disk, tasks: Tasks
+        self,
+        env: Environment,
+        storage: Storage,
+        files: FileCopies,
+        replicas: Replicas,
+        disk: Disk,
+        tasks: Tasks,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -46,7 +54,8 @@ class DelegatedWrites:
         return await asyncio.shield(self._answers[key])
 
     async def _take_delegation(self, message: Delegate, in_round: int) -> Delegated:
-        """Submit a request whose sender believes that this node owns the round. The coordinator detects duplicates (C10)."""
+        """Submit a request whose sender believes that this node owns the round.
+        The coordinator detects duplicates (C10)."""
         try:
             replica = await self._replicas.get(message.repository)
             if replica.register.position.version < message.committed.version:
@@ -64,10 +73,15 @@ class DelegatedWrites:
 
     def _submitted(self, message: Delegate) -> Submitted:
         return replace(
-            Submitted.timed(message.kind, message.request, self._env.config.timing, self._env.clock.now()),
+            Submitted.timed(
+                message.kind, message.request, self._env.config.timing, self._env.clock.now()
+            ),
             atomic=message.atomic,
             name=message.name,
-            inline_bytes=sum(len(pack.pack) + len(pack.index) for pack in self._storage.store.inline(message.request.packs)),
+            inline_bytes=sum(
+                len(pack.pack) + len(pack.index)
+                for pack in self._storage.store.inline(message.request.packs)
+            ),
             after=message.after,
             judged_head=message.judged_head,
             list_version=message.list_version,
@@ -76,9 +90,13 @@ class DelegatedWrites:
 
     async def _coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         request = message.request
-        known = await self._storage.journal.transaction(request.txn)  # every accepted request already has a record
+        # Every accepted request already has a record.
+        known = await self._storage.journal.transaction(request.txn)
         if known is not None and known.outcome is not OutcomeKind.ABORTED:
-            reason = "the voter has already received this request; look up the transaction for its outcome"
+            reason = (
+                "the voter has already received this request; "
+                "look up the transaction for its outcome"
+            )
             return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))
         try:
             with self._storage.store.files.kept(request.lfs.adds if request.lfs else ()):
@@ -88,16 +106,22 @@ class DelegatedWrites:
                         return Delegated(None, refusal)
                 replica = await self._replicas.get(message.repository)
                 return Delegated(await replica.submit(self._submitted(message)))
-        except (NodeError, TimeoutError) as error:  # ``submit`` raises only before it has queued anything
+        except (NodeError, TimeoutError) as error:
+            # ``submit`` raises only before it has queued anything.
             return Delegated(None, str(error) or "could not get the objects in time")
 
     async def _prepare(self, sender: NodeId, message: Delegate) -> str:
-        """Catch up to the version at which the request was validated, and fetch its objects. Return "" or an error message."""
+        """Catch up to the version at which the request was validated, and fetch its objects.
+        Return "" or an error message."""
         request = message.request
         version = message.committed.version
         replica = await self._replicas.get(message.repository)
         replica.catch_up(version, (sender,), message.committed)
-        if not await replica.wait_applied(version, self._env.config.read_timeout_s) or replica.aside or not replica.votes:
+        if (
+            not await replica.wait_applied(version, self._env.config.read_timeout_s)
+            or replica.aside
+            or not replica.votes
+        ):
             return str(replica.aside or "is behind, or is not a voter")
         problem = self._disk.refuses(message.repository, message.kind)
         if problem:

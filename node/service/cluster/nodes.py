@@ -1,4 +1,5 @@
-"""Adds, changes and removes nodes for operators. All checks precede the first write, so a refused request changes nothing."""
+"""Adds, changes and removes nodes for operators.
+All checks precede the first write, so a refused request changes nothing."""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
@@ -38,7 +39,8 @@ from node.service.disk import Disk
 INVITATION_S = 30 * 60
 PAGE = 1000
 CHECK_S, RESUME_S = 60.0, 30.0
-"""A request to remove a node checks repositories for up to ``CHECK_S``. A retry within ``RESUME_S`` resumes the check."""
+"""A request to remove a node checks repositories for up to ``CHECK_S``.
+A retry within ``RESUME_S`` resumes the check."""
 CONNECT_POLLS, CONNECT_POLL_S = 20, 0.25
 """How long a change of address waits for the majority that the address may have restored."""
 
@@ -47,7 +49,8 @@ Edit = Callable[[NodeList], NodeList]
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """The state of one member. If the member is unreachable, its self-reported fields are ``None``."""
+    """The state of one member.
+    If the member is unreachable, its self-reported fields are ``None``."""
 
     node: NodeId
     record: NodeRecord
@@ -71,7 +74,8 @@ class ClusterReport:
     invited: tuple[NodeId, ...]
     under_replicated: int
     settled: bool
-    """Whether all reachable nodes have examined this version of the list, and have nothing left to move."""
+    """Whether all reachable nodes have examined this version of the list, and have nothing left to
+    move."""
     home: str = UNNAMED_HOME
     read_replicas: int = 1
 
@@ -98,12 +102,14 @@ class PlacementUpdate:
 
 
 class AddressNotRecorded(NodeError):
-    """This node uses a peer's new address, but could not write it to the list of nodes yet. A retry is safe."""
+    """This node uses a peer's new address, but could not write it to the list of nodes yet.
+    A retry is safe."""
 
 
 class NodeService:
-    """Implements ``gitquorum node``. Changes are idempotent, and record ``actor`` in history. They raise ``NodeChangeRefused``
-    or ``RecordRefused`` if nothing was changed, and ``NodeError`` if ``gitquorum/access`` cannot be read or written."""
+    """Implements ``gitquorum node``. Changes are idempotent, and record ``actor`` in history. They
+    raise ``NodeChangeRefused`` or ``RecordRefused`` if nothing was changed, and ``NodeError`` if
+    ``gitquorum/access`` cannot be read or written."""
 
     def __init__(
         self,
@@ -131,12 +137,15 @@ class NodeService:
         self._probe = probe
         self._replacements = Replacements(env.clock, cluster.nodes, keeper)
         self._paused: dict[tuple[NodeId, int], tuple[str, float]] = {}
-        """The progress of each unfinished ``_check_empty``: maps (node, list version) to (last checked ID, time)."""
+        """The progress of each unfinished ``_check_empty``: maps (node, list version) to (last
+        checked ID, time)."""
 
     def report(self) -> ClusterReport:
         """Returns a report based on the last heartbeats."""
         heard = self._cluster.peers.heartbeats.heard
-        return self._report({node: pong for node, pong in self._cluster.peers.pongs.items() if node in heard})
+        return self._report(
+            {node: pong for node, pong in self._cluster.peers.pongs.items() if node in heard}
+        )
 
     async def survey(self) -> ClusterReport:
         """Queries every member now."""
@@ -146,8 +155,12 @@ class NodeService:
         nodes = self._nodes
         me = self._config.me
         free = {node: pong.free_bytes for node, pong in pongs.items()} | {me: self._disk.free_bytes}
-        told = {node: pong.progress for node, pong in pongs.items()} | {me: self._transfers.progress}
-        behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._readiness.behind_s}
+        told = {node: pong.progress for node, pong in pongs.items()} | {
+            me: self._transfers.progress
+        }
+        behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {
+            me: self._readiness.behind_s
+        }
         progress = {node: each for node, each in told.items() if each and each.version}
         reports = tuple(
             NodeReport(
@@ -165,15 +178,32 @@ class NodeService:
             )
             for node in nodes.members
         )
-        examined = all(each and each.version >= nodes.version for node, each in told.items() if nodes.state(node) != "joining")
-        leaving = any(each.copies for node, each in progress.items() if nodes.state(node) == "draining")
+        examined = all(
+            each and each.version >= nodes.version
+            for node, each in told.items()
+            if nodes.state(node) != "joining"
+        )
+        leaving = any(
+            each.copies for node, each in progress.items() if nodes.state(node) == "draining"
+        )
         moving = leaving or any(each.incoming or each.outgoing for each in reports)
         invitations = nodes.current.invitations.items()
-        invited = tuple(node for node, each in invitations if node not in nodes.members and each.expires_at_s >= self._now_s)
+        invited = tuple(
+            node
+            for node, each in invitations
+            if node not in nodes.members and each.expires_at_s >= self._now_s
+        )
         lacking = sum(each.under_replicated for each in progress.values())
         settled = not nodes.from_list or (examined and not moving)
         return ClusterReport(
-            nodes.version, nodes.replicas, reports, invited, lacking, settled, nodes.home, nodes.current.read_replicas
+            nodes.version,
+            nodes.replicas,
+            reports,
+            invited,
+            lacking,
+            settled,
+            nodes.home,
+            nodes.current.read_replicas,
         )
 
     # ------------------------------------------------------------ new nodes
@@ -183,7 +213,8 @@ class NodeService:
         edits.check_known(self._nodes.current, region, "; to create a new one, add --new-region")
 
     async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
-        """Adds a running node to the list in the ``joining`` state. The node later becomes active automatically."""
+        """Adds a running node to the list in the ``joining`` state.
+        The node later becomes active automatically."""
         await self._begin()
         record = self._checked(node, record)
         edit = partial(edits.add, node=node, record=record)
@@ -193,7 +224,10 @@ class NodeService:
         pong = await self._reach(node, record)
         self._check_machine(node, pong.levels.supported, pong.at_ms)
         if pong.member_record is None or pong.member_record.state is not MemberState.NEW:
-            raise NodeChangeRefused(f"{node} already has data: start it with an empty data_dir and existing_cluster = true")
+            raise NodeChangeRefused(
+                f"{node} already has data: start it with an empty data_dir and "
+                "existing_cluster = true"
+            )
         await self._change(actor, edit)
 
     async def invite(self, actor: str, node: NodeId, record: NodeRecord) -> tuple[str, int]:
@@ -208,12 +242,16 @@ class NodeService:
         now_s = now.earliest_ms // 1000
         text = self._invitation_text(node, record.url, now_s)
         invitation = Invitation(record, text.public_key, text.expires_at_s)
-        await self._change(actor, partial(edits.invite, node=node, invitation=invitation, now_s=now_s))
+        await self._change(
+            actor, partial(edits.invite, node=node, invitation=invitation, now_s=now_s)
+        )
         return text.encode(), invitation.expires_at_s
 
-    async def invite_replacement(self, actor: str, node: NodeId, sources: Sequence[NodeId] = ()) -> tuple[str, int]:
-        """Like ``invite``, for a machine that takes the place of a lost member. If an operator accepts the data of the
-        ``sources`` as complete, no majority is needed."""
+    async def invite_replacement(
+        self, actor: str, node: NodeId, sources: Sequence[NodeId] = ()
+    ) -> tuple[str, int]:
+        """Like ``invite``, for a machine that takes the place of a lost member. If an operator
+        accepts the data of the ``sources`` as complete, no majority is needed."""
         self._check_may_invite()
         try:
             if not self._nodes.from_list:
@@ -222,47 +260,82 @@ class NodeService:
             await self._keeper.refresh()
         except (ReadUnavailable, NodeChangeRefused) as error:
             if not self._nodes.from_list:
-                advice = "so make a key with gitquorum node-key, and put it into this member's entry in every node.toml"
-                raise NodeChangeRefused(f"this cluster cannot have a list of nodes now ({error}), {advice}") from error
+                advice = (
+                    "so make a key with gitquorum node-key, "
+                    "and put it into this member's entry in every node.toml"
+                )
+                raise NodeChangeRefused(
+                    f"this cluster cannot have a list of nodes now ({error}), {advice}"
+                ) from error
             if not sources:
                 raise
         for each in (node, *sources):
             edits.member(self._nodes.current, each)
-        text = replace(self._invitation_text(node, self._nodes.urls[node], self._now_s), sources=tuple(sources))
-        await self._replacements.invite(node, text.public_key, INVITATION_S, accepts_loss=bool(sources))
+        text = replace(
+            self._invitation_text(node, self._nodes.urls[node], self._now_s), sources=tuple(sources)
+        )
+        await self._replacements.invite(
+            node, text.public_key, INVITATION_S, accepts_loss=bool(sources)
+        )
         return text.encode(), text.expires_at_s
 
     def _check_may_invite(self) -> None:
         if self._config.access == "open":
-            raise NodeChangeRefused('with access = "open", invitations would give anyone the shared keys: use --key instead')
+            raise NodeChangeRefused(
+                'with access = "open", invitations would give anyone the shared keys: '
+                "use --key instead"
+            )
 
     def _invitation_text(self, node: NodeId, url: str, now_s: int) -> InvitationText:
         own = self._nodes.records[self._config.me]
         others = (each for name, each in self._nodes.urls.items() if name != node)
         ssh_port = None if shares_host(url, others) else self._config.ssh_port
-        return InvitationText(node, own.url, own.public_keys, url=url, ssh_port=ssh_port, expires_at_s=now_s + INVITATION_S)
+        return InvitationText(
+            node,
+            own.url,
+            own.public_keys,
+            url=url,
+            ssh_port=ssh_port,
+            expires_at_s=now_s + INVITATION_S,
+        )
 
     async def join(self, request: JoinRequest) -> bytes:
         """Redeems an invitation. Returns a sealed ``Welcome``."""
         node = NodeId(request.node_id)
         if self._replacements.admits(request):
-            sealed = await self._welcome(request, replace(self._nodes.records[node], public_keys=(request.public_key,)))
+            sealed = await self._welcome(
+                request, replace(self._nodes.records[node], public_keys=(request.public_key,))
+            )
             await self._replacements.redeem(request)
             return sealed
 
         def redeem(nodes: NodeList) -> NodeList:
             invitation = nodes.invitations.get(node)
             now = self._clock.bounds()
-            if invitation is None or now.passed(1000 * invitation.expires_at_s) or not request.signed_by(invitation.public_key):
+            if (
+                invitation is None
+                or now.passed(1000 * invitation.expires_at_s)
+                or not request.signed_by(invitation.public_key)
+            ):
                 raise NodeChangeRefused(
-                    "the invitation has expired, or was used or revoked; create a new one with: gitquorum node "
-                    + (f"replace {node}" if node in nodes.having("active", "draining", "gone") else "add")
+                    (
+                        "the invitation has expired, or was used or revoked; "
+                        "create a new one with: gitquorum node "
+                    )
+                    + (
+                        f"replace {node}"
+                        if node in nodes.having("active", "draining", "gone")
+                        else "add"
+                    )
                 )
             if not now.ahead(1000 * invitation.expires_at_s):
                 raise ReadUnavailable(UNDECIDED_EXPIRY)
-            return edits.add(nodes, node, replace(invitation.record, public_keys=(request.public_key,)))
+            return edits.add(
+                nodes, node, replace(invitation.record, public_keys=(request.public_key,))
+            )
 
-        own = redeem(self._nodes.current).nodes[node]  # rejects an invalid invitation before any peer is contacted
+        # Rejects an invalid invitation before any peer is contacted.
+        own = redeem(self._nodes.current).nodes[node]
         sealed = await self._welcome(request, own)
         await self._keeper.change(f"operator/{node}", redeem)
         return sealed
@@ -272,37 +345,55 @@ class NodeService:
         if request.public_key in own.retired_keys:
             raise NodeChangeRefused("this key is retired; a new machine needs a new one")
         self._check_machine(node, request.supported_level, request.at_ms)
-        records = {peer: self._nodes.records[peer] for peer in self._nodes.current.having("active", "draining", "gone")}
+        records = {
+            peer: self._nodes.records[peer]
+            for peer in self._nodes.current.having("active", "draining", "gone")
+        }
         members = [_member(*each) for each in (records | {node: own}).items()]
-        return (await asyncio.to_thread(welcome, self._config, members)).seal(request, self._signer.sign)
+        return (await asyncio.to_thread(welcome, self._config, members)).seal(
+            request, self._signer.sign
+        )
 
     def _check_sole_founder(self) -> None:
         config = self._config
-        if len(config.members) == 1 and not config.existing_cluster and not self._nodes.outlasts_data:
+        if (
+            len(config.members) == 1
+            and not config.existing_cluster
+            and not self._nodes.outlasts_data
+        ):
             raise NodeChangeRefused(
-                f"{config.me} cannot write to its key directory, and would start a second cluster if it lost its data: "
-                "restart it with existing_cluster = true first"
+                f"{config.me} cannot write to its key directory, and would start a second cluster "
+                "if it lost its data: restart it with existing_cluster = true first"
             )
 
     def _check_machine(self, node: NodeId, supported_level: int, at_ms: int) -> None:
         if supported_level < (level := self._storage.journal.levels.current.prepared):
-            raise NodeChangeRefused(f"{node} runs a version that is too old for cluster level {level}: upgrade it")
+            raise NodeChangeRefused(
+                f"{node} runs a version that is too old for cluster level {level}: upgrade it"
+            )
         skew_s = abs(at_ms // 1000 - self._now_s)
         if skew_s > SKEW_S_MAX:
-            raise NodeChangeRefused(f"the clock of {node} differs from the cluster's by {skew_s:,} s: set the correct time")
+            raise NodeChangeRefused(
+                f"the clock of {node} differs from the cluster's by {skew_s:,} s: "
+                "set the correct time"
+            )
 
     async def _reach(self, node: NodeId, record: NodeRecord) -> Pong:
         try:
             return await self._probe(node, record)
         except TransportError as error:
             if error.wrong_version:
-                raise NodeChangeRefused(f"{node} runs a version that is too old: upgrade it") from error
+                raise NodeChangeRefused(
+                    f"{node} runs a version that is too old: upgrade it"
+                ) from error
             raise NodeChangeRefused(
-                f"{node} must run at {record.url} with the given key, and list {self._config.me} in its members: {error}"
+                f"{node} must run at {record.url} with the given key, "
+                f"and list {self._config.me} in its members: {error}"
             ) from error
 
     def _checked(self, node: NodeId, record: NodeRecord) -> NodeRecord:
-        """Applies the rules of the ``members`` setting, such as TLS between machines, and normalizes the URL."""
+        """Applies the rules of the ``members`` setting, such as TLS between machines, and
+        normalizes the URL."""
         for key in record.public_keys:
             read_public(key)
         try:
@@ -315,7 +406,8 @@ class NodeService:
     # ------------------------------------------------------------ members
 
     async def update(self, actor: str, node: NodeId, update: NodeUpdate) -> None:
-        """Changes a member. A new address needs no majority to take effect on this node, since it may be what restores one."""
+        """Changes a member. A new address needs no majority to take effect on this node, since it
+        may be what restores one."""
         try:
             await self._begin()
         except ReadUnavailable:
@@ -324,14 +416,19 @@ class NodeService:
         edits.member(self._nodes.current, node)
         known = self._nodes.records[node]
         keys = known.public_keys if update.public_key is None else (update.public_key,)
-        wanted = self._checked(node, replace(known, url=known.url if update.url is None else update.url, public_keys=keys))
+        wanted = self._checked(
+            node,
+            replace(known, url=known.url if update.url is None else update.url, public_keys=keys),
+        )
 
         def edit(nodes: NodeList) -> NodeList:
             if update.url is not None:
                 nodes = edits.move(nodes, node, wanted.url, known.url)
             record = edits.member(nodes, node)
             if update.public_key is not None:
-                retired = {*record.public_keys, *known.public_keys}.difference(keys).union(record.retired_keys)
+                retired = {*record.public_keys, *known.public_keys}.difference(keys).union(
+                    record.retired_keys
+                )
                 record = replace(record, public_keys=keys, retired_keys=tuple(sorted(retired)))
             if update.zone is not None:
                 record = replace(record, zone=update.zone)
@@ -340,12 +437,19 @@ class NodeService:
             if update.region is not None:
                 record = replace(record, region=update.region)
             nodes = edits.update(nodes, node, record)
-            return nodes if update.draining is None else (edits.drain if update.draining else edits.stop_draining)(nodes, node)
+            return (
+                nodes
+                if update.draining is None
+                else (edits.drain if update.draining else edits.stop_draining)(nodes, node)
+            )
 
         edit(self._first_list)
         if node == self._config.me:
             if wanted not in (known, replace(known, url=self._config.urls[node])):
-                raise NodeChangeRefused(f"{node} is running with different settings: change its node.toml and restart it first")
+                raise NodeChangeRefused(
+                    f"{node} is running with different settings: "
+                    "change its node.toml and restart it first"
+                )
         elif wanted != known:
             if is_foreign(self._cluster, await self._reach(node, wanted)):
                 raise NodeChangeRefused(f"the {node} at {wanted.url} belongs to another cluster")
@@ -365,14 +469,17 @@ class NodeService:
             await self._change(actor, edit)
         except NodeError as error:
             raise AddressNotRecorded(
-                f"{self._config.me} now reaches {node} at {url}, but cannot record that without a majority ({error}). "
-                "Run this command for each node that has moved, on each machine, until it succeeds"
+                f"{self._config.me} now reaches {node} at {url}, but cannot record that without a "
+                f"majority ({error}). Run this command for each node that has moved, "
+                "on each machine, until it succeeds"
             ) from error
 
     async def set_placement(self, actor: str, update: PlacementUpdate) -> None:
         def edit(nodes: NodeList) -> NodeList:
             if update.replicas is not None:
-                nodes = edits.set_replicas(nodes, None if update.replicas == "all" else update.replicas)
+                nodes = edits.set_replicas(
+                    nodes, None if update.replicas == "all" else update.replicas
+                )
             if update.read_replicas is not None:
                 nodes = edits.set_read_replicas(nodes, update.read_replicas)
             return nodes if update.home is None else edits.set_home(nodes, update.home)
@@ -391,47 +498,63 @@ class NodeService:
             await self._take_out_of_balancers(node)
 
         def edit(nodes: NodeList) -> NodeList:
-            if nodes.version != checked.version:  # the node may have been reactivated after the check
+            # The node may have been reactivated after the check.
+            if nodes.version != checked.version:
                 raise NodeChangeRefused("the list of nodes has changed meanwhile: try again")
             return edits.remove(nodes, node)
 
         await self._change(actor, edit)
 
     async def _take_out_of_balancers(self, node: NodeId) -> None:
-        """A removed node can serve no client, so its load balancers must drop it first. Releases before 0.6.0 ignore this."""
+        """A removed node can serve no client, so its load balancers must drop it first.
+        Releases before 0.6.0 ignore this."""
         peers = self._cluster.peers
         if node in peers.heartbeats.heard:
             with suppress(TransportError):
-                pong = await peers.request(node, replace(peers.heartbeats.ping(node), leave=True), timeout_s=ANSWER_S)
+                pong = await peers.request(
+                    node, replace(peers.heartbeats.ping(node), leave=True), timeout_s=ANSWER_S
+                )
                 await asyncio.sleep(min(pong.leaves_in_s or 0.0, REMOVAL_NOTICE_S))
 
     async def _check_empty(self, node: NodeId, version: int) -> None:
-        """Checks that the node votes on no repository. If the node is up, it must also have deleted its copies (P8, P13)."""
+        """Checks that the node votes on no repository.
+        If the node is up, it must also have deleted its copies (P8, P13)."""
         catalog = self._cluster.catalog
         began_at = self._clock.now()
         after, paused_at = self._paused.pop((node, version), ("", began_at))
         after = after if began_at - paused_at <= RESUME_S else ""
-        advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
+        advice = (
+            "follow the moves with: gitquorum node list --watch, and if they stop, run: "
+            "gitquorum doctor"
+        )
         pong = (await self._keeper.survey()).get(node)
         if pong is not None and pong.progress and pong.progress.copies:
-            raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")
+            raise NodeChangeRefused(
+                f"{node} still stores repositories ({pong.progress.copies:,}); {advice}"
+            )
         await self._check_not_voting(node, [ACCESS_REPOSITORY.key], advice)
         while ids := catalog.ids(after, PAGE):
-            await self._check_not_voting(node, [each for each in ids if not catalog.is_abandoned(each)], advice)
+            await self._check_not_voting(
+                node, [each for each in ids if not catalog.is_abandoned(each)], advice
+            )
             after = ids[-1]
             if len(ids) == PAGE and (now := self._clock.now()) - began_at >= CHECK_S:
                 self._paused = {(node, version): (after, now)}
                 raise NodeChangeRefused(Reason.PARTLY_CHECKED.sentence(node, after))
 
-    async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
-        found = await self._cluster.locator.find_all(repositories, fresh=True)  # a majority must know of the handover (P8)
+    async def _check_not_voting(
+        self, node: NodeId, repositories: list[RepoId], advice: str
+    ) -> None:
+        # A majority must know of the handover (P8).
+        found = await self._cluster.locator.find_all(repositories, fresh=True)
         for repository in repositories:
             name = reference_in(self._cluster.catalog.lists, repository)
             location = found.get(repository)
             if location is None:
                 raise NodeChangeRefused(
-                    f"too few voters of {name} answer to check whether {node} is a voter; try again, or if the voters are lost "
-                    f"for good, see: gitquorum repo recover --id {repository} (or --all)"
+                    f"too few voters of {name} answer to check whether {node} is a voter; "
+                    "try again, or if the voters are lost for good, see: "
+                    f"gitquorum repo recover --id {repository} (or --all)"
                 )
             if node in location.voters.nodes:
                 raise NodeChangeRefused(f"{node} still votes on {name}; {advice}")
@@ -439,12 +562,15 @@ class NodeService:
     # ------------------------------------------------------------ writing
 
     async def _begin(self) -> None:
-        refusal = Feature.NODE_CHANGES.refusal("changing nodes", self._storage.journal.levels.current.active)
+        refusal = Feature.NODE_CHANGES.refusal(
+            "changing nodes", self._storage.journal.levels.current.active
+        )
         if refusal:
             raise NodeChangeRefused(refusal)
         if self._config.quorum.isdecimal():
             raise NodeChangeRefused(
-                'the number of voters cannot change with a numeric quorum: set quorum to "majority" or "all"'
+                "the number of voters cannot change with a numeric quorum: "
+                'set quorum to "majority" or "all"'
             )
         await self._keeper.refresh()
 
@@ -458,7 +584,10 @@ class NodeService:
         if not self._nodes.from_list:
             for peer, pong in (await self._keeper.survey()).items():
                 if pong.members != self._nodes.members:
-                    raise NodeChangeRefused(f"{peer} and {self._config.me} list different members: fix their node.toml first")
+                    raise NodeChangeRefused(
+                        f"{peer} and {self._config.me} list different members: "
+                        "fix their node.toml first"
+                    )
 
     @property
     def _first_list(self) -> NodeList:
@@ -470,4 +599,6 @@ class NodeService:
 
 
 def _member(node: NodeId, record: NodeRecord) -> Member:
-    return Member(id=node, url=record.url, public_keys=record.public_keys, retired_keys=record.retired_keys)
+    return Member(
+        id=node, url=record.url, public_keys=record.public_keys, retired_keys=record.retired_keys
+    )

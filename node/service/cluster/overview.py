@@ -1,7 +1,8 @@
-"""Collects data for the cluster's overview page from this node alone. Each view reads the journal; the caller checks rights.
+"""Collects data for the cluster's overview page from this node alone. Each view reads the journal;
+the caller checks rights.
 
-The push path only records ids and times, on the node that received the push (``replica/transactions/recorder.py``). Voters do
-no extra work.
+The push path only records ids and times, on the node that received the push
+(``replica/transactions/recorder.py``). Voters do no extra work.
 """
 
 from collections import deque
@@ -36,7 +37,8 @@ MINUTE_MS = 60_000
 PAUSE_S_MIN = 2
 PAUSE_S_MAX = 30
 REFRESHES_PER_S = 10
-"""The target number of page refreshes per second, across all viewers. The refresh interval grows with the number of viewers."""
+"""The target number of page refreshes per second, across all viewers.
+The refresh interval grows with the number of viewers."""
 UPDATES_KEPT = 3
 
 
@@ -61,10 +63,13 @@ class Push:
     took_ms: float | None = None
     """How long the request took. It is known only on the node that received the request."""
     label: str = ""
-    """Describes the event if the change is a label (such as a rename), or if it writes statuses or releases."""
+    """Describes the event if the change is a label (such as a rename), or if it writes statuses or
+    releases."""
 
     @classmethod
-    def of(cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT) -> "Push":
+    def of(
+        cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT
+    ) -> "Push":
         return cls(
             request.txn,
             change.repository,
@@ -83,7 +88,8 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class Activity:
-    """Recent activity. The figures cover all repositories, even those omitted from the ``pushes`` field."""
+    """Recent activity.
+    The figures cover all repositories, even those omitted from the ``pushes`` field."""
 
     pushes: Sequence[Push]
     """Recent pushes, newest first."""
@@ -131,15 +137,20 @@ class NodeOverview:
     def alarms(self) -> Sequence[tuple[str, str]]:
         """Returns a (repository display name, reason) pair for each alarm, newest first."""
         lists = self._cluster.catalog.lists
-        return [(reference_in(lists, repository), reason) for repository, reason in self._activity.alarms.newest_first()]
+        return [
+            (reference_in(lists, repository), reason)
+            for repository, reason in self._activity.alarms.newest_first()
+        ]
 
     def largest(self) -> Mapping[str, int] | None:
-        """Returns the bytes on this node by repository, or ``None`` until the first count has finished."""
+        """Returns the bytes on this node by repository, or ``None`` until the first count has
+        finished."""
         sizes = self._usage.sizes()
         return None if sizes is None else sizes.largest
 
     def pause_s(self) -> int:
-        """Returns the refresh interval. The number of viewers is estimated from the requests in the last interval."""
+        """Returns the refresh interval.
+        The number of viewers is estimated from the requests in the last interval."""
         now = self._env.clock.now()
         self._refreshes.append(now)
         viewers = sum(now - at < self._pause_s for at in self._refreshes)
@@ -151,7 +162,9 @@ class NodeOverview:
         change = entry.change
         certificate = entry.certificate
         if certificate is None:
-            return "this node has no signatures for it, because it learned of it from a later change"
+            return (
+                "this node has no signatures for it, because it learned of it from a later change"
+            )
         if (certificate.repository, certificate.position) != (change.repository, change.position):
             return "the signatures are for another change"
         voters = await self._deciders(change, certificate.voters)
@@ -160,29 +173,38 @@ class NodeOverview:
         return certificate.flaw(voters, self._env.signer.verify_history)
 
     async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
-        """Returns the voter set that decided a change. If a handover followed, returns the set before that handover (P12)."""
+        """Returns the voter set that decided a change.
+        If a handover followed, returns the set before that handover (P12)."""
         present = (await self._replicas.get(change.repository)).voters
         since = change.base.version
         if present.digest == digest or not present.number:
             return present
         history = self._journal.history
-        while since < change.base.version + CHANGES_MAX and (page := await history(change.repository, since, KEPT_MAX)):
+        while since < change.base.version + CHANGES_MAX and (
+            page := await history(change.repository, since, KEPT_MAX)
+        ):
             for entry in page:
                 if entry.change.kind is ChangeKind.HANDOVER:
                     return entry.change.voters_before(present)
             since += len(page)
         return None
 
-    async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
-        """Returns at most ``count`` entries: recent changes, and pushes refused by this node. For the ``earlier`` argument, see
-        ``Inspector.history``. Raises ``NodeError``."""
+    async def activity(
+        self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool
+    ) -> Activity:
+        """Returns at most ``count`` entries: recent changes, and pushes refused by this node. For
+        the ``earlier`` argument, see ``Inspector.history``. Raises ``NodeError``."""
         self._replicas.check()
         changes = await self._journal.recent(CHANGES_MAX)
         listed = cache(lambda repository: repository != ACCESS_REPOSITORY.key and shown(repository))
-        pushes = await self._committed([each for each in changes if listed(each.repository)], count, earlier)
-        names = {each.repository: each.name for each in changes}  # transaction records store names only in lower case
+        pushes = await self._committed(
+            [each for each in changes if listed(each.repository)], count, earlier
+        )
+        # Transaction records store names only in lower case.
+        names = {each.repository: each.name for each in changes}
         pushes += (
-            replace(each, name=names.get(each.repository, each.name)) for each in await self._refused(listed, count, earlier)
+            replace(each, name=names.get(each.repository, each.name))
+            for each in await self._refused(listed, count, earlier)
         )
         pushes.sort(key=lambda push: push.at_ms, reverse=True)
         taken = self._activity.transactions.recent_commits
@@ -191,15 +213,25 @@ class NodeOverview:
         lately_ms = [took_ms[txn] for txn, at_ms, _ in taken if now_ms - at_ms < MINUTE_MS]
         name_of = self._cluster.catalog.lists.name_of
         timed = [
-            replace(push, name=name_of(push.repository, push.name), took_ms=took_ms.get(push.txn, push.took_ms))
+            replace(
+                push,
+                name=name_of(push.repository, push.name),
+                took_ms=took_ms.get(push.txn, push.took_ms),
+            )
             for push in pushes[:count]
         ]
-        return Activity(timed, _per_minute(changes, now_ms), median(lately_ms) if lately_ms else None)
+        return Activity(
+            timed, _per_minute(changes, now_ms), median(lately_ms) if lately_ms else None
+        )
 
-    async def _committed(self, changes: Sequence[Committed], count: int, earlier: bool) -> list[Push]:
+    async def _committed(
+        self, changes: Sequence[Committed], count: int, earlier: bool
+    ) -> list[Push]:
         found: list[Push] = []
         for each in changes:
-            if len(found) < count and (earlier or each.version > await self._deleted_at(each.repository)):
+            if len(found) < count and (
+                earlier or each.version > await self._deleted_at(each.repository)
+            ):
                 found += reversed(self._kept.get(each) or await self._read(each))
         return found
 
@@ -213,15 +245,20 @@ class NodeOverview:
         ]
         return pushes
 
-    async def _refused(self, shown: Callable[[RepoId], bool], count: int, earlier: bool) -> list[Push]:
-        """Returns the pushes that did not commit. Their records are reread, since an unknown outcome may be settled by now."""
+    async def _refused(
+        self, shown: Callable[[RepoId], bool], count: int, earlier: bool
+    ) -> list[Push]:
+        """Returns the pushes that did not commit.
+        Their records are reread, since an unknown outcome may be settled by now."""
         ours = [txn for txn, key in reversed(self._activity.transactions.refused) if shown(key)]
         found = []
         for txn in ours[:count]:
             record = await self._journal.transaction(txn)
             if record is None or record.outcome is OutcomeKind.COMMITTED:
                 continue
-            if earlier or await self._records.follows(record, await self._deleted_at(record.repository)):
+            if earlier or await self._records.follows(
+                record, await self._deleted_at(record.repository)
+            ):
                 found.append(_not_committed(record))
         return found
 
@@ -245,7 +282,10 @@ def _not_committed(record: TransactionRecord) -> Push:
 
 
 def _per_minute(rows: Sequence[Committed], now_ms: int) -> int:
-    """Returns the number of changes per minute. It is extrapolated if the last minute had ``CHANGES_MAX`` changes or more."""
+    """Returns the number of changes per minute.
+    It is extrapolated if the last minute had ``CHANGES_MAX`` changes or more."""
     lately = [each for each in rows if now_ms - each.at_ms < MINUTE_MS]
     covered_ms = max(now_ms - lately[-1].at_ms, 1) if len(lately) == CHANGES_MAX else MINUTE_MS
-    return round(sum(each.repository != ACCESS_REPOSITORY.key for each in lately) * MINUTE_MS / covered_ms)
+    return round(
+        sum(each.repository != ACCESS_REPOSITORY.key for each in lately) * MINUTE_MS / covered_ms
+    )

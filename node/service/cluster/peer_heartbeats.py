@@ -38,7 +38,8 @@ class PeerHeartbeats:
     host_keys: HostKeys | None
 
     async def pong(self, sender: NodeId, message: Ping) -> Pong:
-        """Build the reply to a heartbeat. The node answers in any state, and the reply reports that state."""
+        """Build the reply to a heartbeat.
+        The node answers in any state, and the reply reports that state."""
         peers = self.cluster.peers
         if await peers.observe(sender, message):
             return self._pong_to_stranger(sender)
@@ -51,7 +52,9 @@ class PeerHeartbeats:
         mine = peers.heartbeats.ping(sender)
         self.membership.on_heartbeat(sender, message)
         peers.heartbeats.on_ping(sender, message)
-        as_member = mine.member_record is not None and mine.member_record.state is MemberState.MEMBER
+        as_member = (
+            mine.member_record is not None and mine.member_record.state is MemberState.MEMBER
+        )
         self.readiness.arrival.on_ping(sender, as_member=as_member)
         if message.leave:
             self.readiness.balancers.leave(REMOVAL_S)
@@ -72,7 +75,8 @@ class PeerHeartbeats:
             levels=mine.levels,
             members=mine.members,
             nodes_version=mine.nodes_version,
-            nodes=self.cluster.nodes.encoded if message.epoch is None else mine.nodes,  # a probe always gets the list
+            # A probe always gets the list.
+            nodes=self.cluster.nodes.encoded if message.epoch is None else mine.nodes,
             progress=self.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(peers.others.difference(peers.heartbeats.heard))),
             outposts=self.cluster.outposts.outgoing_reports or UNSET,
@@ -84,14 +88,26 @@ class PeerHeartbeats:
             behind_s=self.readiness.behind_s if len(self.cluster.nodes.regions) > 1 else UNSET,
             host_keys=self.host_keys.fingerprints if self.host_keys else (),
             voucher=self.membership.vouchers.issue(sender),
-            access=self.access.confirmation if mine.nodes_version and peers.heartbeats.large else UNSET,
+            access=self.access.confirmation
+            if mine.nodes_version and peers.heartbeats.large
+            else UNSET,
             condition=self.degradation.condition,
             pods=peers.pod_addresses.of(peers.heartbeats.heard) or UNSET,
-            leaves_in_s=self.readiness.balancers.remaining_s(REMOVAL_NOTICE_S) if message.leave else UNSET,
+            leaves_in_s=self.readiness.balancers.remaining_s(REMOVAL_NOTICE_S)
+            if message.leave
+            else UNSET,
         )
 
     def _pong_to_stranger(self, sender: NodeId) -> Pong:
-        """Build a heartbeat reply for a node of another cluster. The reply only identifies this cluster (I1)."""
+        """Build a heartbeat reply for a node of another cluster.
+        The reply only identifies this cluster (I1)."""
         mine = self.cluster.peers.heartbeats.ping(sender)
         identity = self.journal.identity
-        return Pong(identity.journal, identity.incarnation, 0, False, mine.epoch, member_record=mine.member_record)
+        return Pong(
+            identity.journal,
+            identity.incarnation,
+            0,
+            False,
+            mine.epoch,
+            member_record=mine.member_record,
+        )

@@ -1,4 +1,5 @@
-"""Tells a peer what this node has recorded: status, summaries, transactions, and pages of history (R2) or snapshots (K9)."""
+"""Tells a peer what this node has recorded: status, summaries, transactions, and pages of history
+(R2) or snapshots (K9)."""
 
 import asyncio
 from collections.abc import Iterable
@@ -51,17 +52,21 @@ from node.service.access.last_uses import LastUses
 CATCH_UP_S = 0.5
 """How long a query waits for this node to catch up on a missed handover."""
 ABANDONED_S = 60.0
-"""How long an abandoned snapshot of the on-disk list is kept. Meanwhile, it holds every overwritten entry in memory (N7)."""
+"""How long an abandoned snapshot of the on-disk list is kept.
+Meanwhile, it holds every overwritten entry in memory (N7)."""
 SNAPSHOTS_MAX = 64
-"""The maximum number of multi-page snapshots that are kept for peers to read. A snapshot shares its replica's tables."""
+"""The maximum number of multi-page snapshots that are kept for peers to read.
+A snapshot shares its replica's tables."""
 CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
-"""A heartbeat reply reads repository summaries within these limits, in case the disk is slow. The peer fetches the rest."""
+"""A heartbeat reply reads repository summaries within these limits, in case the disk is slow.
+The peer fetches the rest."""
 
 log = structlog.get_logger()
 
 
 class PeerHistory:
-    """Serves history and snapshots to peers. A replica that is set aside serves neither, since its history may be damaged."""
+    """Serves history and snapshots to peers.
+    A replica that is set aside serves neither, since its history may be damaged."""
 
     def __init__(
         self,
@@ -95,7 +100,8 @@ class PeerHistory:
         return replica.status()
 
     def keepalives(self, sender: NodeId, message: Keepalives) -> KeepalivesSeen:
-        """Passes keepalives to the replicas that are in memory. No other replica is waiting for anything (C14)."""
+        """Passes keepalives to the replicas that are in memory.
+        No other replica is waiting for anything (C14)."""
         self._cluster.peers.outbox.on_keepalives(sender, set(message.ballots))
         for repository, ballot in message.ballots:
             if (replica := self._replicas.peek(repository)) is not None:
@@ -120,7 +126,8 @@ class PeerHistory:
         return await self._anti_entropy.page(question.prefixes, sender)
 
     async def with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
-        """Add repository summaries to a heartbeat reply. A reply with a node list gets none, as it could become too large."""
+        """Add repository summaries to a heartbeat reply.
+        A reply with a node list gets none, as it could become too large."""
         if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
             return pong
 
@@ -137,14 +144,19 @@ class PeerHistory:
         await asyncio.wait([self._tasks.spawn(read())], timeout=CHANGES_WAIT_S)
         return pong
 
-    async def summaries(self, sender: NodeId, since: int, limit: int, *, flush: bool = True) -> SummaryPage:
-        """Return summaries of the repositories that the sender should store. All nodes store ``gitquorum/access``."""
+    async def summaries(
+        self, sender: NodeId, since: int, limit: int, *, flush: bool = True
+    ) -> SummaryPage:
+        """Return summaries of the repositories that the sender should store.
+        All nodes store ``gitquorum/access``."""
         self._replicas.check()
         journal = self._storage.journal
         sequence, page = await journal.changed(since, limit, flush=flush)
         if self._cluster.nodes.from_list:
             page = [each for each in page if self._follows(sender, each)]
-        summaries = tuple(Summary(each.repository, each.position) for each in page if each.position.version)
+        summaries = tuple(
+            Summary(each.repository, each.position) for each in page if each.position.version
+        )
         return SummaryPage(journal.identity.journal, sequence, summaries)
 
     def _follows(self, node: NodeId, held: Held) -> bool:
@@ -159,22 +171,41 @@ class PeerHistory:
         register = replica.register
         if replica.aside:
             return HistoryPage(repository, (), ORIGIN, 0)
-        far = question.to_catch_up and is_shorter(register, question.since) and await self._has_proof(register)
+        far = (
+            question.to_catch_up
+            and is_shorter(register, question.since)
+            and await self._has_proof(register)
+        )
         entries: tuple[HistoryEntry, ...] = ()
         with suppress(HistorySkipped):  # the peer will fetch a snapshot, or ask another node
-            entries = await self._storage.journal.history(repository, question.since, 1 if far else question.limit)
-        needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)
-        wanted = [pack for change in needed for pack in change.packs] if question.with_packs and not far else []
+            entries = await self._storage.journal.history(
+                repository, question.since, 1 if far else question.limit
+            )
+        needed = (
+            entry.change
+            for entry in entries
+            if entry.change.position.version > register.deleted_at_version
+        )
+        wanted = (
+            [pack for change in needed for pack in change.packs]
+            if question.with_packs and not far
+            else []
+        )
         packs = await self._inline_packs(register, wanted)
         if question.to_catch_up and _are_gone(register, wanted, packs):
             entries = entries[:1]
             packs = ()
             far = True
-        return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
+        return HistoryPage(
+            repository, entries, register.position, register.deleted_at_version, packs, far
+        )
 
     async def _has_proof(self, register: Register) -> bool:
-        """Whether the last change has the ``value`` field needed to verify a snapshot. Release c5eb477 omitted that field."""
-        entries = await self._storage.journal.history(register.repository, register.position.version - 1, 1)
+        """Whether the last change has the ``value`` field needed to verify a snapshot.
+        Release c5eb477 omitted that field."""
+        entries = await self._storage.journal.history(
+            register.repository, register.position.version - 1, 1
+        )
         return bool(entries and entries[0].change.value)
 
     async def snapshot(self, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
@@ -182,16 +213,24 @@ class PeerHistory:
         snapshot = self._being_read.pop(key, None)
         if not question.page:
             snapshot = await self._present(question)
-        if snapshot is None or (question.page and snapshot.register.position.version != question.version):
+        if snapshot is None or (
+            question.page and snapshot.register.position.version != question.version
+        ):
             return SnapshotPage(0)
         on_disk = snapshot.register.refs.resident is not snapshot.register.refs
-        page = await asyncio.to_thread(snapshot.page, question.page) if on_disk else snapshot.page(question.page)
+        page = (
+            await asyncio.to_thread(snapshot.page, question.page)
+            if on_disk
+            else snapshot.page(question.page)
+        )
         if page.more:
             self._being_read[key] = snapshot
             if on_disk:
                 if timer := self._expiries.get(sender):
                     timer.cancel()
-                self._expiries[sender] = asyncio.get_running_loop().call_later(ABANDONED_S, self._being_read.pop, key, None)
+                self._expiries[sender] = asyncio.get_running_loop().call_later(
+                    ABANDONED_S, self._being_read.pop, key, None
+                )
         newer = (each.pack for each in page.pack_list if each.version > question.since)
         return structs.replace(page, packs=await self._inline_packs(snapshot.register, newer))
 
@@ -200,11 +239,16 @@ class PeerHistory:
         register = replica.register
         if replica.aside or register.position.version <= question.since:
             return None
-        entries = await self._storage.journal.history(question.repository, register.position.version - 1, 1)
+        entries = await self._storage.journal.history(
+            question.repository, register.position.version - 1, 1
+        )
         return Snapshot(register, entries[0]) if entries and entries[0].change.value else None
 
-    async def _inline_packs(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        """Return the tiny packs to send inline, which saves two requests per pack. The peer downloads the remaining packs."""
+    async def _inline_packs(
+        self, register: Register, packs: Iterable[PackRef]
+    ) -> tuple[InlinePack, ...]:
+        """Return the tiny packs to send inline, which saves two requests per pack.
+        The peer downloads the remaining packs."""
         chosen: list[PackRef] = []
         left = INLINE_TOTAL_BYTES_MAX
         for pack in packs:
@@ -213,7 +257,9 @@ class PeerHistory:
                 chosen.append(pack)
                 left -= size
         try:
-            return await self._storage.store.reader.read_small(register.name, chosen) if chosen else ()
+            return (
+                await self._storage.store.reader.read_small(register.name, chosen) if chosen else ()
+            )
         except NodeError as error:
             log.info("small packs not included", repository=register.repository, error=str(error))
             self._storage.damage_signs.add(register, str(error))
@@ -221,7 +267,12 @@ class PeerHistory:
 
 
 def _are_gone(register: Register, wanted: Iterable[PackRef], along: Iterable[InlinePack]) -> bool:
-    """Whether a requested tiny pack was replaced and deleted. No node can supply it then, so the peer needs a snapshot (K9)."""
+    """Whether a requested tiny pack was replaced and deleted.
+    No node can supply it then, so the peer needs a snapshot (K9)."""
     here = {pack.sha256 for pack in along}
-    replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= TINY_PACK_BYTES_MAX)
+    replaced = (
+        pack
+        for pack in wanted
+        if pack.name not in register.packs and size_of(pack) <= TINY_PACK_BYTES_MAX
+    )
     return len(register.packs) <= PACKS_MAX and any(pack.sha256 not in here for pack in replaced)

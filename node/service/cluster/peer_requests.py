@@ -63,7 +63,9 @@ class PeerService:
         """Handles every direct HTTP request whose reply is a message."""
         match message:
             case Ping():
-                return await self.history.with_changes(await self.heartbeats.pong(sender, message), sender, message.since)
+                return await self.history.with_changes(
+                    await self.heartbeats.pong(sender, message), sender, message.since
+                )
             case Query(repository) if self.fence.unrestored(repository):
                 return await self.rejoins.abstain(repository)
             case Query():
@@ -113,5 +115,7 @@ class PeerService:
     async def on_voucher(self, voucher: bytes) -> bytes | None:
         return await self.vouchers.check(voucher)
 
-    async def on_download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
+    async def on_download(
+        self, sender: NodeId, message: AnyDownload
+    ) -> AsyncIterator[bytes] | None:
         return await self.transfers.download(sender, message)

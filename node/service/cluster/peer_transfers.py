@@ -1,4 +1,5 @@
-"""Fetches the packs and large files that a peer asks this node to stage, and sends those that a peer downloads."""
+"""Fetches the packs and large files that a peer asks this node to stage, and sends those that a
+peer downloads."""
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -9,7 +10,15 @@ from node.maintenance.housekeeping.pack_scheduler import PackScheduler
 from node.peers.nodes import Nodes
 from node.ports.errors import StorageError
 from node.ports.large_files import truncated_on_error
-from node.protocol.messages import AnyDownload, Download, DownloadFile, Stage, Staged, StageFile, UploadPage
+from node.protocol.messages import (
+    AnyDownload,
+    Download,
+    DownloadFile,
+    Stage,
+    Staged,
+    StageFile,
+    UploadPage,
+)
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
@@ -43,7 +52,12 @@ class PeerTransfers:
         problem = await packs.stage(wanted, (*message.holders, sender))
         if message.replaces and not problem:
             problem = await self.packing.check(sender, message)
-        return Staged(message.repository, not problem, problem, sum(map(size_of, wanted)) if message.parent else 0)
+        return Staged(
+            message.repository,
+            not problem,
+            problem,
+            sum(map(size_of, wanted)) if message.parent else 0,
+        )
 
     async def stage_file(self, sender: NodeId, message: StageFile) -> Staged:
         self.replicas.check()
@@ -61,17 +75,26 @@ class PeerTransfers:
         replica = await self.replicas.get(message.repository)
         store = self.storage.store
         journal = self.storage.journal
-        inline = next(iter(store.inline([message.pack])), None) or await journal.inline_pack(message.pack)
+        inline = next(iter(store.inline([message.pack])), None) or await journal.inline_pack(
+            message.pack
+        )
         if inline is not None:
             return _once((inline.index if message.index else inline.pack)[message.offset :])
-        stream = await store.reader.open_pack(replica.register.name, message.pack, message.index, message.offset)
-        return None if stream is None else self._watched(stream, sender, message, replica.applied_register)
+        stream = await store.reader.open_pack(
+            replica.register.name, message.pack, message.index, message.offset
+        )
+        return (
+            None
+            if stream is None
+            else self._watched(stream, sender, message, replica.applied_register)
+        )
 
     async def _watched(
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
     ) -> AsyncIterator[bytes]:
-        """Stream a pack, and report progress to any push waiting for it (O3). If no push is waiting, the pack is old and may be
-        corrupt, so this node verifies its hash while sending. A peer that receives a corrupt pack tries another node."""
+        """Stream a pack, and report progress to any push waiting for it (O3). If no push is
+        waiting, the pack is old and may be corrupt, so this node verifies its hash while sending. A
+        peer that receives a corrupt pack tries another node."""
         pack = message.pack
         sent = sha256()
         old = message.offset == 0

@@ -29,7 +29,9 @@ class NodeProblems:
 
     def summary(self, write_ready: bool) -> str:
         copied = ", ".join(self.cluster.peers.copied)
-        copies = copied and f"a copy of {copied} runs at another address, and is ignored; switch it off"
+        copies = (
+            copied and f"a copy of {copied} runs at another address, and is ignored; switch it off"
+        )
         worst = self._problem(write_ready)
         problems = (worst, self._identity_problem(), copies, self.supervisor.problem)
         return reworded(worst, "; ".join(filter(None, problems)))
@@ -38,7 +40,11 @@ class NodeProblems:
         identity = self.cluster.peers.identity
         conflicts = identity.conflicts(self.cluster.peers.clock.now())
         others = ", ".join(f"{peer} to {other}" for peer, other in conflicts.items())
-        return f"two clusters were founded: this node belongs to {identity.id}, but {others}" if others else identity.problem
+        return (
+            f"two clusters were founded: this node belongs to {identity.id}, but {others}"
+            if others
+            else identity.problem
+        )
 
     def _problem(self, write_ready: bool) -> str:
         """Returns the most serious problem. Any others are caused by it, or are less urgent."""
@@ -59,7 +65,10 @@ class NodeProblems:
         broker = "" if transport.up else f"{transport.name} is unreachable: {transport.detail}"
         if not write_ready:
             of = f"of the voters of {ACCESS_REPOSITORY}" if self.readiness.partial else "nodes"
-            quorum = f"a write needs {self.readiness.quorum} {of}, {self.readiness.in_reach} are reachable"
+            quorum = (
+                f"a write needs {self.readiness.quorum} {of}, "
+                f"{self.readiness.in_reach} are reachable"
+            )
             return f"{quorum}; {broker}" if broker else quorum
         if self.storage.fence.restoring:
             waits_for = self.membership.view().waits_for
@@ -75,8 +84,16 @@ class NodeProblems:
                 self.activity.alarms.last(self.cluster.catalog.lists)
                 or f"no quorum is reachable for {count} of this node's repositories"
             )
-        certificate = self.certificate.problem(self.cluster.peers.clock.bounds().best) if self.certificate else ""
-        bucket = f"lfs_store is not used: {self.bucket.problem}" if self.bucket and self.bucket.problem else ""
+        certificate = (
+            self.certificate.problem(self.cluster.peers.clock.bounds().best)
+            if self.certificate
+            else ""
+        )
+        bucket = (
+            f"lfs_store is not used: {self.bucket.problem}"
+            if self.bucket and self.bucket.problem
+            else ""
+        )
         return (
             self.activity.alarms.last(self.cluster.catalog.lists)
             or self.readiness.degradation.problem

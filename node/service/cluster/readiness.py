@@ -55,18 +55,24 @@ class NodeReadiness:
         self.ssh = state
 
     def ready(self, role: str) -> bool:
-        """For role ``read``, whether this node is serving. For role ``write``, a quorum must also be reachable."""
+        """For role ``read``, whether this node is serving.
+        For role ``write``, a quorum must also be reachable."""
         serves = self.started and not self._fence.refusal and not self._disk.failed
-        return serves and (role == "read" or (self.in_reach >= self.quorum and not self._disk.short))
+        return serves and (
+            role == "read" or (self.in_reach >= self.quorum and not self._disk.short)
+        )
 
     def accepts_clients(self, role: str) -> bool:
-        """Like ``ready``, but also requires up-to-date access records. Without them, the node refuses every client."""
+        """Like ``ready``, but also requires up-to-date access records.
+        Without them, the node refuses every client."""
         return self.ready(role) and self._access.known
 
     def passes_probe(self, role: str) -> bool:
-        """Whether /readyz succeeds. It fails until all repositories are restored and the peers count this node, so nodes can
-        safely be restarted or replaced in turn."""
-        avoided = self._fence.restoring or self.stopping or self.is_being_removed or self.cannot_forward
+        """Whether /readyz succeeds. It fails until all repositories are restored and the peers
+        count this node, so nodes can safely be restarted or replaced in turn."""
+        avoided = (
+            self._fence.restoring or self.stopping or self.is_being_removed or self.cannot_forward
+        )
         passes = self.accepts_clients(role) and not (avoided or self.arrival.awaited)
         if passes:
             self.balancers.on_probe_passed()
@@ -76,7 +82,11 @@ class NodeReadiness:
     def is_being_removed(self) -> bool:
         """A removed node is not told so. Its peers only stop answering."""
         balancers = self.balancers
-        return balancers.has_left and not self.stopping and (balancers.leaving or not self._cluster.peers.heartbeats.heard)
+        return (
+            balancers.has_left
+            and not self.stopping
+            and (balancers.leaving or not self._cluster.peers.heartbeats.heard)
+        )
 
     @property
     def is_still_balanced(self) -> bool:
@@ -85,19 +95,27 @@ class NodeReadiness:
 
     @property
     def cannot_forward(self) -> bool:
-        """Whether this node is degraded, and cannot make up for that by forwarding its clients' requests."""
+        """Whether this node is degraded, and cannot make up for that by forwarding its clients'
+        requests."""
         return self.degradation.should_be_avoided(self.voters.nodes)
 
     @property
     def behind_s(self) -> float:
-        """An upper bound on the age of this node's data, in seconds. It is 0 while the node keeps up with its peers."""
-        behind_s = self._lag_detector.stale_s(self._transfers.followed_regions) if self.ready("read") else 0
+        """An upper bound on the age of this node's data, in seconds.
+        It is 0 while the node keeps up with its peers."""
+        behind_s = (
+            self._lag_detector.stale_s(self._transfers.followed_regions)
+            if self.ready("read")
+            else 0
+        )
         return round(behind_s, 3) if behind_s >= self._config.suspect_after_s else 0
 
     @property
     def in_reach(self) -> int:
         peers = self._cluster.peers
-        return len(((peers.others - peers.suspected) | {self._config.me}).intersection(self.voters.nodes))
+        return len(
+            ((peers.others - peers.suspected) | {self._config.me}).intersection(self.voters.nodes)
+        )
 
     @property
     def partial(self) -> bool:
@@ -105,8 +123,9 @@ class NodeReadiness:
 
     @property
     def voters(self) -> VoterSet:
-        """The voters that determine readiness. If there are more nodes than copies, no single quorum covers all repositories.
-        Readiness therefore uses the voters of the access records, because every request needs those records."""
+        """The voters that determine readiness. If there are more nodes than copies, no single
+        quorum covers all repositories. Readiness therefore uses the voters of the access records,
+        because every request needs those records."""
         nodes = self._cluster.nodes
         return (
             (self._access.voters or VoterSet.of(nodes.place(ACCESS_REPOSITORY.key)))

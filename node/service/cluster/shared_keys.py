@@ -1,4 +1,5 @@
-"""Lets a command on another member's machine show and change this node's shared keys (``crypto/key_exchange.py``)."""
+"""Lets a command on another member's machine show and change this node's shared keys
+(``crypto/key_exchange.py``)."""
 
 import asyncio
 
@@ -19,28 +20,41 @@ log = structlog.get_logger()
 
 
 class SharedKeyService:
-    """Answers key requests from members. Before each answer, it refreshes the node list from a majority."""
+    """Answers key requests from members.
+    Before each answer, it refreshes the node list from a majority."""
 
-    def __init__(self, config: Config, nodes: Nodes, signer: Signer, keeper: NodeListKeeper) -> None:
+    def __init__(
+        self, config: Config, nodes: Nodes, signer: Signer, keeper: NodeListKeeper
+    ) -> None:
         self._config = config
         self._nodes = nodes
         self._signer = signer
         self._keeper = keeper
 
     async def exchange(self, request: KeyRequest) -> bytes:
-        """Returns a sealed ``KeyAnswer``. Raises ``KeyRefused``, or ``NodeError`` if no majority is reachable."""
+        """Returns a sealed ``KeyAnswer``.
+        Raises ``KeyRefused``, or ``NodeError`` if no majority is reachable."""
         self._check(request)  # refuse a non-member here, before any peer is contacted
         await self._keeper.refresh()
         self._check(request)  # the refreshed node list may show that the sender was removed
-        members = {str(node): Address(url, self._nodes.records[node].public_keys) for node, url in self._nodes.urls.items()}
-        return (await asyncio.to_thread(self._answer, request, members)).seal(request, self._signer.sign)
+        members = {
+            str(node): Address(url, self._nodes.records[node].public_keys)
+            for node, url in self._nodes.urls.items()
+        }
+        return (await asyncio.to_thread(self._answer, request, members)).seal(
+            request, self._signer.sign
+        )
 
     def _check(self, request: KeyRequest) -> None:
         sender = NodeId(request.sender)
-        if sender not in self._nodes.members or not self._signer.verify(sender, request.statement, request.signature):
+        if sender not in self._nodes.members or not self._signer.verify(
+            sender, request.statement, request.signature
+        ):
             raise KeyRefused("the request is not signed by a member of this cluster")
         if request.recipient != self._config.me:
-            raise KeyRefused(f"the request reached {self._config.me}, but is meant for another node")
+            raise KeyRefused(
+                f"the request reached {self._config.me}, but is meant for another node"
+            )
 
     def _answer(self, request: KeyRequest, members: dict[str, Address]) -> KeyAnswer:
         files = KeyFiles.of(self._config)
@@ -49,8 +63,17 @@ class SharedKeyService:
             try:
                 change = msgspec.json.decode(decrypt(request.change, private), type=KeyChange)
             except msgspec.DecodeError as error:
-                raise KeyRefused("cannot decode the key change: run the same version on all machines") from error
+                raise KeyRefused(
+                    "cannot decode the key change: run the same version on all machines"
+                ) from error
             files.write(change)
             keys = " ".join(key.fingerprint for key in change.keys)
-            log.info("shared keys changed", kind=change.kind, keys=keys, account=f"operator/{request.sender}")
-        return KeyAnswer(files.read(), public_text(private), state_of(self._config.private_key), members)
+            log.info(
+                "shared keys changed",
+                kind=change.kind,
+                keys=keys,
+                account=f"operator/{request.sender}",
+            )
+        return KeyAnswer(
+            files.read(), public_text(private), state_of(self._config.private_key), members
+        )

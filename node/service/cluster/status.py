@@ -41,7 +41,8 @@ class NodeState:
     problem: str = ""
     """Why the node is not ready, in one line."""
     failed: bool = False
-    """Whether the disk has failed. If so, this node neither votes nor catches up until it is restarted."""
+    """Whether the disk has failed.
+    If so, this node neither votes nor catches up until it is restarted."""
     member_state: Literal["member", "new", "starting", "rejoining", "stopped"] = "member"
     """The node's membership state (R4)."""
     member_reason: str = ""
@@ -72,13 +73,15 @@ class NodeState:
     unrestored: int = 0
     """The number of repositories that this node must still restore after rejoining."""
     lfs_missing: int | None = 0
-    """The number of large files that are not on this node's disk yet, or ``None`` until it has counted them (L6)."""
+    """The number of large files that are not on this node's disk yet, or ``None`` until it has
+    counted them (L6)."""
     lfs_store: str = ""
     """The bucket for large files. It is empty if none is configured."""
     lfs_store_problem: str = ""
     """The problem found by the last check of the bucket, if any."""
     on_fallback: tuple[NodeId, ...] = ()
-    """The peers that are reached over HTTP, because either side has lost its connection to the broker."""
+    """The peers that are reached over HTTP, because either side has lost its connection to the
+    broker."""
     levels: Levels = FINAL
     region: str = ""
     """The node's region. It is empty if the cluster has only one region."""
@@ -89,7 +92,8 @@ class NodeState:
     other_clusters: tuple[tuple[NodeId, str], ...] = ()
     """The peers that belong to another cluster, with that cluster's ID."""
     stopping: bool = False
-    """Whether the node is shutting down. It still votes and answers, but load balancers should stop using it."""
+    """Whether the node is shutting down.
+    It still votes and answers, but load balancers should stop using it."""
     degraded: Cause | None = None
     cannot_forward: bool = False
     """Whether the node is degraded, and load balancers should use the others."""

@@ -1,7 +1,8 @@
-"""Removes the memberships and grants of removed names in the background, and takes those names out of rules.
+"""Removes the memberships and grants of removed names in the background, and takes those names out
+of rules.
 
-The node that accepts a removal starts at once. A daily pass by one node finds whatever a crash or an outage has left, and what
-a repository has brought back from the trash.
+The node that accepts a removal starts at once. A daily pass by one node finds whatever a crash or
+an outage has left, and what a repository has brought back from the trash.
 """
 
 import asyncio
@@ -57,7 +58,9 @@ class Cleanup:
                     name = await self._waiting.get()
             except TimeoutError:
                 pass_at = clock.now() + PASS_EVERY_S
-                if self._unfinished or peers.nodes.me == min({peers.nodes.me, *peers.others - peers.silent}):
+                if self._unfinished or peers.nodes.me == min(
+                    {peers.nodes.me, *peers.others - peers.silent}
+                ):
                     await self._clean_all()
             else:
                 await self._access.try_refresh()
@@ -72,7 +75,9 @@ class Cleanup:
         name = ""
         self._unfinished = False
         with suppress(ListUnreadable):
-            while self._access.known and (name := next(removed_names(self._access.state, name), "")):
+            while self._access.known and (
+                name := next(removed_names(self._access.state, name), "")
+            ):
                 await self._clean(name)
                 await asyncio.sleep(0)
         self._unfinished |= not self._access.known
@@ -90,7 +95,12 @@ class Cleanup:
             try:
                 if is_removed(state, name):
                     page = list(islice(cleanups(state, name, after), STEP_RECORDS_MAX))
-                await write_in_steps(self._edits, _ACTOR, {record: fields for record, fields in page if fields}, state)
+                await write_in_steps(
+                    self._edits,
+                    _ACTOR,
+                    {record: fields for record, fields in page if fields},
+                    state,
+                )
             except (NodeError, RecordRefused) as error:
                 log.info("removed name not cleaned up", name=name, reason=str(error))
                 self._unfinished |= isinstance(error, NodeError)

@@ -1,8 +1,9 @@
-"""Lists the effects of disabling or removing an account or a group, and revokes or hands over what is left. The command, REST
-and the web UI all use ``Departures.page``. Every method needs a cluster admin.
+"""Lists the effects of disabling or removing an account or a group, and revokes or hands over what
+is left. The command, REST and the web UI all use ``Departures.page``. Every method needs a cluster
+admin.
 
-A page examines at most ``EXAMINED_MAX`` records or entries, so it may be empty although more follow. Its cursor consists of the
-number of a section and a position in it.
+A page examines at most ``EXAMINED_MAX`` records or entries, so it may be empty although more
+follow. Its cursor consists of the number of a section and a position in it.
 """
 
 import asyncio
@@ -41,7 +42,8 @@ EXAMINED_MAX = 1000
 SETTLED_MAX = 100
 """About how many effects one call of ``settle`` handles."""
 REMOVED_MAX = HOLDERS_MAX // 2
-"""How many removed names one call of ``leftovers`` examines. Their former names must fit into the same query for locks."""
+"""How many removed names one call of ``leftovers`` examines.
+Their former names must fit into the same query for locks."""
 
 _Found = AsyncGenerator[tuple[str, list[Effect]], None]
 
@@ -92,15 +94,20 @@ class Departures:
         self._cleanup = cleanup
         self._writer = writer
 
-    async def page(self, by: Credential, departure: Departure, cursor: str, limit: int) -> EffectPage:
-        """Returns about ``limit`` effects, and the changes that ``settle`` would make for them. The first page also has the
-        disabling or the removal itself. Raises ``AccessRefused``, ``RecordRefused`` and ``NodeError``."""
+    async def page(
+        self, by: Credential, departure: Departure, cursor: str, limit: int
+    ) -> EffectPage:
+        """Returns about ``limit`` effects, and the changes that ``settle`` would make for them. The
+        first page also has the disabling or the removal itself. Raises ``AccessRefused``,
+        ``RecordRefused`` and ``NodeError``."""
         await self._admit(by)
         survey = self._survey(departure)
         page = await self._page(survey, cursor, limit)
         access = survey.access
         changes = list[SettingChange]()
-        own = [] if cursor else [(departure.name, None if departure.removing else {"disabled": True})]
+        own = (
+            [] if cursor else [(departure.name, None if departure.removing else {"disabled": True})]
+        )
         for name, fields in (*own, *_remedies(departure, page.effects, in_trash=False).items()):
             changes += changes_of(access, edited(access, {name: fields}))
             await asyncio.sleep(0)
@@ -109,29 +116,45 @@ class Departures:
         return page._replace(changes=changes)
 
     async def settle(self, by: Credential, departure: Departure, cursor: str) -> EffectPage:
-        """Applies the departure's remedies to one page, and returns the effects that had one. It neither disables nor removes.
-        After an error, some remedies may have been applied, and the call can be repeated."""
+        """Applies the departure's remedies to one page, and returns the effects that had one. It
+        neither disables nor removes. After an error, some remedies may have been applied, and the
+        call can be repeated."""
         await self._access.require(by, Right.ADMIN)
         await self._access.require_fresh()
         survey = self._survey(departure)
         page = await self._page(survey, cursor, SETTLED_MAX)
-        changes = await write_in_steps(self._edits, by, _remedies(departure, page.effects, in_trash=False), survey.access)
+        changes = await write_in_steps(
+            self._edits, by, _remedies(departure, page.effects, in_trash=False), survey.access
+        )
         admit = partial(self._access.require, by, Right.ADMIN)
         for key, fields in _remedies(departure, page.effects, in_trash=True).items():
-            await self._writer.change((await admit()).name, partial(trash_patched, RepoId(key), fields, survey.access), admit)
+            await self._writer.change(
+                (await admit()).name,
+                partial(trash_patched, RepoId(key), fields, survey.access),
+                admit,
+            )
             changes += trash_changes(survey.access, RepoId(key), fields)
-        for repository, lock in (effect.lock for effect in page.effects if effect.lock and departure.revoke):
-            name = survey.access.lists.resolve(RepositoryName.parse(survey.access.lists.name_of(repository)))
+        for repository, lock in (
+            effect.lock for effect in page.effects if effect.lock and departure.revoke
+        ):
+            name = survey.access.lists.resolve(
+                RepositoryName.parse(survey.access.lists.name_of(repository))
+            )
             outcome = await self._locks.unlock(name, lock, by=by, force=True)
-            if outcome.kind not in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED):  # a rejection means that the lock is gone
+            # A rejection means that the lock is gone.
+            if outcome.kind not in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED):
                 raise NotWritten(outcome)
         if page.next is None:
             self._cleanup.on_removal(departure.name)
-        return page._replace(effects=list(filter(remedy_of(departure), page.effects)), changes=changes)
+        return page._replace(
+            effects=list(filter(remedy_of(departure), page.effects)), changes=changes
+        )
 
-    async def leftovers(self, by: Credential, after: str) -> tuple[dict[str, list[Effect]], str | None]:
-        """Examines the next removed names. Returns, for each that has left something to revoke or hand over, such effects on
-        its first page, and the name after which to continue."""
+    async def leftovers(
+        self, by: Credential, after: str
+    ) -> tuple[dict[str, list[Effect]], str | None]:
+        """Examines the next removed names. Returns, for each that has left something to revoke or
+        hand over, such effects on its first page, and the name after which to continue."""
         await self._admit(by)
         access = self._access.state
         now = self._access.now
@@ -147,16 +170,21 @@ class Departures:
                 break
         holders = {former: surveys[name] for name in found for former in surveys[name].names}
         query = LockQuery(tuple(islice(holders, HOLDERS_MAX)))
-        for repository, lock in (await held_locks(self._journal, self._cluster, query)).locks if found else ():
+        for repository, lock in (
+            (await held_locks(self._journal, self._cluster, query)).locks if found else ()
+        ):
             holder = holders.get(lock.holder)
             if holder and access.lists.is_live(repository):
                 found[holder.name].append(holder.locked(repository, lock))
         more = len(found) < len(names) or len(names) == REMOVED_MAX
-        return {name: effects for name, effects in found.items() if effects}, max(found) if more else None
+        return {name: effects for name, effects in found.items() if effects}, max(
+            found
+        ) if more else None
 
     async def _admit(self, by: Credential) -> None:
         await self._access.require(by, Right.ADMIN)
-        await self._access.try_refresh()  # refresh if possible; without a majority, local records are still useful
+        # Refresh if possible; without a majority, local records are still useful.
+        await self._access.try_refresh()
 
     def _survey(self, departure: Departure) -> Survey:
         access = self._access.state
@@ -171,16 +199,28 @@ class Departures:
             raise RecordRefused(f"{name} is not an account, so it cannot be disabled")
         present = access.present_owner(successor)
         if present != successor:
-            raise RecordRefused(f"cannot hand over to {successor}, which was renamed to {present}: use that name")
-        if successor and (successor == name or (user := access.user(successor)) is None or user.disabled):
-            raise RecordRefused(f"cannot hand over to {successor}: choose another account, which must be enabled")
+            raise RecordRefused(
+                f"cannot hand over to {successor}, which was renamed to {present}: use that name"
+            )
+        if successor and (
+            successor == name or (user := access.user(successor)) is None or user.disabled
+        ):
+            raise RecordRefused(
+                f"cannot hand over to {successor}: choose another account, which must be enabled"
+            )
         level = self._journal.levels.current.active
-        return Survey(access, name, self._access.now, level, removing=departure.removing, successor=successor)
+        return Survey(
+            access, name, self._access.now, level, removing=departure.removing, successor=successor
+        )
 
-    async def _page(self, survey: Survey, cursor: str, limit: int, *, with_locks: bool = True) -> EffectPage:
+    async def _page(
+        self, survey: Survey, cursor: str, limit: int, *, with_locks: bool = True
+    ) -> EffectPage:
         sections: list[Callable[[Survey, str], _Found]] = [
             self._configured,
-            *map(_paced, (Survey.own, Survey.created, self._created_in_trash, self._created_in_parts)),
+            *map(
+                _paced, (Survey.own, Survey.created, self._created_in_trash, self._created_in_parts)
+            ),
             *map(_paced, (Survey.hooks, Survey.groups)),
             self._records,
             self._trash,
@@ -202,7 +242,7 @@ class Departures:
             after = ""
         return EffectPage(kind, effects, None)
 
-    # ------------------------------------------------------------ the sections that need more than the records
+    # ------------------------------------------------- the sections that need more than the records
 
     async def _configured(self, survey: Survey, after: str) -> _Found:
         """The effects that depend on the nodes' configuration, or on outposts."""
@@ -213,10 +253,16 @@ class Departures:
         effects = []
         for issuer in self._config.issuers if survey.removing else ():
             if isinstance(record, User) and issuer.create_accounts and issuer.name in record.links:
-                text = f"the person can sign in with {issuer.name} and get a new account, unless {issuer.name} refuses them"
+                text = (
+                    f"the person can sign in with {issuer.name} and get a new account, "
+                    f"unless {issuer.name} refuses them"
+                )
                 effects.append(Effect("survives", "login", name, issuer.name, text))
             if name in issuer.filled_groups:
-                text = f"the groups setting of the issuer {issuer.name} in node.toml still names {name}"
+                text = (
+                    f"the groups setting of the issuer {issuer.name} in node.toml "
+                    f"still names {name}"
+                )
                 effects.append(Effect("unusable", "setting", name, issuer.name, text))
         if isinstance(record, User) and self._cluster.catalog.index.page(Kind.OUTPOSTS, "", 1):
             text = f"any push by {name} that is still at an outpost: it becomes a conflict ref"
@@ -229,7 +275,8 @@ class Departures:
             yield each
 
     async def _owned(self, owner: str, after: str) -> Sequence[str]:
-        """Returns at least as many of the owner's repositories as one page can examine, unless there are no more."""
+        """Returns at least as many of the owner's repositories as one page can examine, unless
+        there are no more."""
         found: list[str] = []
         async with aclosing(self._directory.names(f"{owner}/", after=after)) as pages:
             async for page in pages:
@@ -244,14 +291,26 @@ class Departures:
             await asyncio.sleep(0)
 
     def _created_in_trash(self, survey: Survey, after: str) -> Section:
-        return ((key, survey.created_in_trash(key)) for key in self._trashed(Kind.TRASH_MAKER, survey.names, after))
+        return (
+            (key, survey.created_in_trash(key))
+            for key in self._trashed(Kind.TRASH_MAKER, survey.names, after)
+        )
 
     def _created_in_parts(self, survey: Survey, after: str) -> Section:
-        return survey.created_in_parts(after, lambda part: self._trashed(Kind.TRASH_PART, [part], ""))
+        return survey.created_in_parts(
+            after, lambda part: self._trashed(Kind.TRASH_PART, [part], "")
+        )
 
     def _trashed(self, kind: Kind, texts: Sequence[str], after: str) -> list[RepoId]:
-        """Returns at least as many matching repositories as one page can examine, unless there are no more."""
-        return sorted({key for text in texts for key in self._cluster.catalog.index.having(kind, text, after, EXAMINED_MAX)})
+        """Returns at least as many matching repositories as one page can examine, unless there are
+        no more."""
+        return sorted(
+            {
+                key
+                for text in texts
+                for key in self._cluster.catalog.index.having(kind, text, after, EXAMINED_MAX)
+            }
+        )
 
     async def _held_locks(self, survey: Survey, after: str) -> _Found:
         more = not isinstance(survey.record, Group) and after != "~"
@@ -259,25 +318,39 @@ class Departures:
         while more:
             repository, _, path = after.partition(" ")
             locks, more, silent = await held_locks(
-                self._journal, self._cluster, LockQuery(survey.names[:HOLDERS_MAX], (repository, path))
+                self._journal,
+                self._cluster,
+                LockQuery(survey.names[:HOLDERS_MAX], (repository, path)),
             )
             unasked.update(silent)
             for key, lock in locks:
-                yield (after := f"{key} {lock.path}"), [survey.locked(key, lock)] if survey.access.lists.is_live(key) else []
+                yield (
+                    (after := f"{key} {lock.path}"),
+                    [survey.locked(key, lock)] if survey.access.lists.is_live(key) else [],
+                )
         if unasked:
             text = f"the locks in repositories that only {', '.join(sorted(unasked))} can show"
-            yield "~", [Effect("unknown", "lock", "", "", text)]  # this position sorts after every repository
+            # This position sorts after every repository.
+            yield "~", [Effect("unknown", "lock", "", "", text)]
 
 
 def remedy_of(departure: Departure) -> Callable[[Effect], str | None]:
-    return lambda effect: effect.remedy(revoke=departure.revoke, hand_over=bool(departure.successor))
+    return lambda effect: effect.remedy(
+        revoke=departure.revoke, hand_over=bool(departure.successor)
+    )
 
 
 def _remedies(departure: Departure, effects: Sequence[Effect], *, in_trash: bool) -> Patch:
-    """Returns the patch that revokes or hands over these effects, for either the records or the trash."""
+    """Returns the patch that revokes or hands over these effects, for either the records or the
+    trash."""
     chosen = remedy_of(departure)
     remedied = (effect for effect in filter(chosen, effects) if bool(effect.trashed) == in_trash)
-    return joined(filter(None, (each.revocation if chosen(each) == "revoked" else each.handover for each in remedied)))
+    return joined(
+        filter(
+            None,
+            (each.revocation if chosen(each) == "revoked" else each.handover for each in remedied),
+        )
+    )
 
 
 def _paced(section: Callable[[Survey, str], Section]) -> Callable[[Survey, str], _Found]:

@@ -1,4 +1,5 @@
-"""Finds the Git LFS locks of accounts in all repositories. Locks are stored with their repositories, so every node is asked."""
+"""Finds the Git LFS locks of accounts in all repositories.
+Locks are stored with their repositories, so every node is asked."""
 
 import asyncio
 from collections.abc import Sequence
@@ -23,7 +24,8 @@ class HeldLocks(NamedTuple):
 
 
 async def held_locks(journal: Journal, cluster: ClusterView, query: LockQuery) -> HeldLocks:
-    """Returns the next locks, in the order of their repositories' IDs and their paths. They may be in deleted repositories."""
+    """Returns the next locks, in the order of their repositories' IDs and their paths.
+    They may be in deleted repositories."""
     peers = cluster.peers
     nodes = cluster.nodes
 
@@ -37,7 +39,14 @@ async def held_locks(journal: Journal, cluster: ClusterView, query: LockQuery) -
 
     others = sorted(peers.others)
     pages = dict(zip(others, await asyncio.gather(*map(ask, others)), strict=True))
-    everything = [*await journal.locks(query), *(each for page in pages.values() if page for each in page.locks)]
+    everything = [
+        *await journal.locks(query),
+        *(each for page in pages.values() if page for each in page.locks),
+    ]
     found = sorted(dict.fromkeys(everything), key=lambda each: (each[0], each[1].path))
-    unasked = [] if nodes.copies >= len(nodes.members) else [peer for peer, page in pages.items() if page is None]
+    unasked = (
+        []
+        if nodes.copies >= len(nodes.members)
+        else [peer for peer, page in pages.items() if page is None]
+    )
     return HeldLocks(found[:LOCKS_PAGE_MAX], len(found) >= LOCKS_PAGE_MAX, unasked)

@@ -1,5 +1,5 @@
-"""Writes a merge patch of any size, in steps that each stay within the limits of one edit, and changes the credentials
-of repositories in the trash."""
+"""Writes a merge patch of any size, in steps that each stay within the limits of one edit, and
+changes the credentials of repositories in the trash."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -27,8 +27,11 @@ STEP_RECORDS_MAX = 50
 _CHANGED = "another request has just changed the same settings: try again"
 
 
-async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis: AccessState) -> list[SettingChange]:
-    """Each step requires that its entries are still as in ``basis``, so a token that was replaced meanwhile is not revoked.
+async def write_in_steps(
+    edits: AccessEdits, by: Credential, patch: Patch, basis: AccessState
+) -> list[SettingChange]:
+    """Each step requires that its entries are still as in ``basis``, so a token that was replaced
+    meanwhile is not revoked.
 
     Raises:
         Busy, NotWritten, and the errors of ``AccessEdits.edit``. Earlier steps stay written.
@@ -43,15 +46,19 @@ async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis
 
 
 def trash_patched(repository: RepoId, fields: Patch, basis: AccessState, now: AccessState) -> Tags:
-    """Removes or changes credentials in the saved settings of a repository in the trash. The listing is always written, so
-    the write conflicts with an undelete. Raises ``Busy`` unless those credentials are still as in ``basis``."""
+    """Removes or changes credentials in the saved settings of a repository in the trash. The
+    listing is always written, so the write conflicts with an undelete. Raises ``Busy`` unless those
+    credentials are still as in ``basis``."""
     listing = now.lists.get(repository)
     settings = saved_settings(now, repository)
     before = saved_settings(basis, repository)
     if listing is None or settings is None:
         raise Busy(_CHANGED)
     for field, changes in fields.items():
-        if any(getattr(settings, field).get(label) != getattr(before, field)[label] for label in changes):
+        if any(
+            getattr(settings, field).get(label) != getattr(before, field)[label]
+            for label in changes
+        ):
             raise Busy(_CHANGED)
     settings = _patched(settings, fields)
     entries = parts.tags_of({listing.key: settings})
@@ -59,17 +66,23 @@ def trash_patched(repository: RepoId, fields: Patch, basis: AccessState, now: Ac
     return entries | listed(now.lists, repository, replace(listing, settings=stored(settings)))
 
 
-def trash_changes(access: AccessState, repository: RepoId, fields: Patch) -> Iterator[SettingChange]:
+def trash_changes(
+    access: AccessState, repository: RepoId, fields: Patch
+) -> Iterator[SettingChange]:
     """Lists what ``trash_patched`` changes."""
     before = saved_settings(access, repository)
     if before:
-        yield from between(access.lists.name_of(repository).lower(), before, _patched(before, fields), repository)
+        yield from between(
+            access.lists.name_of(repository).lower(), before, _patched(before, fields), repository
+        )
 
 
 def _patched(settings: RepositoryRecord, fields: Patch) -> RepositoryRecord:
     for field, changes in fields.items():
         held = getattr(settings, field)
-        new = {label: change and replace(held[label], **change) for label, change in changes.items()}
+        new = {
+            label: change and replace(held[label], **change) for label, change in changes.items()
+        }
         settings = with_fields(settings, {field: parts.changed(held, new)})
     return settings
 

@@ -1,4 +1,5 @@
-"""Writes an archive as a stream, from the members of git's tar output. The calls block, because they compress data."""
+"""Writes an archive as a stream, from the members of git's tar output.
+The calls block, because they compress data."""
 
 import stat
 import time
@@ -14,7 +15,8 @@ from node.ports.errors import ArchiveRefused
 Form = Literal["tar", "tar.gz", "zip"]
 
 ZIP_MEMBERS_MAX, ZIP_NAMES_BYTES_MAX = 200_000, 32 * 1024**2
-"""Limits on the member list of a zip file. The list is written last, so it stays in memory until then."""
+"""Limits on the member list of a zip file.
+The list is written last, so it stays in memory until then."""
 _ZIP_FIRST_S, _ZIP_LAST_S = 315_532_800, 4_354_819_198
 """A zip file can express times from 1980 to 2107."""
 _GZIP_WINDOW_BITS = 31
@@ -22,7 +24,8 @@ _GZIP_WINDOW_BITS = 31
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """The header of a file, folder or link in an archive. The content follows in separate chunks."""
+    """The header of a file, folder or link in an archive.
+    The content follows in separate chunks."""
 
     info: TarInfo
     headers: bytes
@@ -30,7 +33,8 @@ class Member:
 
 
 class TarWriter:
-    """Writes a tar archive, and copies git's headers unchanged. If ``level`` is given, the archive is compressed with gzip."""
+    """Writes a tar archive, and copies git's headers unchanged.
+    If ``level`` is given, the archive is compressed with gzip."""
 
     def __init__(self, level: int | None) -> None:
         self._gzip = None if level is None else zlib.compressobj(level, wbits=_GZIP_WINDOW_BITS)
@@ -64,7 +68,8 @@ class ZipWriter:
         self._names_bytes = 0
 
     def write(self, parts: Iterable[Member | bytes]) -> bytes:
-        """Returns the next bytes of the archive. Raises ``ArchiveRefused`` if a zip file cannot hold the members."""
+        """Returns the next bytes of the archive.
+        Raises ``ArchiveRefused`` if a zip file cannot hold the members."""
         for part in parts:
             if isinstance(part, Member):
                 self._begin(part.info)
@@ -85,9 +90,18 @@ class ZipWriter:
             return
         name_bytes = len(_raw(member.name)) + 1
         self._names_bytes += name_bytes
-        if len(self._zip.filelist) >= ZIP_MEMBERS_MAX or self._names_bytes > ZIP_NAMES_BYTES_MAX or name_bytes >= 2**16:
-            most = f"{ZIP_MEMBERS_MAX:,} files, {ZIP_NAMES_BYTES_MAX >> 20} MiB of paths, 64 KiB each"
-            raise ArchiveRefused(f"the list of files is too large for a zip file (at most {most}): download the tar.gz instead")
+        if (
+            len(self._zip.filelist) >= ZIP_MEMBERS_MAX
+            or self._names_bytes > ZIP_NAMES_BYTES_MAX
+            or name_bytes >= 2**16
+        ):
+            most = (
+                f"{ZIP_MEMBERS_MAX:,} files, {ZIP_NAMES_BYTES_MAX >> 20} MiB of paths, 64 KiB each"
+            )
+            raise ArchiveRefused(
+                f"the list of files is too large for a zip file (at most {most}): "
+                "download the tar.gz instead"
+            )
         at = time.gmtime(min(max(member.mtime, _ZIP_FIRST_S), _ZIP_LAST_S))
         info = _ZipMember(member.name.rstrip("/") + "/" * member.isdir(), at[:6])
         kind = stat.S_IFDIR if member.isdir() else stat.S_IFLNK if member.issym() else stat.S_IFREG
@@ -105,7 +119,8 @@ class ZipWriter:
             self._content = None
 
     def __del__(self) -> None:
-        """Prevents ``ZipFile`` from raising during garbage collection if an abandoned download left a member open."""
+        """Prevents ``ZipFile`` from raising during garbage collection if an abandoned download left
+        a member open."""
         self._end_member()
 
 
@@ -116,13 +131,16 @@ class _ZipMember(zipfile.ZipInfo):
 
     def _encodeFilenameFlags(self) -> tuple[bytes, int]:
         try:
-            return self.filename.encode(), self.flag_bits | (0 if self.filename.isascii() else 0x800)
+            return self.filename.encode(), self.flag_bits | (
+                0 if self.filename.isascii() else 0x800
+            )
         except UnicodeEncodeError:
             return _raw(self.filename), self.flag_bits
 
 
 class _Output:
-    """Collects the output of ``ZipFile``. It is not seekable, so each member's size and checksum follow its content."""
+    """Collects the output of ``ZipFile``.
+    It is not seekable, so each member's size and checksum follow its content."""
 
     def __init__(self) -> None:
         self._pieces: list[bytes] = []

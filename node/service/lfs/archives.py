@@ -1,7 +1,9 @@
-"""Replaces the pointers in git's tar output with their large files, for ``repo edit --archive-lfs``.
+"""Replaces the pointers in git's tar output with their large files, for
+``repo edit --archive-lfs``.
 
-Everything is streamed, so memory does not grow with the size of a file. A pointer is replaced only if its file is listed by the
-repository, or by a relative that the client may read. If a listed file cannot be read, the download fails.
+Everything is streamed, so memory does not grow with the size of a file. A pointer is replaced only
+if its file is listed by the repository, or by a relative that the client may read. If a listed file
+cannot be read, the download fails.
 
 The archive of a tree is rewritten here too, because git dates its members by the clock.
 """
@@ -41,7 +43,8 @@ _TIME_S_MAX = 8**11 - 1
 
 
 class LargeFileArchives:
-    """Serves archives that contain large files. The caller checks the right to read the repository."""
+    """Serves archives that contain large files.
+    The caller checks the right to read the repository."""
 
     def __init__(self, access: Access, files: LargeFileService) -> None:
         self._access = access
@@ -70,9 +73,11 @@ class LargeFileArchives:
         large_files: bool = True,
         modified_at: int | None = None,
     ) -> AsyncGenerator[bytes, None]:
-        """Streams the archive, and closes ``tar``. May raise ``NodeError`` even after the first piece.
+        """Streams the archive, and closes ``tar``. May raise ``NodeError`` even after the first
+        piece.
 
-        Pointers are kept unless ``large_files`` is set. ``modified_at`` replaces the time of every member.
+        Pointers are kept unless ``large_files`` is set. ``modified_at`` replaces the time of every
+        member.
         """
         relatives: list[Register] | None = None
 
@@ -80,11 +85,21 @@ class LargeFileArchives:
             nonlocal relatives
             if not large_files:
                 return None
-            if name not in register.files and relatives is None:  # read the relatives only once: each read needs a majority
+            # Read the relatives only once: each read needs a majority.
+            if name not in register.files and relatives is None:
                 relatives = await self._files.relatives.all_readable(register, by)
-            return next((each.files[name].file for each in (register, *(relatives or ())) if name in each.files), None)
+            return next(
+                (
+                    each.files[name].file
+                    for each in (register, *(relatives or ()))
+                    if name in each.files
+                ),
+                None,
+            )
 
-        writer = ZipWriter(level) if form == "zip" else TarWriter(level if form == "tar.gz" else None)
+        writer = (
+            ZipWriter(level) if form == "zip" else TarWriter(level if form == "tar.gz" else None)
+        )
         batch = list[Member | bytes]()
         batch_bytes = 0
         parts = self._parts(Reader(tar), find, modified_at)
@@ -101,7 +116,10 @@ class LargeFileArchives:
             yield await asyncio.to_thread(lambda: writer.write(batch) + writer.finish())
 
     async def _parts(
-        self, tar: "Reader", find: Callable[[Digest], Awaitable[LargeFile | None]], modified_at: int | None
+        self,
+        tar: "Reader",
+        find: Callable[[Digest], Awaitable[LargeFile | None]],
+        modified_at: int | None,
     ) -> AsyncGenerator[Member | bytes, None]:
         """Yields each member, followed by the pieces of its content."""
         while member := await _next_member(tar, modified_at):
@@ -111,7 +129,8 @@ class LargeFileArchives:
             if name and (file := await find(name)):
                 yield _resized(member, file.size_bytes)
                 async with aclosing(as_bytes(self._files.download(file, 0))) as pieces:
-                    content = Reader(pieces)  # gzip's output can depend on the sizes of the pieces, which vary by source
+                    # Gzip's output can depend on the sizes of the pieces, which vary by source.
+                    content = Reader(pieces)
                     for at in range(0, file.size_bytes, BATCH_BYTES):
                         yield await content.exactly(min(file.size_bytes - at, BATCH_BYTES))
                     await content.drain()
@@ -137,9 +156,15 @@ class Reader:
             if piece is None:
                 raise FetchFailed("the output of git archive ended early")
             if isinstance(piece, Stored) and piece.file.closed:
-                raise TooSlow("the archive was read too slowly while other downloads were waiting; try again")
+                raise TooSlow(
+                    "the archive was read too slowly while other downloads were waiting; try again"
+                )
             # A stored piece is in the page cache, so reading it does not block.
-            self._held += os.pread(piece.file.fileno(), piece.size, piece.at) if isinstance(piece, Stored) else piece
+            self._held += (
+                os.pread(piece.file.fileno(), piece.size, piece.at)
+                if isinstance(piece, Stored)
+                else piece
+            )
         taken = bytes(self._held[:size])
         del self._held[:size]
         return taken
@@ -151,7 +176,8 @@ class Reader:
 
 
 async def _next_member(tar: Reader, modified_at: int | None) -> Member | None:
-    """Reads the headers of one member, or returns ``None`` at the end. The global header is a member without content."""
+    """Reads the headers of one member, or returns ``None`` at the end.
+    The global header is a member without content."""
     headers = b""
     extended = dict[str, str]()
     while any(block := await tar.exactly(BLOCKSIZE)):
@@ -165,14 +191,20 @@ async def _next_member(tar: Reader, modified_at: int | None) -> Member | None:
         if info.type in (XHDTYPE, XGLTYPE):
             if info.size > EXTENDED_BYTES_MAX:
                 most = f"at most {EXTENDED_BYTES_MAX} bytes"
-                raise ArchiveRefused(f"a path or a link in this commit is too long for an archive ({most}): clone it instead")
+                raise ArchiveRefused(
+                    f"a path or a link in this commit is too long for an archive ({most}): "
+                    "clone it instead"
+                )
             records = await tar.exactly(info.size + -info.size % BLOCKSIZE)
             headers = headers + records
             extended = _extended(records[: info.size])
             info.size = 0
             if info.type == XHDTYPE:
                 continue
-        info.name, info.linkname = extended.get("path", info.name), extended.get("linkpath", info.linkname)
+        info.name, info.linkname = (
+            extended.get("path", info.name),
+            extended.get("linkpath", info.linkname),
+        )
         info.size = int(extended.get("size", info.size))
         info.pax_headers = extended
         return Member(info, headers)
@@ -184,7 +216,12 @@ def _extended(records: bytes) -> dict[str, str]:
     found = {}
     while records:
         length = int(records.partition(b" ")[0])
-        key, _, value = records[: length - 1].partition(b" ")[2].decode("utf-8", "surrogateescape").partition("=")
+        key, _, value = (
+            records[: length - 1]
+            .partition(b" ")[2]
+            .decode("utf-8", "surrogateescape")
+            .partition("=")
+        )
         found[key], records = value, records[length:]
     return found
 

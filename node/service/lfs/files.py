@@ -1,4 +1,5 @@
-"""Serves large files. An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
+"""Serves large files.
+An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
 from contextlib import closing, suppress
@@ -36,7 +37,8 @@ UPLOAD_WAIT_S = 20.0
 """How long an upload waits for its turn. git-lfs gives up after 30 s of silence."""
 PIECE_BYTES = 256 * 1024
 FILES_MAX = 500_000
-"""The maximum number of large files in one repository. Their list is held in memory while the repository is in use."""
+"""The maximum number of large files in one repository.
+Their list is held in memory while the repository is in use."""
 
 
 class LargeFileService:
@@ -73,43 +75,66 @@ class LargeFileService:
             wait_s=UPLOAD_WAIT_S,
             each="account",
         )
-        self._spools = ConcurrencyLimiter("asset uploads", at_once=16, at_once_each=8, waiting=128, wait_s=20, each="account")
+        self._spools = ConcurrencyLimiter(
+            "asset uploads", at_once=16, at_once_each=8, waiting=128, wait_s=20, each="account"
+        )
 
-    async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
-        """Map each new or lost file to the reason to refuse its upload, or to ``None``. Only this repository counts (L3)."""
+    async def offer(
+        self, register: Register, files: Collection[LargeFile]
+    ) -> Mapping[LargeFile, NodeError | None]:
+        """Map each new or lost file to the reason to refuse its upload, or to ``None``.
+        Only this repository counts (L3)."""
         refusals: dict[LargeFile, NodeError | None] = {}
-        lost = await self._lost({register.files[file.sha256].file for file in files if file.sha256 in register.files})
+        lost = await self._lost(
+            {register.files[file.sha256].file for file in files if file.sha256 in register.files}
+        )
         coming = 0
         for file in files:
             if file.sha256 not in register.files or register.files[file.sha256].file in lost:
                 refusals[file] = refusal = self._refusal(register, file, coming)
                 coming += 0 if refusal else file.size_bytes
-        new = [file for file, refusal in refusals.items() if refusal is None and file.sha256 not in register.files]
+        new = [
+            file
+            for file, refusal in refusals.items()
+            if refusal is None and file.sha256 not in register.files
+        ]
         try:
             await self._quotas.check(register.repository, sum(file.size_bytes for file in new))
-        except QuotaExceeded as error:  # refuse all new files, because the push cannot succeed with only some of them
+        except QuotaExceeded as error:
+            # Refuse all new files, because the push cannot succeed with only some of them.
             refusals |= dict.fromkeys(new, error)
         return refusals
 
-    async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register:
-        """Adds the named files from related repositories that the client may read, and returns the updated ``register``. This
-        keeps pointers from depending on another repository (L3). As in a fork, no content is copied. If a file cannot be
-        added because of a limit or a failure, the client must upload it, and that upload reports the problem."""
+    async def adopt(
+        self, register: Register, names: Collection[Digest], *, by: Credential
+    ) -> Register:
+        """Adds the named files from related repositories that the client may read, and returns the
+        updated ``register``. This keeps pointers from depending on another repository (L3). As in a
+        fork, no content is copied. If a file cannot be added because of a limit or a failure, the
+        client must upload it, and that upload reports the problem."""
         unlisted = [name for name in names if name not in register.files]
         if not unlisted or self._env.config.me not in register.voters.nodes:
             return register
         found = list((await self.relatives.find(register, unlisted, by)).values())
         with suppress(NodeError):
             for first in range(0, len(found), FILES_PER_REQUEST_MAX):
-                register = await self._add(register, found[first : first + FILES_PER_REQUEST_MAX], by)
+                register = await self._add(
+                    register, found[first : first + FILES_PER_REQUEST_MAX], by
+                )
         return register
 
-    async def _add(self, register: Register, files: Sequence[LargeFile], by: Credential) -> Register:
-        absent = set(await self._storage.store.files.lacking([file for file in files if not file.upload]))
+    async def _add(
+        self, register: Register, files: Sequence[LargeFile], by: Credential
+    ) -> Register:
+        absent = set(
+            await self._storage.store.files.lacking([file for file in files if not file.upload])
+        )
         adds = list[LargeFile]()
         added_bytes = 0
         for file in files:
-            fits = len(register.files) + len(adds) < FILES_MAX and not self._refusal(register, file, added_bytes, copied=False)
+            fits = len(register.files) + len(adds) < FILES_MAX and not self._refusal(
+                register, file, added_bytes, copied=False
+            )
             if fits and file not in absent:
                 adds.append(file)
                 added_bytes += file.size_bytes
@@ -120,25 +145,41 @@ class LargeFileService:
         admit = partial(self._access.require, by, Right.WRITE, name.key)
         who = await admit()
         txn = self._env.entropy.txn_id()
-        with await self._quotas.reserve(register.repository, added_bytes), self._storage.store.files.kept(adds):
-            request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=update)
+        with (
+            await self._quotas.reserve(register.repository, added_bytes),
+            self._storage.store.files.kept(adds),
+        ):
+            request = Request(
+                txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=update
+            )
             outcome = await self._writes.submit(
-                WriteRequest(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
+                WriteRequest(
+                    ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version
+                )
             )
         if outcome.kind is not OutcomeKind.COMMITTED or outcome.position is None:
             return register
-        return replace(register, files=register.files.changed(update.files_after(outcome.position.version)))
+        return replace(
+            register, files=register.files.changed(update.files_after(outcome.position.version))
+        )
 
     async def _lost(self, files: set[LargeFile]) -> set[LargeFile]:
         remote = {file for file in files if file.upload and self._bucket is not None}
         lost = {file for file in files - remote if file in self._files.lost}
-        return lost if self._bucket is None else lost | await in_bucket.missing(self._bucket, remote)
+        return (
+            lost if self._bucket is None else lost | await in_bucket.missing(self._bucket, remote)
+        )
 
-    def _refusal(self, register: Register, file: LargeFile, coming_bytes: int = 0, *, copied: bool = True) -> NodeError | None:
+    def _refusal(
+        self, register: Register, file: LargeFile, coming_bytes: int = 0, *, copied: bool = True
+    ) -> NodeError | None:
         config = self._env.config
         new = file.sha256 not in register.files
         if file.size_bytes > config.lfs_file_bytes_max:
-            return FileTooLarge(f"a large file may have at most {config.lfs_file_bytes_max:,} bytes (lfs_file_bytes_max)")
+            return FileTooLarge(
+                f"a large file may have at most {config.lfs_file_bytes_max:,} bytes "
+                "(lfs_file_bytes_max)"
+            )
         total = register.files.size_bytes + coming_bytes + file.size_bytes
         if new and 0 < config.lfs_repository_bytes_max < total:
             most = f"{config.lfs_repository_bytes_max:,} bytes (lfs_repository_bytes_max)"
@@ -152,24 +193,31 @@ class LargeFileService:
             return DiskFull("disk full: this node has no room for the file; tell an admin")
         return None
 
-    async def upload(self, register: Register, file: LargeFile, pieces: AsyncIterator[bytes], *, by: Credential) -> Outcome:
-        """Stores a large file. If the outcome is committed, a quorum has the file on disk, or the bucket has it. The client's
-        write access is checked again after the last byte has arrived.
+    async def upload(
+        self, register: Register, file: LargeFile, pieces: AsyncIterator[bytes], *, by: Credential
+    ) -> Outcome:
+        """Stores a large file. If the outcome is committed, a quorum has the file on disk, or the
+        bucket has it. The client's write access is checked again after the last byte has arrived.
 
         Raises (the file is then not added to the repository):
-            FileRefused, DiskRefused, BucketFailed, Busy, ReadUnavailable. Exceptions from ``pieces`` propagate.
+            FileRefused, DiskRefused, BucketFailed, Busy, ReadUnavailable. Exceptions from
+                ``pieces`` propagate.
         """
         name = RepositoryName.parse(register.name)
         admit = partial(self._access.require, by, Right.WRITE, name.key)
         who = await admit()
         txn = self._env.entropy.txn_id()
-        # Limit uploads per account: a client can hold a slot indefinitely, and can create any number of repositories or tokens.
+        # Limit uploads per account: a client can hold a slot indefinitely, and can create any
+        # number of repositories or tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
         refusal = self._refusal(register, file)
         if refusal:
             raise refusal
         added_bytes = 0 if file.sha256 in register.files else file.size_bytes
-        with await self._quotas.reserve(register.repository, added_bytes), self._storage.store.files.kept([file]):
+        with (
+            await self._quotas.reserve(register.repository, added_bytes),
+            self._storage.store.files.kept([file]),
+        ):
             try:
                 async with self.limiter.turn(account):
                     obstacle = self._relays.obstacle(register)
@@ -178,18 +226,44 @@ class LargeFileService:
                     if self._bucket is None:
                         await self._relays.on_quorum(register, file, txn, pieces)
                     else:
-                        await in_bucket.put(self._bucket, file := replace(file, upload=txn), pieces, self._env.config)
+                        await in_bucket.put(
+                            self._bucket,
+                            file := replace(file, upload=txn),
+                            pieces,
+                            self._env.config,
+                        )
             except NoQuorum as error:
-                return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=error.sentence, sent=False)
-            request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=LfsUpdate(adds=(file,)))
+                return Outcome(
+                    OutcomeKind.ABORTED,
+                    txn,
+                    self._env.config.write_quorum,
+                    reason=error.sentence,
+                    sent=False,
+                )
+            request = Request(
+                txn,
+                who.name,
+                self._env.config.me,
+                self._env.clock.wall_ms(),
+                lfs=LfsUpdate(adds=(file,)),
+            )
             return await self._writes.submit(
-                WriteRequest(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
+                WriteRequest(
+                    ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version
+                )
             )
 
     async def upload_unhashed(
-        self, register: Register, size_bytes: int, pieces: AsyncIterator[bytes], *, by: Credential, account: str
+        self,
+        register: Register,
+        size_bytes: int,
+        pieces: AsyncIterator[bytes],
+        *,
+        by: Credential,
+        account: str,
     ) -> tuple[Outcome, LargeFile]:
-        """Stores a release's asset. ``upload`` needs the hash before the content, so the content is spooled first."""
+        """Stores a release's asset.
+        ``upload`` needs the hash before the content, so the content is spooled first."""
         checksum = sha256()
         async with self._spools.turn(RepoId(account)):
             unnamed = LargeFile(Digest(checksum.hexdigest()), size_bytes)
@@ -199,15 +273,24 @@ class LargeFileService:
             with closing(self._storage.store.spool()) as spool:
                 async for piece in pieces:
                     if self._storage.store.free_bytes() < self._env.config.free_bytes_min:
-                        raise DiskFull("disk full: this node has no room for the file; tell an admin")
+                        raise DiskFull(
+                            "disk full: this node has no room for the file; tell an admin"
+                        )
                     checksum.update(piece)
                     await spool.append(piece)
                 file = LargeFile(Digest(checksum.hexdigest()), size_bytes)
-                return await self.upload(register, file, as_bytes(_spooled(spool, size_bytes)), by=by), file
+                return await self.upload(
+                    register, file, as_bytes(_spooled(spool, size_bytes)), by=by
+                ), file
 
     def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
-        """Streams a file. It must be listed in a repository readable by the client (L3). The iterator raises ``NodeError``."""
-        return in_bucket.read(self._bucket, file, offset) if file.upload else self._files.read(file, offset)
+        """Streams a file. It must be listed in a repository readable by the client (L3).
+        The iterator raises ``NodeError``."""
+        return (
+            in_bucket.read(self._bucket, file, offset)
+            if file.upload
+            else self._files.read(file, offset)
+        )
 
 
 async def _spooled(spool: Spool, size_bytes: int) -> AsyncGenerator[bytes | Stored, None]:

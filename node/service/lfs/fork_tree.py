@@ -1,7 +1,8 @@
 """Tracks the fork relationships between this node's repositories.
 
-The change that creates a fork names its parent, so the tree is derived from the journal. The tree is updated only when a client
-needs it, from the repositories that have changed since the last update.
+The change that creates a fork names its parent, so the tree is derived from the journal. The tree
+is updated only when a client needs it, from the repositories that have changed since the last
+update.
 """
 
 import asyncio
@@ -14,7 +15,8 @@ from node.ports.journal import Journal
 from node.protocol.model.ids import RepoId
 
 UPDATE_S = 2.0
-"""How long one request may spend updating the tree. Later requests continue a long update, such as the one after a restart."""
+"""How long one request may spend updating the tree.
+Later requests continue a long update, such as the one after a restart."""
 PAGE = 64
 
 
@@ -31,7 +33,8 @@ class ForkTree:
         self._updating = asyncio.Lock()
 
     def relatives(self, repository: RepoId) -> Iterator[RepoId]:
-        """Yields the other repositories of the family, nearest first. Some of them may have been deleted."""
+        """Yields the other repositories of the family, nearest first.
+        Some of them may have been deleted."""
         seen = {repository}
         queue = [repository]
         for current in queue:
@@ -45,7 +48,8 @@ class ForkTree:
     async def update(self) -> None:
         with suppress(TimeoutError, NodeError):
             async with asyncio.timeout(UPDATE_S), self._updating:
-                if self._incarnation != self._journal.identity.incarnation:  # a rejoin renumbers the journal's changes
+                # A rejoin renumbers the journal's changes.
+                if self._incarnation != self._journal.identity.incarnation:
                     self._incarnation = self._journal.identity.incarnation
                     self._sequence = 0
                 for repository in list(islice(self._skipped, PAGE)):
@@ -59,14 +63,17 @@ class ForkTree:
                         return
 
     async def _read(self, repository: RepoId) -> None:
-        """Reads a repository's parent from the journal. A deleted repository has no parent, but its forks remain related."""
+        """Reads a repository's parent from the journal.
+        A deleted repository has no parent, but its forks remain related."""
         just_before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
         parent = ""
         skipped = False
         try:
             for register in await self._journal.repositories(just_before, 1):
                 if register.repository == repository:
-                    for entry in await self._journal.history(repository, register.deleted_at_version, 1):
+                    for entry in await self._journal.history(
+                        repository, register.deleted_at_version, 1
+                    ):
                         parent = entry.change.requests[0].parent
         except NodeError as error:  # one damaged repository must not hide the others
             skipped = isinstance(error, HistorySkipped)

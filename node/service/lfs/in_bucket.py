@@ -1,4 +1,5 @@
-"""Large files in a bucket. The node proxies and hashes the bytes, so clients need no access to the bucket."""
+"""Large files in a bucket.
+The node proxies and hashes the bytes, so clients need no access to the bucket."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
@@ -10,7 +11,13 @@ import structlog
 from node.common.tasks import cancel_all
 from node.config import Config
 from node.peers.nodes import Nodes
-from node.ports.errors import BucketFailed, BucketUnavailable, FileRefused, ReadUnavailable, TransportError
+from node.ports.errors import (
+    BucketFailed,
+    BucketUnavailable,
+    FileRefused,
+    ReadUnavailable,
+    TransportError,
+)
 from node.ports.large_files import Bucket
 from node.protocol.messages import UploadPage, Uploads
 from node.protocol.model.ids import NodeId
@@ -19,7 +26,8 @@ from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.transfer.file_copies import gathered
 
 UNNAMED_MS = 86_400_000
-"""The minimum age for pruning. A newer file may belong to an upload whose change has not been committed yet."""
+"""The minimum age for pruning.
+A newer file may belong to an upload whose change has not been committed yet."""
 QUERY_TIMEOUT_S = 10.0
 ROUNDS_MAX = 5
 LOOKUPS_MAX = 16
@@ -27,12 +35,15 @@ LOOKUPS_MAX = 16
 LOOKUP_S = 20.0
 """The timeout for a whole batch of lookups. git-lfs gives up after 30 s."""
 CHECK_S, RECHECK_S = 30.0, 5.0
-"""The intervals between checks of the bucket: ``CHECK_S`` while it works, and ``RECHECK_S`` while it is failing."""
+"""The intervals between checks of the bucket: ``CHECK_S`` while it works, and ``RECHECK_S`` while
+it is failing."""
 
 log = structlog.get_logger()
 
 
-async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], config: Config) -> None:
+async def put(
+    bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], config: Config
+) -> None:
     """Upload a file to the bucket. Give up if the bucket accepts no data for ``body_timeout_s``."""
     clock = asyncio.get_running_loop().time
 
@@ -52,7 +63,8 @@ async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], con
 
 
 async def _read_back(bucket: Bucket, file: LargeFile) -> None:
-    """Verify an upload, since some stores (SeaweedFS) ignore checksums. A corrupt file is never recorded, and gets pruned."""
+    """Verify an upload, since some stores (SeaweedFS) ignore checksums.
+    A corrupt file is never recorded, and gets pruned."""
     try:
         async with aclosing(bucket.read(file, 0)) as pieces:
             async for _ in _checked(file, pieces):
@@ -95,7 +107,8 @@ async def read(bucket: Bucket | None, file: LargeFile, offset: int) -> AsyncGene
 
 
 async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Pass the chunks through. If the size or checksum is wrong, raise ``FileRefused`` instead of yielding the last one."""
+    """Pass the chunks through.
+    If the size or checksum is wrong, raise ``FileRefused`` instead of yielding the last one."""
     seen = sha256()
     size = 0
     async for piece in gathered(pieces):
@@ -109,13 +122,16 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
 
 
 async def named(config: Config, storage: Storage, nodes: Nodes, prefix: str) -> UploadPage:
-    """Return the upload IDs of the files that are listed in this node's journal. Raises ``NodeError``."""
+    """Return the upload IDs of the files that are listed in this node's journal.
+    Raises ``NodeError``."""
     journal = storage.journal
     before = _generation(config, storage, prefix)
     found = await journal.integrity.named_files(prefix)
     uploads = tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
     generation = f"{before} {_generation(config, storage, prefix)}"
-    return UploadPage(uploads, nodes.version, generation) if nodes.from_list else UploadPage(uploads)
+    return (
+        UploadPage(uploads, nodes.version, generation) if nodes.from_list else UploadPage(uploads)
+    )
 
 
 def _generation(config: Config, storage: Storage, prefix: str) -> str:
@@ -129,35 +145,45 @@ def _generation(config: Config, storage: Storage, prefix: str) -> str:
 class BucketUpkeep:
     """Watches this node's bucket, if it has one, and prunes it."""
 
-    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket | None) -> None:
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket | None
+    ) -> None:
         self._env = env
         self._storage = storage
         self._cluster = cluster
         self._bucket = bucket
 
     async def watch(self) -> None:
-        """Checks the bucket periodically until cancelled, so that /health also reports keys that are revoked after startup."""
+        """Checks the bucket periodically until cancelled, so that /health also reports keys that
+        are revoked after startup."""
         while self._bucket is not None:
             with suppress(BucketFailed):
                 await self._bucket.check()
             await asyncio.sleep(RECHECK_S if self._bucket.problem else CHECK_S)
 
     async def prune(self, prefix: str, *, delete: bool) -> list[LargeFile]:
-        """Returns the ``unneeded`` files with this prefix. Raises ``ReadUnavailable``, ``BucketFailed`` or ``FileRefused``."""
+        """Returns the ``unneeded`` files with this prefix.
+        Raises ``ReadUnavailable``, ``BucketFailed`` or ``FileRefused``."""
         if self._bucket is None:
-            raise FileRefused("nothing to prune: this node has no lfs_store, and large files on disk are removed automatically")
+            raise FileRefused(
+                "nothing to prune: this node has no lfs_store, "
+                "and large files on disk are removed automatically"
+            )
         found = await unneeded(self._env, self._storage, self._cluster, self._bucket, prefix)
         for file in found if delete else ():
             await self._bucket.delete(file)
         return found
 
 
-async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket, prefix: str) -> list[LargeFile]:
-    """Return the bucket's old, unreferenced files. All nodes are queried twice, because a fork or a move can copy a file's
-    entry to a node that has already answered.
+async def unneeded(
+    env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket, prefix: str
+) -> list[LargeFile]:
+    """Return the bucket's old, unreferenced files. All nodes are queried twice, because a fork or a
+    move can copy a file's entry to a node that has already answered.
 
-    Between the two rounds of queries, every needed file is listed by at least one node. In the second round, that node either
-    still lists the file, or reports a new generation. A new generation triggers another round."""
+    Between the two rounds of queries, every needed file is listed by at least one node. In the
+    second round, that node either still lists the file, or reports a new generation. A new
+    generation triggers another round."""
     now_ms = (await env.clock.confirmed()).earliest_ms
     old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]
     before = None
@@ -172,14 +198,22 @@ async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, buc
         if state == before and all((page.nodes_version or 0) == version for page in pages.values()):
             return old
         before = state
-    raise ReadUnavailable("nothing was pruned because large files or nodes keep changing; try again later")
+    raise ReadUnavailable(
+        "nothing was pruned because large files or nodes keep changing; try again later"
+    )
 
 
-async def _query_all(config: Config, storage: Storage, cluster: ClusterView, prefix: str) -> dict[NodeId, UploadPage]:
+async def _query_all(
+    config: Config, storage: Storage, cluster: ClusterView, prefix: str
+) -> dict[NodeId, UploadPage]:
     pages = {config.me: await named(config, storage, cluster.nodes, prefix)}
     for peer in cluster.nodes.others:
         try:
-            pages[peer] = await cluster.peers.request(peer, Uploads(prefix), timeout_s=QUERY_TIMEOUT_S)
+            pages[peer] = await cluster.peers.request(
+                peer, Uploads(prefix), timeout_s=QUERY_TIMEOUT_S
+            )
         except TransportError as error:
-            raise ReadUnavailable(f"cannot prune: {peer} did not report which files it needs: {error}") from error
+            raise ReadUnavailable(
+                f"cannot prune: {peer} did not report which files it needs: {error}"
+            ) from error
     return pages

@@ -1,4 +1,5 @@
-"""Serves Git LFS locks. Locks are part of a repository's replicated state, so only one of two concurrent requests succeeds."""
+"""Serves Git LFS locks. Locks are part of a repository's replicated state, so only one of two
+concurrent requests succeeds."""
 
 from functools import partial
 
@@ -22,8 +23,11 @@ class LockService:
         self._writes = writes
         self._access = access
 
-    async def lock(self, name: RepositoryName, path: str, *, by: Credential) -> tuple[Outcome, Lock | None]:
-        """Locks a path. Returns the outcome with the new lock, or REJECTED with the conflicting lock."""
+    async def lock(
+        self, name: RepositoryName, path: str, *, by: Credential
+    ) -> tuple[Outcome, Lock | None]:
+        """Locks a path.
+        Returns the outcome with the new lock, or REJECTED with the conflicting lock."""
         admit = partial(self._admit, by, Right.WRITE, name)
         who = await admit()
         txn = self._env.entropy.txn_id()
@@ -35,12 +39,18 @@ class LockService:
             return outcome, (await self._reads.read(name, Consistency.LINEARIZABLE)).locks.get(path)
         return outcome, lock
 
-    async def unlock(self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool) -> Outcome:
-        """Removes a lock. Removing another user's lock needs ``force`` and ``ADMIN``. Returns REJECTED if the lock is gone."""
+    async def unlock(
+        self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool
+    ) -> Outcome:
+        """Removes a lock. Removing another user's lock needs ``force`` and ``ADMIN``.
+        Returns REJECTED if the lock is gone."""
         who = await self._access.require(by, Right.WRITE, name.key)
         own = owns_lock(self._access.state, who, lock.holder)
         if not own and not force:
-            reason = f"{self.holder_of(lock)} has locked {lock.path}: ask them, or an admin can use --force"
+            reason = (
+                f"{self.holder_of(lock)} has locked {lock.path}: ask them, "
+                "or an admin can use --force"
+            )
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         admit = partial(self._admit, by, Right.WRITE if own else Right.ADMIN, name)
         await admit()
@@ -56,6 +66,9 @@ class LockService:
     async def _admit(self, by: Credential, right: Right, name: RepositoryName) -> Who:
         who = await self._access.require(by, right, name.key)
         if who.refs:
-            reason = f"locks apply to all branches, and the {who.noun} {who.name} is limited to some refs: use another one"
+            reason = (
+                "locks apply to all branches, "
+                f"and the {who.noun} {who.name} is limited to some refs: use another one"
+            )
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         return who

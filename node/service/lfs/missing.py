@@ -1,9 +1,10 @@
-"""Finds large files that are referenced by a repository's LFS pointers but were never uploaded (L4).
+"""Finds large files that are referenced by a repository's LFS pointers but were never uploaded
+(L4).
 
-The result is derived from the repository's packs and its list of files. It is therefore the same on every node and after a
-restart, and a push does no work for it. All packs are searched when a client first asks; later searches cover only new packs.
-Pointers in unreachable commits count until a garbage collection removes them, because ``repo restore-ref`` can bring those
-commits back.
+The result is derived from the repository's packs and its list of files. It is therefore the same on
+every node and after a restart, and a push does no work for it. All packs are searched when a client
+first asks; later searches cover only new packs. Pointers in unreachable commits count until a
+garbage collection removes them, because ``repo restore-ref`` can bring those commits back.
 """
 
 import asyncio
@@ -28,9 +29,11 @@ from node.service.read.contents import RepositoryContents
 SEARCHES_MAX = 2
 SEARCHES_WAITING_MAX = 64
 REPOSITORIES_MAX, NAMES_MAX = 20_000, 500_000
-"""The maximum number of cached search results, and the maximum total number of file and pack names in them."""
+"""The maximum number of cached search results, and the maximum total number of file and pack names
+in them."""
 NAMES_INLINE_MAX = 2000
-"""A search result with more names than this is compared with the repository's files in a worker thread."""
+"""A search result with more names than this is compared with the repository's files in a worker
+thread."""
 PREFIX_LENGTH = 16
 
 log = structlog.get_logger()
@@ -47,7 +50,8 @@ class Missing:
     accepted: int = 0
     """The number of missing files that are accepted as lost."""
     acceptance: tuple[str, ...] = ()
-    """The value to store in ``RepositoryRecord.lost_files`` in order to accept the loss of all missing files."""
+    """The value to store in ``RepositoryRecord.lost_files`` in order to accept the loss of all
+    missing files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,17 +60,19 @@ class _Search:
 
     packs: frozenset[Digest] = frozenset()
     unlisted: frozenset[Digest] = frozenset()
-    """The files that pointers in these packs refer to, and that the repository lacked at the time of the search."""
+    """The files that pointers in these packs refer to, and that the repository lacked at the time
+    of the search."""
     since: tuple[int, ...] = ()
-    """A deletion or garbage collection changes this value, and so invalidates the search. No other operation removes pointers
-    or files."""
+    """A deletion or garbage collection changes this value, and so invalidates the search. No other
+    operation removes pointers or files."""
 
     def __len__(self) -> int:
         return len(self.packs) + len(self.unlisted)
 
 
 class MissingFiles:
-    """Searches this node's repositories for pointers without files. ``close`` stops the searches."""
+    """Searches this node's repositories for pointers without files.
+    ``close`` stops the searches."""
 
     def __init__(self, storage: Storage, contents: RepositoryContents, access: Access) -> None:
         self._storage = storage
@@ -84,19 +90,30 @@ class MissingFiles:
     def obstacle(self) -> str:
         """Why this cluster cannot record files as lost, or an empty string if it can."""
         if self._access.open:
-            return 'a cluster with access = "open" keeps no repository settings, so it cannot record an accepted loss'
-        return Feature.LFS_SETTINGS.refusal("accepting the loss", self._storage.journal.levels.current.active)
+            return (
+                'a cluster with access = "open" keeps no repository settings, '
+                "so it cannot record an accepted loss"
+            )
+        return Feature.LFS_SETTINGS.refusal(
+            "accepting the loss", self._storage.journal.levels.current.active
+        )
 
     async def of(self, register: Register, wait_s: float) -> Missing:
-        """Waits up to ``wait_s`` for the search. An unfinished search continues in the background. The caller checks rights."""
+        """Waits up to ``wait_s`` for the search. An unfinished search continues in the background.
+        The caller checks rights."""
         if (repacker := self._storage.store.repacker) is None:
             return Missing()
         if register.marked_packs and register.dropped > register.marked:
-            return Missing(complete=False)  # a running garbage collection has removed files, but not yet their pointers
+            # A running garbage collection has removed files, but not yet their pointers.
+            return Missing(complete=False)
         for _ in range(2):  # a search that is already running may be for an earlier version
             if self._is_searched(register) or (task := self._start(register, repacker)) is None:
                 break
-            if not (await asyncio.wait([task], timeout=wait_s))[0] or task.cancelled() or not task.result():
+            if (
+                not (await asyncio.wait([task], timeout=wait_s))[0]
+                or task.cancelled()
+                or not task.result()
+            ):
                 break
         unlisted = self._known(register).unlisted
         complete = self._is_searched(register)
@@ -116,7 +133,10 @@ class MissingFiles:
 
     def _start(self, register: Register, repacker: Repacker) -> asyncio.Task[bool] | None:
         repository = register.repository
-        if repository not in self._running and len(self._running) < SEARCHES_MAX + SEARCHES_WAITING_MAX:
+        if (
+            repository not in self._running
+            and len(self._running) < SEARCHES_MAX + SEARCHES_WAITING_MAX
+        ):
             self._running[repository] = self._tasks.spawn(self._search(register, repacker))
         return self._running.get(repository)
 
@@ -125,11 +145,17 @@ class MissingFiles:
         try:
             async with self._turns:
                 known = self._known(register)
-                packs = [each.pack for each in register.packs.values() if each.pack.sha256 not in known.packs]
+                packs = [
+                    each.pack
+                    for each in register.packs.values()
+                    if each.pack.sha256 not in known.packs
+                ]
                 await self._contents.folder(register)
                 named = await repacker.named_in(register.name, packs)
             unlisted = await asyncio.to_thread(
-                lambda: frozenset(name for name in named | known.unlisted if name not in register.files)
+                lambda: frozenset(
+                    name for name in named | known.unlisted if name not in register.files
+                )
             )
         except NodeError as error:
             log.info("pointers not searched", repository=register.repository, reason=str(error))
@@ -137,7 +163,9 @@ class MissingFiles:
         finally:
             del self._running[register.repository]
         search = _Search(_packs(register), unlisted, known.since)
-        self._results.put(register.repository, search, max(len(search), NAMES_MAX // REPOSITORIES_MAX))
+        self._results.put(
+            register.repository, search, max(len(search), NAMES_MAX // REPOSITORIES_MAX)
+        )
         return True
 
 
@@ -145,12 +173,23 @@ def _packs(register: Register) -> frozenset[Digest]:
     return frozenset(each.pack.sha256 for each in register.packs.values())
 
 
-def _missing(register: Register, unlisted: Collection[Digest], lost: Collection[str], complete: bool) -> Missing:
-    """Filters out the files that an admin has accepted as lost. A record identifies up to ``LOST_FILES_MAX`` such files by name
-    prefix. For more files, it stores one checksum of all names, so all files are reported again if the set changes."""
+def _missing(
+    register: Register, unlisted: Collection[Digest], lost: Collection[str], complete: bool
+) -> Missing:
+    """Filters out the files that an admin has accepted as lost. A record identifies up to
+    ``LOST_FILES_MAX`` such files by name prefix. For more files, it stores one checksum of all
+    names, so all files are reported again if the set changes."""
     names = sorted(name for name in unlisted if name not in register.files)
     accepted = set(lost)
     checksum = sha256("".join(names).encode()).hexdigest()
-    files = () if checksum in accepted else tuple(name for name in names if name[:PREFIX_LENGTH] not in accepted)
-    acceptance = (checksum,) if len(names) > LOST_FILES_MAX else tuple(name[:PREFIX_LENGTH] for name in names)
+    files = (
+        ()
+        if checksum in accepted
+        else tuple(name for name in names if name[:PREFIX_LENGTH] not in accepted)
+    )
+    acceptance = (
+        (checksum,)
+        if len(names) > LOST_FILES_MAX
+        else tuple(name[:PREFIX_LENGTH] for name in names)
+    )
     return Missing(complete, files, len(names) - len(files), acceptance)

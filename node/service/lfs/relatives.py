@@ -1,7 +1,7 @@
 """Finds large files in a repository's relatives: its parent, its forks, and their forks (L3).
 
-A fork is stored on the same nodes as its parent. A relative is opened only if the caller may read it, so neither the answer nor
-the response time reveals the files of other relatives.
+A fork is stored on the same nodes as its parent. A relative is opened only if the caller may read
+it, so neither the answer nor the response time reveals the files of other relatives.
 """
 
 import asyncio
@@ -37,26 +37,40 @@ class Relatives:
         self._reads = reads
         self._tree = ForkTree(journal)
 
-    async def find(self, register: Register, names: Collection[Digest], by: Credential) -> dict[Digest, LargeFile]:
-        """Looks up each name in the repository, and then in related repositories readable by the client. The caller has checked
-        read access to the repository itself. Unavailable repositories are skipped."""
+    async def find(
+        self, register: Register, names: Collection[Digest], by: Credential
+    ) -> dict[Digest, LargeFile]:
+        """Looks up each name in the repository, and then in related repositories readable by the
+        client. The caller has checked read access to the repository itself. Unavailable
+        repositories are skipped."""
         found = {name: register.files[name].file for name in names if name in register.files}
         wanted = set(names) - found.keys()
         if wanted:
             with suppress(TimeoutError):
-                async with asyncio.timeout(SEARCH_S), aclosing(self._readable(register, by)) as relatives:
+                async with (
+                    asyncio.timeout(SEARCH_S),
+                    aclosing(self._readable(register, by)) as relatives,
+                ):
                     async for relative in relatives:
-                        found |= {name: relative.files[name].file for name in wanted if name in relative.files}
+                        found |= {
+                            name: relative.files[name].file
+                            for name in wanted
+                            if name in relative.files
+                        }
                         wanted = wanted - found.keys()
                         if not wanted:
                             break
         return found
 
     async def all_readable(self, register: Register, by: Credential) -> list[Register]:
-        """Returns the related repositories that ``find`` would search. Use it if the file names are not known in advance."""
+        """Returns the related repositories that ``find`` would search.
+        Use it if the file names are not known in advance."""
         found = list[Register]()
         with suppress(TimeoutError):
-            async with asyncio.timeout(SEARCH_S), aclosing(self._readable(register, by)) as relatives:
+            async with (
+                asyncio.timeout(SEARCH_S),
+                aclosing(self._readable(register, by)) as relatives,
+            ):
                 async for relative in relatives:
                     found.append(relative)
         return found
@@ -64,17 +78,21 @@ class Relatives:
     async def _readable(self, register: Register, by: Credential) -> AsyncGenerator[Register, None]:
         """Yields the related repositories that are readable by the client, nearest first."""
         own = self._catalog.lists.home_id(register.repository)
-        by = replace(by, only=None)  # a ticket covers only one repository, so check its holder's rights on the others
+        # A ticket covers only one repository, so check its holder's rights on the others.
+        by = replace(by, only=None)
 
         def may_read(repository: RepoId) -> bool:
             return self._catalog.lists.is_live(repository) and (
-                self._access.open or self._access.judge(by, Right.FETCH, repository).answer is Ruling.ALLOWED
+                self._access.open
+                or self._access.judge(by, Right.FETCH, repository).answer is Ruling.ALLOWED
             )
 
         await self._tree.update()
         for repository in islice(filter(may_read, self._tree.relatives(own)), RELATIVES_MAX):
             try:
-                relative = await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
+                relative = await self._reads.read(
+                    RepositoryName.parse(repository), Consistency.LINEARIZABLE
+                )
             except NodeError:
                 continue
             yield relative

@@ -1,7 +1,9 @@
-"""A log of JSON lines, stored as a short chain of commits. The first commit holds the result of the last compaction.
+"""A log of JSON lines, stored as a short chain of commits. The first commit holds the result of the
+last compaction.
 
-A write adds one small commit. If the chain is too long, the write merges the newest commits instead, as in a log-structured
-merge tree. The log is compacted only when it has doubled. So a line is rewritten only a few times, however long the log is.
+A write adds one small commit. If the chain is too long, the write merges the newest commits
+instead, as in a log-structured merge tree. The log is compacted only when it has doubled. So a line
+is rewritten only a few times, however long the log is.
 """
 
 from collections.abc import Sequence
@@ -15,7 +17,8 @@ SLACK_BYTES = 4096
 
 
 def messages_of(tip: MetadataCommit | None) -> list[bytes]:
-    """Returns the parts of the log, newest first. Each part consists of whole lines, oldest first."""
+    """Returns the parts of the log, newest first.
+    Each part consists of whole lines, oldest first."""
     messages = []
     while tip:
         messages.append(tip.message)
@@ -33,8 +36,11 @@ def has_doubled(tip: MetadataCommit | None) -> bool:
     return bool(newer) and sum(newer) >= max(first, SLACK_BYTES)
 
 
-def appended(tip: MetadataCommit | None, lines: bytes, spare: int = 0) -> tuple[bytes, Sequence[MetadataCommit]]:
-    """Returns the message and the parents of a commit that appends ``lines``. The chain keeps room for ``spare`` commits."""
+def appended(
+    tip: MetadataCommit | None, lines: bytes, spare: int = 0
+) -> tuple[bytes, Sequence[MetadataCommit]]:
+    """Returns the message and the parents of a commit that appends ``lines``.
+    The chain keeps room for ``spare`` commits."""
     if tip and tip.count >= DEPTH_MAX - spare:
         while tip.parents and (tip.count >= DEPTH_MAX - spare or len(tip.message) <= len(lines)):
             tip, lines = tip.parents[0], tip.message + lines

@@ -1,7 +1,9 @@
-"""The Git objects behind a metadata ref: commits whose messages hold JSON. They form a chain or a tree.
+"""The Git objects behind a metadata ref: commits whose messages hold JSON. They form a chain or a
+tree.
 
-A commit's Git tree has an LFS pointer for each large file that its message adds, so garbage collection keeps those files (L5).
-One ``git log`` reads a whole ref. The node builds every object itself, so dulwich writes the pack and the index without git.
+A commit's Git tree has an LFS pointer for each large file that its message adds, so garbage
+collection keeps those files (L5). One ``git log`` reads a whole ref. The node builds every object
+itself, so dulwich writes the pack and the index without git.
 """
 
 import hashlib
@@ -29,7 +31,8 @@ _Objects = dict[bytes, tuple[bytes, bytes]]
 
 
 class MetadataCommit:
-    """A commit with its ancestors. ``size_bytes`` and ``count`` total the messages and the commits, including this one."""
+    """A commit with its ancestors.
+    ``size_bytes`` and ``count`` total the messages and the commits, including this one."""
 
     __slots__ = ("count", "decoded", "message", "oid", "parents", "size_bytes")
 
@@ -40,16 +43,19 @@ class MetadataCommit:
         self.size_bytes: int = len(message) + sum(each.size_bytes for each in parents)
         self.count: int = 1 + sum(each.count for each in parents)
         self.decoded: Any = None
-        """What a reader has derived from this commit. A new tip shares its ancestors, so they are decoded only once."""
+        """What a reader has derived from this commit.
+        A new tip shares its ancestors, so they are decoded only once."""
 
 
 def size_bytes_of(tip: MetadataCommit | None) -> int:
     return tip.size_bytes if tip else 0
 
 
-def parse_commits(output: bytes, tips: Collection[Oid], known: MetadataCommit | None = None) -> Mapping[Oid, MetadataCommit]:
-    """Parses the output of ``git log -z`` in ``LOG_FORMAT``, which may omit ``known`` and its ancestors. Raises ``KeyError``
-    if another commit is missing."""
+def parse_commits(
+    output: bytes, tips: Collection[Oid], known: MetadataCommit | None = None
+) -> Mapping[Oid, MetadataCommit]:
+    """Parses the output of ``git log -z`` in ``LOG_FORMAT``, which may omit ``known`` and its
+    ancestors. Raises ``KeyError`` if another commit is missing."""
     listed = {}
     commits = dict[str, MetadataCommit]()
     unseen = [known] if known else []
@@ -78,10 +84,21 @@ class PackBuilder:
         self._person = f"gitquorum <> {now_ms // 1000} +0000"
         self._created: dict[Oid, _Objects] = {}
 
-    def commit(self, message: bytes, parents: Sequence[MetadataCommit] = (), files: Iterable[LargeFile] = ()) -> MetadataCommit:
+    def commit(
+        self,
+        message: bytes,
+        parents: Sequence[MetadataCommit] = (),
+        files: Iterable[LargeFile] = (),
+    ) -> MetadataCommit:
         objects: _Objects = {}
-        pointers = sorted({file.sha256: self._add(objects, b"blob", _pointer(file)) for file in files}.items())
-        tree = self._add(objects, b"tree", b"".join(b"100644 %b\0%b" % (name.encode(), blob) for name, blob in pointers))
+        pointers = sorted(
+            {file.sha256: self._add(objects, b"blob", _pointer(file)) for file in files}.items()
+        )
+        tree = self._add(
+            objects,
+            b"tree",
+            b"".join(b"100644 %b\0%b" % (name.encode(), blob) for name, blob in pointers),
+        )
         links = "".join(f"parent {each.oid}\n" for each in parents)
         header = f"tree {tree.hex()}\n{links}author {self._person}\ncommitter {self._person}\n\n"
         oid = Oid(self._add(objects, b"commit", header.encode() + message).hex())
@@ -89,7 +106,8 @@ class PackBuilder:
         return MetadataCommit(oid, message, parents)
 
     def finish(self, tips: Iterable[MetadataCommit]) -> tuple[PackRef, InlinePack]:
-        """Returns a pack of the new objects that the tips reach. Its index is the one that ``git index-pack`` would write."""
+        """Returns a pack of the new objects that the tips reach.
+        Its index is the one that ``git index-pack`` would write."""
         objects: _Objects = {}
         unseen = list(tips)
         while unseen:
@@ -98,14 +116,23 @@ class PackBuilder:
             if created:
                 objects |= created
                 unseen += commit.parents
-        records = (UnpackedObject(_TYPES[kind], sha=name, decomp_chunks=[data]) for name, (kind, data) in objects.items())
+        records = (
+            UnpackedObject(_TYPES[kind], sha=name, decomp_chunks=[data])
+            for name, (kind, data) in objects.items()
+        )
         pack_file = BytesIO()
         index_file = BytesIO()
-        entries, checksum = write_pack_data(pack_file, records, get_object_format(self._format.value), num_records=len(objects))
-        write_pack_index_v2(index_file, sorted((name, *entry) for name, entry in entries.items()), checksum)
+        entries, checksum = write_pack_data(
+            pack_file, records, get_object_format(self._format.value), num_records=len(objects)
+        )
+        write_pack_index_v2(
+            index_file, sorted((name, *entry) for name, entry in entries.items()), checksum
+        )
         pack = pack_file.getvalue()
         index = index_file.getvalue()
-        pack_sha256, index_sha256 = (Digest(hashlib.sha256(each).hexdigest()) for each in (pack, index))
+        pack_sha256, index_sha256 = (
+            Digest(hashlib.sha256(each).hexdigest()) for each in (pack, index)
+        )
         ref = PackRef(f"pack-{checksum.hex()}", pack_sha256, len(pack), index_sha256, len(index))
         return ref, InlinePack(pack_sha256, pack, index)
 
@@ -117,4 +144,7 @@ class PackBuilder:
 
 
 def _pointer(file: LargeFile) -> bytes:
-    return f"version https://git-lfs.github.com/spec/v1\noid sha256:{file.sha256}\nsize {file.size_bytes}\n".encode()
+    return (
+        f"version https://git-lfs.github.com/spec/v1\noid sha256:{file.sha256}\n"
+        f"size {file.size_bytes}\n"
+    ).encode()

@@ -51,5 +51,6 @@ class Edit(Generic[Value]):
 
     ref: RefName
     apply: Callable[[MetadataCommit | None, Attempt], Applied[Value]]
-    """Takes the ref's tip, or ``None`` for a missing ref. It runs in each attempt, and may raise ``EditRefused``."""
+    """Takes the ref's tip, or ``None`` for a missing ref.
+    It runs in each attempt, and may raise ``EditRefused``."""
     tag: NewTag | None = None

@@ -1,4 +1,5 @@
-"""Reads the commits of metadata refs, and caches the most recently used refs. Most reads and writes thus start no process."""
+"""Reads the commits of metadata refs, and caches the most recently used refs.
+Most reads and writes thus start no process."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
@@ -26,23 +27,30 @@ class Loader:
     def __init__(self, storage: Storage, contents: RepositoryContents) -> None:
         self._storage = storage
         self._contents = contents
-        self._limiter = ConcurrencyLimiter("reads of statuses and releases", at_once=4, at_once_each=2, waiting=512, wait_s=10)
+        self._limiter = ConcurrencyLimiter(
+            "reads of statuses and releases", at_once=4, at_once_each=2, waiting=512, wait_s=10
+        )
         self._cache = LruCache[tuple[RepoId, RefName], MetadataCommit](CACHE_BYTES_MAX)
 
-    async def tips(self, register: Register, refs: Collection[RefName]) -> Mapping[RefName, MetadataCommit | None]:
+    async def tips(
+        self, register: Register, refs: Collection[RefName]
+    ) -> Mapping[RefName, MetadataCommit | None]:
         """Returns the tip of each ref, or ``None`` if the ref does not exist."""
         oids = {ref: found.oid for ref in refs if (found := register.refs.get(ref))}
         cached = {ref: tip for ref in oids if (tip := self._cache.get((register.repository, ref)))}
         commits = {tip.oid: tip for tip in cached.values()}
         missing = {ref: oid for ref, oid in oids.items() if oid not in commits}
         if missing:
-            commits |= await self._load(register, sorted(missing.values()), cached.get(min(missing)))
+            commits |= await self._load(
+                register, sorted(missing.values()), cached.get(min(missing))
+            )
         for ref, oid in oids.items():
             self.remember(register.repository, ref, commits[oid])
         return {ref: commits[oids[ref]] if ref in oids else None for ref in refs}
 
     async def exceed(self, register: Register, refs: Collection[RefName], size_bytes: int) -> bool:
-        """Whether the messages in these refs total more than ``size_bytes``. The messages are not kept in memory."""
+        """Whether the messages in these refs total more than ``size_bytes``.
+        The messages are not kept in memory."""
         tips = [found.oid for ref in refs if (found := register.refs.get(ref))]
         async with self._limiter.turn(register.repository):
             await self._contents.folder(register)
@@ -61,7 +69,9 @@ class Loader:
         """Reads the commits with one git process, except ``known`` and its ancestors."""
 
         async def read(known: MetadataCommit | None) -> Mapping[Oid, MetadataCommit]:
-            async with aclosing(self._log(register, tips, known.oid if known else ZERO_OID, LOG_FORMAT)) as pieces:
+            async with aclosing(
+                self._log(register, tips, known.oid if known else ZERO_OID, LOG_FORMAT)
+            ) as pieces:
                 output = b"".join([piece async for piece in pieces])
             return await asyncio.to_thread(parse_commits, output, tips, known)
 
@@ -76,6 +86,8 @@ class Loader:
                 self._contents.doubt(register, str(error))
                 raise
 
-    def _log(self, register: Register, tips: Sequence[Oid], known: Oid, form: str) -> AsyncGenerator[bytes, None]:
+    def _log(
+        self, register: Register, tips: Sequence[Oid], known: Oid, form: str
+    ) -> AsyncGenerator[bytes, None]:
         wanted = Log(tips[0], known, COMMITS_MAX, form, more_tips=tuple(tips[1:]))
         return self._storage.store.reader.export(register.name, wanted)

@@ -1,4 +1,5 @@
-"""The stored records: statuses, releases and assets. Version 0.4.0 reads them, and ignores the fields that it does not know."""
+"""The stored records: statuses, releases and assets.
+Version 0.4.0 reads them, and ignores the fields that it does not know."""
 
 from typing import Literal
 
@@ -18,11 +19,14 @@ class Status(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False)
     target_url: str | None
     creator: str
     id: int = 0
-    """A time in milliseconds, followed by the first byte of the commit's ID. IDs increase within a log, and order it."""
+    """A time in milliseconds, followed by the first byte of the commit's ID. IDs increase within a
+    log, and order it."""
     created_ms: int = 0
-    """The creation time, if it differs from the time in the ID. That time stays ahead once a fast clock has set it."""
+    """The creation time, if it differs from the time in the ID. That time stays ahead once a fast
+    clock has set it."""
     kept_from_ms: int = 0
-    """The start of the retention period, if it differs from the creation time because the clocks disagreed."""
+    """The start of the retention period, if it differs from the creation time because the clocks
+    disagreed."""
     rights: ReportedRights | None = None
     """The rights with which the status was reported. They are stored from level 6 on."""
 
@@ -32,7 +36,8 @@ class Status(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False)
 
 
 class Origin(Struct, frozen=True):
-    """What an import has copied. Later edits keep it, so that an update can tell which side has changed."""
+    """What an import has copied.
+    Later edits keep it, so that an update can tell which side has changed."""
 
     id: str
     version: str
@@ -43,7 +48,8 @@ class Origin(Struct, frozen=True):
 
 class Asset(Struct, frozen=True, omit_defaults=True):
     id: int
-    """The time of the upload in milliseconds, increased if necessary to make it unique in the repository."""
+    """The time of the upload in milliseconds, increased if necessary to make it unique in the
+    repository."""
     name: str
     label: str | None
     content_type: str
@@ -55,7 +61,8 @@ class Asset(Struct, frozen=True, omit_defaults=True):
 
 class Release(Struct, frozen=True, omit_defaults=True):
     id: int
-    """The creation time in milliseconds, increased if necessary to make it unique in the repository."""
+    """The creation time in milliseconds, increased if necessary to make it unique in the
+    repository."""
     tag: str
     target: str
     """The branch or commit to tag if the release's tag does not exist yet."""
@@ -67,15 +74,16 @@ class Release(Struct, frozen=True, omit_defaults=True):
     published_ms: int = 0
     updated_ms: int = 0
     latest_ms: int = 0
-    """The rank that selects the latest release. It is normally the time when the release was last marked as the latest, or 0
-    if the release must not become the latest automatically."""
+    """The rank that selects the latest release. It is normally the time when the release was last
+    marked as the latest, or 0 if the release must not become the latest automatically."""
     assets: tuple[Asset, ...] = ()
     deleted: bool = False
     origin: Origin | None = None
 
     @property
     def address(self) -> str:
-        """The release's name in page URLs. A draft is named by its ID, because several drafts may have the same tag."""
+        """The release's name in page URLs.
+        A draft is named by its ID, because several drafts may have the same tag."""
         return f"untagged-{self.id}" if self.draft else self.tag
 
 

@@ -24,7 +24,8 @@ TEXT_BYTES_MAX = 16 * 1024**2
 ASSETS_MAX = 1000
 
 Change = Callable[[Release, Sequence[Release], int], Release]
-"""Takes the release, all releases, and a time in milliseconds that is no ID yet. Returns the changed release."""
+"""Takes the release, all releases, and a time in milliseconds that is no ID yet.
+Returns the changed release."""
 
 
 async def read_releases(store: MetadataStore, register: Register) -> list[Release]:
@@ -36,18 +37,28 @@ async def read_releases(store: MetadataStore, register: Register) -> list[Releas
 
 
 def check_release(release: Release, releases: Sequence[Release]) -> None:
-    """Raises ``EditRefused`` if ``release`` is invalid or conflicts with ``releases``, ignoring any entry with the same ID."""
-    if not release.draft and any(each.tag == release.tag and each.id != release.id and not each.draft for each in releases):
-        raise EditRefused(f"a release for the tag {release.tag} already exists", _duplicate("Release", "tag_name"))
+    """Raises ``EditRefused`` if ``release`` is invalid or conflicts with ``releases``, ignoring any
+    entry with the same ID."""
+    if not release.draft and any(
+        each.tag == release.tag and each.id != release.id and not each.draft for each in releases
+    ):
+        raise EditRefused(
+            f"a release for the tag {release.tag} already exists", _duplicate("Release", "tag_name")
+        )
     if len({asset.name for asset in release.assets}) < len(release.assets):
-        raise EditRefused("the release already has an asset with this name", _duplicate("ReleaseAsset", "name"))
+        raise EditRefused(
+            "the release already has an asset with this name", _duplicate("ReleaseAsset", "name")
+        )
     if len(release.assets) > ASSETS_MAX:
         raise EditRefused(f"a release may have at most {ASSETS_MAX:,} assets")
 
 
-def changing(start: Release, change: Change, *, tag: NewTag | None = None, uploaded: Asset | None = None) -> Edit[Release]:
-    """Returns an edit that changes the given release, or creates it if its ID is 0. If the edit adds an asset whose file has
-    been ``uploaded``, no quota applies: the caller has checked it before the upload, and the file already counts."""
+def changing(
+    start: Release, change: Change, *, tag: NewTag | None = None, uploaded: Asset | None = None
+) -> Edit[Release]:
+    """Returns an edit that changes the given release, or creates it if its ID is 0. If the edit
+    adds an asset whose file has been ``uploaded``, no quota applies: the caller has checked it
+    before the upload, and the file already counts."""
 
     def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[Release]:
         if not attempt.register.refs:  # the first push may still choose the object format
@@ -55,27 +66,54 @@ def changing(start: Release, change: Change, *, tag: NewTag | None = None, uploa
         releases = releases_in(tip)
         now_ms = _unused_ms(releases, attempt.now.best_ms)
         old = next((it for it in releases if it.id == start.id), None)
-        if start.id and (old is None or (old.tag, old.draft) != (start.tag, start.draft)):  # the caller's checks assumed these
+        # The caller's checks assumed these.
+        if start.id and (old is None or (old.tag, old.draft) != (start.tag, start.draft)):
             raise EditRefused("another request has changed or deleted the release; try again")
-        new = structs.replace(change(old or structs.replace(start, id=now_ms), releases, now_ms), updated_ms=now_ms)
+        new = structs.replace(
+            change(old or structs.replace(start, id=now_ms), releases, now_ms), updated_ms=now_ms
+        )
         check_release(new, releases)
         if uploaded and uploaded.sha256 not in attempt.register.files:
             raise EditRefused("the asset's file is no longer in the repository; upload it again")
         shrinks = old is not None and _is_smaller(new, old)
         tip = written(tip, old, new, attempt, shrinks=shrinks)
         releases = releases_in(tip)
-        if not shrinks and tip.size_bytes > TEXT_BYTES_MAX and len(encoded(releases)) > TEXT_BYTES_MAX:
-            raise EditRefused(f"the releases exceed the limit of {TEXT_BYTES_MAX >> 20} MiB of text; delete old releases")
-        return Applied(tip, new, shrinks or bool(uploaded), TREE_LEVEL_REF if trees.is_folder(tip) else None)
+        if (
+            not shrinks
+            and tip.size_bytes > TEXT_BYTES_MAX
+            and len(encoded(releases)) > TEXT_BYTES_MAX
+        ):
+            raise EditRefused(
+                f"the releases exceed the limit of {TEXT_BYTES_MAX >> 20} MiB of text; "
+                "delete old releases"
+            )
+        return Applied(
+            tip, new, shrinks or bool(uploaded), TREE_LEVEL_REF if trees.is_folder(tip) else None
+        )
 
     return Edit(RELEASES_REF, apply, tag)
 
 
 def _unused_ms(releases: Sequence[Release], now_ms: int) -> int:
-    """Returns the time, increased to follow the latest edit and to be no ID. An edit by a fast clock is not followed."""
-    now_ms = max([now_ms, *(each.updated_ms + 1 for each in releases if now_ms <= each.updated_ms <= now_ms + AGREE_MS)])
+    """Returns the time, increased to follow the latest edit and to be no ID. An edit by a fast
+    clock is not followed."""
+    now_ms = max(
+        [
+            now_ms,
+            *(
+                each.updated_ms + 1
+                for each in releases
+                if now_ms <= each.updated_ms <= now_ms + AGREE_MS
+            ),
+        ]
+    )
     used = {each.id for each in releases if each.id >= now_ms}
-    used.update(asset.id for each in releases if each.assets and each.assets[-1].id >= now_ms for asset in each.assets)
+    used.update(
+        asset.id
+        for each in releases
+        if each.assets and each.assets[-1].id >= now_ms
+        for asset in each.assets
+    )
     while now_ms in used:
         now_ms += 1
     return now_ms

@@ -1,7 +1,8 @@
 """Checks that commits have the statuses that protection rules require.
 
-The statuses are read with a majority after the write has arrived, so every status that was acknowledged before then counts. One
-that is reported while the write is under way may not. Statuses are stored only at home, so an outpost reads them there.
+The statuses are read with a majority after the write has arrived, so every status that was
+acknowledged before then counts. One that is reported while the write is under way may not. Statuses
+are stored only at home, so an outpost reads them there.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -37,34 +38,50 @@ class RequiredStatuses:
         self._metadata = metadata
         self._access = access
 
-    async def unmet(self, home: RepoId, required: Mapping[RefName, Requirement]) -> dict[RefName, str]:
+    async def unmet(
+        self, home: RepoId, required: Mapping[RefName, Requirement]
+    ) -> dict[RefName, str]:
         try:
             register = await self._reads.read(RepositoryName.parse(home), Consistency.LINEARIZABLE)
-            found = await statuses.of_commits(self._metadata, register, {each.commit for each in required.values()})
+            found = await statuses.of_commits(
+                self._metadata, register, {each.commit for each in required.values()}
+            )
         except RepositoryAbsent:
             raise
         except NodeError as error:
-            raise ReadUnavailable(f"cannot read the required statuses ({error}): nothing was written, try again") from error
+            raise ReadUnavailable(
+                f"cannot read the required statuses ({error}): nothing was written, try again"
+            ) from error
         judge = cache(partial(is_listed, self._access.state, home))
-        return {ref: reason for ref, each in required.items() if (reason := _refusal(each, found[each.commit], judge))}
+        return {
+            ref: reason
+            for ref, each in required.items()
+            if (reason := _refusal(each, found[each.commit], judge))
+        }
 
 
-async def rights_of_report(access: Access, by: Credential, repository: RepoId) -> ReportedRights | None:
+async def rights_of_report(
+    access: Access, by: Credential, repository: RepoId
+) -> ReportedRights | None:
     """Returns the rights to store with a new status. Raises ``AccessRefused``."""
     if access.open:
         return None
     if depends_on_rights(access.state, repository):
-        await access.try_refresh()  # the status would otherwise keep the outdated rights of a node that lags
+        # The status would otherwise keep the outdated rights of a node that lags.
+        await access.try_refresh()
     who = await access.require(by, Right.WRITE, repository)
     return rights_now(access.state, who, repository)
 
 
 def _refusal(required: Requirement, found: Sequence[Status], judge: _Judge) -> str:
-    """Names the contexts that are missing, pending or failed. Like the combined status, it ignores their case."""
+    """Names the contexts that are missing, pending or failed.
+    Like the combined status, it ignores their case."""
 
     @cache
     def latest(reporters: tuple[str, ...]) -> dict[str, Status]:
-        counted = [each for each in found if _counts(each, judge(reporters, each.creator, each.rights))]
+        counted = [
+            each for each in found if _counts(each, judge(reporters, each.creator, each.rights))
+        ]
         return {status.context.casefold(): status for status in statuses.latest(counted)}
 
     unmet = []
@@ -74,14 +91,20 @@ def _refusal(required: Requirement, found: Sequence[Status], judge: _Judge) -> s
         if status is None:
             unmet.append(f"{context} is missing{_whose(reporters)}")
         elif judge(reporters, status.creator, status.rights) is Listed.UNKNOWN:
-            unmet.append(f"{context} {_WORDS[status.state]} ({status.creator} may have been a reporter, so report it again)")
+            unmet.append(
+                f"{context} {_WORDS[status.state]} ({status.creator} may have been a reporter, "
+                "so report it again)"
+            )
         elif status.state != "success":
             unmet.append(f"{context} {_WORDS[status.state]}{_whose(reporters)}")
     if not unmet:
         return ""
     more = f", and {len(unmet) - NAMED_MAX} more" * (len(unmet) > NAMED_MAX)
     advice = "" if found else "; push it to an unprotected ref first, so that CI can test it"
-    return f"protected: {required.commit[:12]} lacks required statuses: {', '.join(unmet[:NAMED_MAX])}{more}{advice}"
+    return (
+        f"protected: {required.commit[:12]} lacks required statuses: "
+        f"{', '.join(unmet[:NAMED_MAX])}{more}{advice}"
+    )
 
 
 def _counts(status: Status, listed: Listed) -> bool:
@@ -89,4 +112,8 @@ def _counts(status: Status, listed: Listed) -> bool:
 
 
 def _whose(reporters: tuple[str, ...]) -> str:
-    return "" if reporters == EVERY_WRITER else f" (only reports by {' or '.join(reporters)[:100] or 'nobody'} count)"
+    return (
+        ""
+        if reporters == EVERY_WRITER
+        else f" (only reports by {' or '.join(reporters)[:100] or 'nobody'} count)"
+    )

@@ -1,7 +1,8 @@
 """Decides which statuses the compaction of a log keeps.
 
-Invariant: dropping statuses never improves a combined status, now or after later statuses. The latest status of a context is
-therefore dropped only if it is a success. Everything else that is dropped is history, which no combined status depends on.
+Invariant: dropping statuses never improves a combined status, now or after later statuses. The
+latest status of a context is therefore dropped only if it is a success. Everything else that is
+dropped is history, which no combined status depends on.
 """
 
 from collections import defaultdict
@@ -17,7 +18,8 @@ from node.service.metadata.records import Status
 KEEP_MS = 400 * 86_400_000
 """How long a commit's statuses are kept after its last status."""
 HISTORY_MAX = 500
-"""How many of a commit's newest statuses are kept, in addition to each creator's latest status of every context."""
+"""How many of a commit's newest statuses are kept, in addition to each creator's latest status of
+every context."""
 REPOSITORY_BYTES_MAX = 100_000_000
 """If a repository has more statuses than this, each log is cut to its share."""
 LOG_BYTES_MAX = 32 * 1024**2
@@ -29,7 +31,8 @@ _ENCODER = msgspec.json.Encoder()
 
 
 def encoded(statuses: Iterable[Status]) -> bytes:
-    """Returns the lines of a log. A status without rights omits that last field, as the format below level 6 does."""
+    """Returns the lines of a log.
+    A status without rights omits that last field, as the format below level 6 does."""
     return _ENCODER.encode_lines(statuses).replace(b",null]\n", b"]\n")
 
 
@@ -38,9 +41,14 @@ def share_bytes() -> int:
 
 
 def compacted(text: bytes, register: Register, now: Now | None, *, crowded: bool) -> bytes:
-    """Returns the log without expired statuses. Nothing expires if ``now`` is unknown. If the repository is ``crowded``, the
-    least recently updated commits expire early. The tips of branches and tags never expire."""
-    tips = {ref.peeled or ref.oid for name, ref in register.refs.items() if name.startswith(("refs/heads/", "refs/tags/"))}
+    """Returns the log without expired statuses. Nothing expires if ``now`` is unknown. If the
+    repository is ``crowded``, the least recently updated commits expire early. The tips of branches
+    and tags never expire."""
+    tips = {
+        ref.peeled or ref.oid
+        for name, ref in register.refs.items()
+        if name.startswith(("refs/heads/", "refs/tags/"))
+    }
     by_commit = defaultdict[str, list[Status]](list)
     for status in reversed(DECODER.decode_lines(text)):
         by_commit[status.commit].append(_corrected(status, now) if now else status)
@@ -60,22 +68,31 @@ def compacted(text: bytes, register: Register, now: Now | None, *, crowded: bool
 
 
 def latest(statuses: Sequence[Status]) -> list[Status]:
-    """Returns the latest status of each context, ignoring the context's case. ``statuses`` must be sorted newest first."""
+    """Returns the latest status of each context, ignoring the context's case.
+    ``statuses`` must be sorted newest first."""
     return list({status.context.casefold(): status for status in reversed(statuses)}.values())
 
 
 def _latest_of_each_creator(statuses: Sequence[Status]) -> list[Status]:
-    """A rule may count only some creators, and only with some rights, so other reports must not displace their statuses.
-    A success does not displace a failure either, because only the failure counts if the rights are unknown."""
+    """A rule may count only some creators, and only with some rights, so other reports must not
+    displace their statuses. A success does not displace a failure either, because only the failure
+    counts if the rights are unknown."""
     found = {}
     for status in reversed(statuses):
-        found[status.context.casefold(), status.creator, status.rights, status.state == "success"] = status
+        found[
+            status.context.casefold(), status.creator, status.rights, status.state == "success"
+        ] = status
     return list(found.values())
 
 
 def _corrected(status: Status, now: Now) -> Status:
-    """Moves the start of the retention period to the present, if a fast clock has put it in the future."""
-    return structs.replace(status, kept_from_ms=now.latest_ms) if now.ahead(_kept_from_ms(status)) else status
+    """Moves the start of the retention period to the present, if a fast clock has put it in the
+    future."""
+    return (
+        structs.replace(status, kept_from_ms=now.latest_ms)
+        if now.ahead(_kept_from_ms(status))
+        else status
+    )
 
 
 def _kept_from_ms(status: Status) -> int:

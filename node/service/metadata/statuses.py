@@ -1,4 +1,5 @@
-"""Commit statuses as lines of a log (``chains.py``). The first byte of a commit's ID selects one of 256 logs.
+"""Commit statuses as lines of a log (``chains.py``). The first byte of a commit's ID selects one of
+256 logs.
 
 Only compaction removes statuses (``retention.py``), so a read does not depend on any clock.
 """
@@ -32,7 +33,11 @@ def adding(status: Status) -> Edit[Status]:
         messages = chains.messages_of(tip)
         now = attempt.now
         _check_room(status, messages, size_bytes_of(tip))
-        last_id = DECODER.decode(messages[0][messages[0].rfind(b"\n", 0, -1) + 1 :]).id if messages and messages[0] else 0
+        last_id = (
+            DECODER.decode(messages[0][messages[0].rfind(b"\n", 0, -1) + 1 :]).id
+            if messages and messages[0]
+            else 0
+        )
         id_ms = max(now.best_ms, (last_id >> 8) + 1)
         new = structs.replace(
             status,
@@ -46,14 +51,23 @@ def adding(status: Status) -> Edit[Status]:
     return Edit(_ref_of(status.commit), apply)
 
 
-async def of_commits(store: MetadataStore, register: Register, commits: Collection[str]) -> Mapping[str, Sequence[Status]]:
+async def of_commits(
+    store: MetadataStore, register: Register, commits: Collection[str]
+) -> Mapping[str, Sequence[Status]]:
     """Returns the statuses of each commit, newest first."""
     tips = await store.loader.tips(register, set(map(_ref_of, commits)))
 
     def read() -> Mapping[str, Sequence[Status]]:
-        return {commit: _of_commit(chains.messages_of(tips[_ref_of(commit)]), commit) for commit in commits}
+        return {
+            commit: _of_commit(chains.messages_of(tips[_ref_of(commit)]), commit)
+            for commit in commits
+        }
 
-    return read() if sum(map(size_bytes_of, tips.values())) <= 8 * LOOP_BYTES_MAX else await asyncio.to_thread(read)
+    return (
+        read()
+        if sum(map(size_bytes_of, tips.values())) <= 8 * LOOP_BYTES_MAX
+        else await asyncio.to_thread(read)
+    )
 
 
 async def has_statuses(store: MetadataStore, register: Register, commit: str) -> bool:
@@ -64,16 +78,26 @@ async def has_statuses(store: MetadataStore, register: Register, commit: str) ->
 
 def combined_state(current: Collection[Status]) -> State:
     states = {status.state for status in current}
-    return "failure" if states & {"error", "failure"} else "success" if states == {"success"} else "pending"
+    return (
+        "failure"
+        if states & {"error", "failure"}
+        else "success"
+        if states == {"success"}
+        else "pending"
+    )
 
 
 def _check_room(status: Status, messages: Sequence[bytes], size_bytes: int) -> None:
-    """Raises ``EditRefused`` if there is no room for a new context. The log is decoded only if it is near a limit."""
+    """Raises ``EditRefused`` if there is no room for a new context.
+    The log is decoded only if it is near a limit."""
     beginnings = [_beginning(status.commit, state, status.context) for state in get_args(State)]
     if any(beginning in message for message in messages for beginning in beginnings):
         return
     beginning = _beginning(status.commit)
-    if size_bytes <= retention.LOG_BYTES_MAX and sum(message.count(beginning) for message in messages) < CONTEXTS_MAX:
+    if (
+        size_bytes <= retention.LOG_BYTES_MAX
+        and sum(message.count(beginning) for message in messages) < CONTEXTS_MAX
+    ):
         return
     contexts = {each.context.casefold() for each in _of_commit(messages, status.commit)}
     if status.context.casefold() in contexts:
@@ -82,8 +106,9 @@ def _check_room(status: Status, messages: Sequence[bytes], size_bytes: int) -> N
         raise EditRefused(f"a commit may have at most {CONTEXTS_MAX:,} contexts")
     if size_bytes > retention.LOG_BYTES_MAX:
         raise EditRefused(
-            f"the commits that begin with {status.commit[:2]} have over {retention.LOG_BYTES_MAX >> 20} MiB of statuses, "
-            "and too few can expire; delete their branches and tags, or set their failed and pending contexts to success"
+            f"the commits that begin with {status.commit[:2]} have over "
+            f"{retention.LOG_BYTES_MAX >> 20} MiB of statuses, and too few can expire; "
+            "delete their branches and tags, or set their failed and pending contexts to success"
         )
 
 
@@ -92,7 +117,8 @@ def _ref_of(commit: str) -> RefName:
 
 
 def _beginning(*fields: str) -> bytes:
-    """Returns the prefix of the lines with these first fields. It cannot occur in mid-line, because JSON escapes quotes."""
+    """Returns the prefix of the lines with these first fields.
+    It cannot occur in mid-line, because JSON escapes quotes."""
     return msgspec.json.encode(fields)[:-1] + b","
 
 

@@ -1,8 +1,9 @@
 """Writes a repository's metadata refs.
 
-A write is an ordinary change that moves a ref by compare-and-set, so a committed write is as durable as a push. Queued writes
-with the same credential share one request and one pack. If another node moves the ref first, the write is rebuilt.
-Branch protection and ``pre_receive`` apply only to a tag that the write creates.
+A write is an ordinary change that moves a ref by compare-and-set, so a committed write is as
+durable as a push. Queued writes with the same credential share one request and one pack. If another
+node moves the ref first, the write is rebuilt. Branch protection and ``pre_receive`` apply only to
+a tag that the write creates.
 """
 
 import asyncio
@@ -103,12 +104,15 @@ class MetadataStore:
         self.loader = Loader(storage, contents)
 
     def check_level(self) -> None:
-        refusal = Feature.METADATA.refusal("storing statuses and releases", self._storage.journal.levels.current.active)
+        refusal = Feature.METADATA.refusal(
+            "storing statuses and releases", self._storage.journal.levels.current.active
+        )
         if refusal:
             raise UpgradeRefused(refusal)
 
     async def check(self, register: Register, edit: Edit[Any], more_bytes: int) -> None:
-        """Raises if the edit would be refused now, or if it exceeds a quota together with ``more_bytes``. Writes nothing."""
+        """Raises if the edit would be refused now, or if it exceeds a quota together with
+        ``more_bytes``. Writes nothing."""
         write = _Write(edit, alone=True)
         built = await self._build(register, [write], tight=True)
         if built:
@@ -116,22 +120,31 @@ class MetadataStore:
         elif isinstance(write.result, EditRefused):
             raise write.result
 
-    async def write(self, name: RepositoryName, edit: Edit[Value], *, by: Credential) -> tuple[Outcome, Value]:
-        """Applies the edit to this node's newest copy. The outcome is REJECTED only if the edit's tag is refused."""
+    async def write(
+        self, name: RepositoryName, edit: Edit[Value], *, by: Credential
+    ) -> tuple[Outcome, Value]:
+        """Applies the edit to this node's newest copy.
+        The outcome is REJECTED only if the edit's tag is refused."""
         self.check_level()
         key = name.key, by, edit.ref == RELEASES_REF
         queue = self._queues[key]
         write = _Write(edit, alone=bool(edit.tag))
         clock = self._env.clock
         if len(queue.writes) >= WAITING_MAX:
-            raise Busy(f"{WAITING_MAX} statuses and releases are already waiting to be written; try again later")
+            raise Busy(
+                f"{WAITING_MAX} statuses and releases are already waiting to be written; "
+                "try again later"
+            )
         queue.writes.append(write)
         give_up_at = clock.now() + self._env.config.timing.limit_s
         try:
             while write.result is None:
                 async with queue.turn:
                     if write.result is None and clock.now() > give_up_at:
-                        waited = f"waited {self._env.config.timing.limit_s:g} s for other statuses and releases"
+                        waited = (
+                            f"waited {self._env.config.timing.limit_s:g} s for other "
+                            "statuses and releases"
+                        )
                         raise Busy(f"{waited}; nothing was written, try again")
                     if write.result is None:
                         await self._write_batch(name, by, queue.batch())
@@ -144,13 +157,18 @@ class MetadataStore:
         assert isinstance(write.applied, Applied)
         return write.result, write.applied.value
 
-    async def _write_batch(self, name: RepositoryName, by: Credential, batch: Sequence[_Write]) -> None:
-        """Makes one attempt, and sets the result of each write. A write that must be rebuilt and retried gets no result."""
+    async def _write_batch(
+        self, name: RepositoryName, by: Credential, batch: Sequence[_Write]
+    ) -> None:
+        """Makes one attempt, and sets the result of each write.
+        A write that must be rebuilt and retried gets no result."""
         txn = self._env.entropy.txn_id()
         is_retry = any(write.applied for write in batch)
         try:
             await asyncio.sleep(random.uniform(0, PAUSE_S) if is_retry else 0)
-            register = await self._reads.read(name, Consistency.LINEARIZABLE if is_retry else Consistency.LOCAL)
+            register = await self._reads.read(
+                name, Consistency.LINEARIZABLE if is_retry else Consistency.LOCAL
+            )
             built = await self._build(register, batch, tight=False)
             if not built:
                 return
@@ -165,7 +183,9 @@ class MetadataStore:
                 if not built:
                     return
                 is_exempt = isinstance(batch[0].applied, Applied) and batch[0].applied.exempt
-                reservation = await self._quotas.reserve(name.key, 0 if is_exempt else size_of(built.pack))
+                reservation = await self._quotas.reserve(
+                    name.key, 0 if is_exempt else size_of(built.pack)
+                )
             with reservation:
                 outcome: Outcome | None
                 tag = batch[0].edit.tag
@@ -177,29 +197,43 @@ class MetadataStore:
         except Exception as error:
             for write in batch:
                 write.result = error
-        except BaseException:  # a cancelled change may still commit, so the other writers must not retry it
+        except BaseException:
+            # A cancelled change may still commit, so the other writers must not retry it.
             _settle(batch, Outcome(OutcomeKind.UNKNOWN, txn))
             raise
         else:
             for ref in built.tips.keys() & _settle(batch, outcome) if outcome else ():
                 self.loader.remember(name.key, ref, built.tips[ref])
 
-    async def _build(self, register: Register, batch: Sequence[_Write], *, tight: bool) -> _Built | None:
-        """Applies the writes, and sets their ``applied``. If all are refused, sets their results and returns ``None``."""
+    async def _build(
+        self, register: Register, batch: Sequence[_Write], *, tight: bool
+    ) -> _Built | None:
+        """Applies the writes, and sets their ``applied``.
+        If all are refused, sets their results and returns ``None``."""
         old = await self.loader.tips(register, {write.edit.ref for write in batch})
-        compactions = {} if tight else {ref: await self._compaction(register, ref, tip) for ref, tip in old.items()}
+        compactions = (
+            {}
+            if tight
+            else {ref: await self._compaction(register, ref, tip) for ref, tip in old.items()}
+        )
         now = self._env.clock.bounds()
         level = self._storage.journal.levels.current.active
-        attempt = Attempt(register, PackBuilder(register.object_format, now.best_ms), now, level, tight)
+        attempt = Attempt(
+            register, PackBuilder(register.object_format, now.best_ms), now, level, tight
+        )
         build = partial(_built, attempt, old, compactions, batch)
-        is_small = sum(map(size_bytes_of, old.values())) <= LOOP_BYTES_MAX and not any(compactions.values())
+        is_small = sum(map(size_bytes_of, old.values())) <= LOOP_BYTES_MAX and not any(
+            compactions.values()
+        )
         built = build() if is_small else await asyncio.to_thread(build)
         if not built:
             for write in batch:
                 write.result = write.applied if isinstance(write.applied, EditRefused) else None
         return built
 
-    async def _compaction(self, register: Register, ref: RefName, tip: MetadataCommit | None) -> _Compaction | None:
+    async def _compaction(
+        self, register: Register, ref: RefName, tip: MetadataCommit | None
+    ) -> _Compaction | None:
         """Prepares the compaction of a log of statuses, if it is due."""
         is_full = size_bytes_of(tip) > retention.LOG_BYTES_MAX
         if not (ref.startswith(STATUSES_PREFIX) and (is_full or chains.has_doubled(tip))):
@@ -212,24 +246,38 @@ class MetadataStore:
             size_bytes_of(tip) > retention.share_bytes()
             and await self.loader.exceed(register, logs, retention.REPOSITORY_BYTES_MAX)
         )
-        newest = await self._reads.read(RepositoryName.parse(register.name), Consistency.LINEARIZABLE)
+        newest = await self._reads.read(
+            RepositoryName.parse(register.name), Consistency.LINEARIZABLE
+        )
 
         def compact(builder: PackBuilder) -> MetadataCommit | None:
             text = retention.compacted(chains.text_of(tip), newest, now, crowded=crowded)
             is_futile = len(text) > retention.LOG_BYTES_MAX * 7 // 8 and not chains.has_doubled(tip)
-            return tip if is_futile else builder.commit(text)  # every write would otherwise rewrite a full log
+            # Every write would otherwise rewrite a full log.
+            return tip if is_futile else builder.commit(text)
 
         return compact
 
-    async def _push(self, name: RepositoryName, register: Register, built: _Built, tag: NewTag) -> Outcome | None:
-        """Writes the metadata with its tag. Returns ``None`` if another write came first. The tag is the first update, so that
-        history shows the request as a push."""
-        commands = [Command(tag.ref, ZERO_OID, tag.oid), *(Command(each.ref, each.old, each.new) for each in built.updates)]
+    async def _push(
+        self, name: RepositoryName, register: Register, built: _Built, tag: NewTag
+    ) -> Outcome | None:
+        """Writes the metadata with its tag. Returns ``None`` if another write came first. The tag
+        is the first update, so that history shows the request as a push."""
+        commands = [
+            Command(tag.ref, ZERO_OID, tag.oid),
+            *(Command(each.ref, each.old, each.new) for each in built.updates),
+        ]
         outcome = await tag.push(commands, built.content.pack)
         if outcome.kind is not OutcomeKind.REJECTED:
             return outcome
         refs = (await self._reads.read(name, Consistency.LINEARIZABLE)).refs
-        return outcome if all(refs.get(RefName(it.ref)) == register.refs.get(RefName(it.ref)) for it in commands) else None
+        return (
+            outcome
+            if all(
+                refs.get(RefName(it.ref)) == register.refs.get(RefName(it.ref)) for it in commands
+            )
+            else None
+        )
 
     async def _submit(
         self,
@@ -239,8 +287,8 @@ class MetadataStore:
         txn: TxnId,
         built: _Built,
     ) -> Outcome:
-        """Submits the pack. A concurrent garbage collection is harmless, because the pack depends only on the refs' current
-        commits (K3)."""
+        """Submits the pack. A concurrent garbage collection is harmless, because the pack depends
+        only on the refs' current commits (K3)."""
         updates = built.updates
         pack = built.pack
         content = built.content
@@ -254,7 +302,16 @@ class MetadataStore:
         me = self._env.config.me
         marked = register.marked
         dropped = register.dropped
-        request = Request(txn, actor, me, self._env.clock.wall_ms(), updates, packs=(pack,), marked=marked, dropped=dropped)
+        request = Request(
+            txn,
+            actor,
+            me,
+            self._env.clock.wall_ms(),
+            updates,
+            packs=(pack,),
+            marked=marked,
+            dropped=dropped,
+        )
         if size_of(pack) <= inline_bytes_max(self._storage.journal.levels.current.active):
             await self._storage.store.stage_inline([(pack, content)])
             inline_bytes = size_of(pack)
@@ -262,11 +319,25 @@ class MetadataStore:
             await self._storage.store.stage_downloaded(pack, part)
             problem = await self._distributor.on_peers(register, (pack,), lambda line: None)
             if problem:
-                return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=problem, sent=False)
+                return Outcome(
+                    OutcomeKind.ABORTED,
+                    txn,
+                    self._env.config.write_quorum,
+                    reason=problem,
+                    sent=False,
+                )
         after = register.deleted_at_version
         atomic = any(update.ref == TREE_LEVEL_REF for update in updates)
         return await self._writes.submit(
-            WriteRequest(ChangeKind.UPDATE, name, request, admit, atomic=atomic, inline_bytes=inline_bytes, after=after)
+            WriteRequest(
+                ChangeKind.UPDATE,
+                name,
+                request,
+                admit,
+                atomic=atomic,
+                inline_bytes=inline_bytes,
+                after=after,
+            )
         )
 
 
@@ -282,23 +353,33 @@ def _built(
     bases = {**old, **{ref: compact(builder) for ref, compact in compactions.items() if compact}}
     for write in batch:
         try:
-            write.applied = applied = write.edit.apply(new.get(write.edit.ref) or bases[write.edit.ref], attempt)
+            write.applied = applied = write.edit.apply(
+                new.get(write.edit.ref) or bases[write.edit.ref], attempt
+            )
         except EditRefused as refused:
             write.applied = refused
             continue
         new[write.edit.ref] = applied.tip
         if applied.needs and applied.needs not in refs:
             new[applied.needs] = builder.commit(b"")
-    updates = tuple(RefUpdate(ref, refs[ref].oid if ref in refs else ZERO_OID, tip.oid) for ref, tip in new.items())
+    updates = tuple(
+        RefUpdate(ref, refs[ref].oid if ref in refs else ZERO_OID, tip.oid)
+        for ref, tip in new.items()
+    )
     return _Built(new, updates, *builder.finish(new.values())) if new else None
 
 
 def _settle(batch: Sequence[_Write], outcome: Outcome) -> set[RefName]:
-    """Gives the outcome to the writes that it decides, and returns the refs that were written. A refused write is tried again,
-    because its refusal may rest on another write of the batch."""
+    """Gives the outcome to the writes that it decides, and returns the refs that were written. A
+    refused write is tried again, because its refusal may rest on another write of the batch."""
     committed = outcome.kind is OutcomeKind.COMMITTED
-    stale = dict(outcome.rejections) if committed else {}  # an undecided request may still write any of its refs
-    decided = [write for write in batch if isinstance(write.applied, Applied) and write.edit.ref not in stale]
+    # An undecided request may still write any of its refs.
+    stale = dict(outcome.rejections) if committed else {}
+    decided = [
+        write
+        for write in batch
+        if isinstance(write.applied, Applied) and write.edit.ref not in stale
+    ]
     for write in decided:
         write.result = outcome
     return {write.edit.ref for write in decided if committed}

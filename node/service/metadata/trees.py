@@ -1,7 +1,9 @@
-"""A directory tree, stored as commits: the parents of a folder are its entries, and its message lists their names.
+"""A directory tree, stored as commits: the parents of a folder are its entries, and its message
+lists their names.
 
-A change rewrites only the folders above the changed entries, and what it removes is unreachable at once. Git's own trees have
-the same properties, but one ``git log`` can read commits, and can skip those that the node already knows.
+A change rewrites only the folders above the changed entries, and what it removes is unreachable at
+once. Git's own trees have the same properties, but one ``git log`` can read commits, and can skip
+those that the node already knows.
 """
 
 from collections import defaultdict
@@ -30,11 +32,18 @@ def is_folder(commit: MetadataCommit) -> bool:
 
 
 def entries_of(folder: MetadataCommit | None) -> dict[str, MetadataCommit]:
-    return dict(zip(msgspec.json.decode(folder.message), folder.parents, strict=True)) if folder else {}
+    return (
+        dict(zip(msgspec.json.decode(folder.message), folder.parents, strict=True))
+        if folder
+        else {}
+    )
 
 
-def changed(builder: PackBuilder, root: MetadataCommit | None, changes: Mapping[Path, MetadataCommit | None]) -> MetadataCommit:
-    """Returns the tree with these entries replaced. ``None`` removes an entry. Empty folders are removed, except the root."""
+def changed(
+    builder: PackBuilder, root: MetadataCommit | None, changes: Mapping[Path, MetadataCommit | None]
+) -> MetadataCommit:
+    """Returns the tree with these entries replaced. ``None`` removes an entry.
+    Empty folders are removed, except the root."""
     entries = entries_of(root)
     below = defaultdict[str, dict[Path, MetadataCommit | None]](dict)
     for path, entry in changes.items():
@@ -48,8 +57,11 @@ def changed(builder: PackBuilder, root: MetadataCommit | None, changes: Mapping[
     return builder.commit(msgspec.json.encode(list(entries)) + b"\n", tuple(entries.values()))
 
 
-def values_of(commit: MetadataCommit, depth: int, decode: Callable[[MetadataCommit], Value]) -> tuple[Value, ...]:
-    """Decodes the entries that are ``depth`` levels below ``commit``. Each commit must always be decoded in the same way."""
+def values_of(
+    commit: MetadataCommit, depth: int, decode: Callable[[MetadataCommit], Value]
+) -> tuple[Value, ...]:
+    """Decodes the entries that are ``depth`` levels below ``commit``.
+    Each commit must always be decoded in the same way."""
     if commit.decoded is None:
         parts = (values_of(each, depth - 1, decode) for each in commit.parents)
         commit.decoded = tuple(chain.from_iterable(parts)) if depth else (decode(commit),)

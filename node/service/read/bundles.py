@@ -1,8 +1,9 @@
-"""A bundle is a repository's default branch and tags as one file, named by its checksum. The caller checks rights.
+"""A bundle is a repository's default branch and tags as one file, named by its checksum. The caller
+checks rights.
 
-Bundles are cached in anonymous files, so a restart drops them and nothing needs cleaning up. A node builds one at a time.
-A bundle is withdrawn when the branch is rewound, one of its tags changes, a garbage collection begins, or the repository is
-repaired or deleted.
+Bundles are cached in anonymous files, so a restart drops them and nothing needs cleaning up. A node
+builds one at a time. A bundle is withdrawn when the branch is rewound, one of its tags changes, a
+garbage collection begins, or the repository is repaired or deleted.
 """
 
 import asyncio
@@ -28,17 +29,21 @@ from node.replica.replicas import Replicas
 from node.service.read.contents import RepositoryContents
 
 DEMAND_S = 3600.0
-"""A bundle is built after two clones within this time. It is dropped if no clone requests it for this long."""
+"""A bundle is built after two clones within this time.
+It is dropped if no clone requests it for this long."""
 WAIT_S = 20.0
 """How long a clone waits for a bundle that is being built."""
 GROWTH = 1.05
-"""If a bundle's refs have moved, the bundle is replaced when its repository's packs have grown by this factor."""
+"""If a bundle's refs have moved, the bundle is replaced when its repository's packs have grown by
+this factor."""
 AGE_S = 86_400.0
 """If a bundle's refs have moved, the bundle is also replaced when it reaches this age."""
 AGAIN_S = 600.0
-"""The pause before a failed or invalidated bundle is rebuilt. It limits rebuilds if every CI run moves a tag."""
+"""The pause before a failed or invalidated bundle is rebuilt.
+It limits rebuilds if every CI run moves a tag."""
 CHECK_S = 60.0
-"""The maximum delay before a withdrawn bundle is removed from disk, even without client requests."""
+"""The maximum delay before a withdrawn bundle is removed from disk, even without client
+requests."""
 TAGS_MAX = 1000
 """The maximum number of tags in a bundle. The client writes one file for each ref in the bundle."""
 BUNDLES_MAX = 64
@@ -50,16 +55,20 @@ log = structlog.get_logger()
 
 
 class SpooledBundle:
-    """An immutable bundle. Its file is closed once the bundle has been dropped and its last reader has finished."""
+    """An immutable bundle.
+    Its file is closed once the bundle has been dropped and its last reader has finished."""
 
-    def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool, era: object, now: float) -> None:
+    def __init__(
+        self, register: Register, refs: Mapping[RefName, Oid], spool: Spool, era: object, now: float
+    ) -> None:
         self.repository = register.repository
         self.head = register.head
         self.refs = refs
         self.pack_bytes = register.pack_bytes
         self.era = era
         self.checked_at = register.position
-        """The repository's position when the bundle's objects were last confirmed to be reachable."""
+        """The repository's position when the bundle's objects were last confirmed to be
+        reachable."""
         self.checking = asyncio.Lock()
         self.size_bytes = 0
         self.made_at = self.requested_at = now
@@ -73,7 +82,11 @@ class SpooledBundle:
         return self._hash.hexdigest()
 
     def is_outdated(self, register: Register, now: float) -> bool:
-        due = register.pack_bytes > GROWTH * self.pack_bytes or now - self.made_at > AGE_S or register.head != self.head
+        due = (
+            register.pack_bytes > GROWTH * self.pack_bytes
+            or now - self.made_at > AGE_S
+            or register.head != self.head
+        )
         return due and _refs_of(register) != self.refs
 
     async def append(self, content: bytes) -> None:
@@ -82,7 +95,8 @@ class SpooledBundle:
         self.size_bytes += len(content)
 
     async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
-        """Streams a range of bytes. Raises ``StorageError`` on a disk error, or if the bundle is dropped during the read."""
+        """Streams a range of bytes.
+        Raises ``StorageError`` on a disk error, or if the bundle is dropped during the read."""
         self._readers += 1
         try:
             for at in range(first, end, READ_BYTES):
@@ -123,14 +137,16 @@ class BundleCache:
         self._read_repair = read_repair
         self._tasks = Tasks()
         self._bundles: list[SpooledBundle] = []
-        """All bundles, oldest first. A replaced bundle is kept until it expires, since clients and caches may use its URL."""
+        """All bundles, oldest first.
+        A replaced bundle is kept until it expires, since clients and caches may use its URL."""
         self._building: tuple[RepoId, asyncio.Task[None]] | None = None
         self._expiring: asyncio.Task[None] | None = None
         self._cloned_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
         self._again_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
 
     def keeper_tag(self, repository: RepoId) -> str:
-        """Returns the tag that identifies this node in a URL. Anonymous clients do not learn the names of nodes."""
+        """Returns the tag that identifies this node in a URL. Anonymous clients do not learn the
+        names of nodes."""
         return _tag(repository, self._config.me)
 
     def keeper(self, repository: RepoId, tag: str) -> NodeId | None:
@@ -138,7 +154,8 @@ class BundleCache:
         return next((node for node in self._nodes.others if _tag(repository, node) == tag), None)
 
     async def for_clone(self, repository: RepoId) -> SpooledBundle | None:
-        """Counts a clone, which may trigger a new bundle. Waits a limited time for a bundle that is being built."""
+        """Counts a clone, which may trigger a new bundle.
+        Waits a limited time for a bundle that is being built."""
         now = self._clock.now()
         often = now - self._cloned_at.get(repository, now - DEMAND_S) < DEMAND_S
         self._cloned_at[repository] = now
@@ -192,25 +209,34 @@ class BundleCache:
             return bundle in self._bundles
 
     def _era(self, register: Register) -> object:
-        """Return a value that changes with every deletion, garbage collection or repair of the repository."""
+        """Return a value that changes with every deletion, garbage collection or repair of the
+        repository."""
         repairs = self._read_repair.repair_number(register.repository)
         return register.exists, register.deleted_at_version, register.marked, repairs
 
     async def _reaches(self, register: Register, bundle: SpooledBundle) -> bool:
         if register.position == bundle.checked_at:
             return True
-        moved = {name: ref for name, oid in bundle.refs.items() if not (ref := register.refs.get(name)) or ref.oid != oid}
+        moved = {
+            name: ref
+            for name, oid in bundle.refs.items()
+            if not (ref := register.refs.get(name)) or ref.oid != oid
+        }
         if not moved:
             return True
         tip = moved.pop(bundle.head, None)
         if tip is None or moved:
             return False
         await self._contents.folder(register)
-        return await self._store.reader.contains(register.name, register.name, tip.oid, bundle.refs[bundle.head])
+        return await self._store.reader.contains(
+            register.name, register.name, tip.oid, bundle.refs[bundle.head]
+        )
 
     async def _build(self, register: Register) -> None:
         began_at = self._clock.now()
-        bundle = SpooledBundle(register, _refs_of(register), self._store.spool(), self._era(register), began_at)
+        bundle = SpooledBundle(
+            register, _refs_of(register), self._store.spool(), self._era(register), began_at
+        )
         try:
             if bundle.refs:
                 await self._write(register, bundle)
@@ -219,7 +245,12 @@ class BundleCache:
                 if self._expiring is None or self._expiring.done():
                     self._expiring = self._tasks.spawn(self._expire())
                 took_ms = round((self._clock.now() - began_at) * 1000)
-                log.info("bundle made", repository=register.repository, bytes=bundle.size_bytes, ms=took_ms)
+                log.info(
+                    "bundle made",
+                    repository=register.repository,
+                    bytes=bundle.size_bytes,
+                    ms=took_ms,
+                )
         except NodeError as error:
             self._again_at[register.repository] = self._clock.now() + AGAIN_S
             log.warning("bundle not made", repository=register.repository, reason=str(error))
@@ -236,7 +267,9 @@ class BundleCache:
             signature = f"# v3 git bundle\n@object-format={register.object_format.value}"
         lines = [signature, *(f"{oid} {name}" for name, oid in bundle.refs.items()), "", ""]
         held = bytearray("\n".join(lines).encode())
-        pack = self._store.reader.pack_between(register.name, register.name, list(bundle.refs.values()), ())
+        pack = self._store.reader.pack_between(
+            register.name, register.name, list(bundle.refs.values()), ()
+        )
         async with aclosing(pack):
             async for piece in pack:
                 held += piece
@@ -246,21 +279,24 @@ class BundleCache:
         await self._read_repair.ensure_intact(register)  # git copies damaged bytes without noticing
 
     async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
-        """Append the buffered bytes to the bundle. To make room, drop the least recently requested bundles."""
+        """Append the buffered bytes to the bundle.
+        To make room, drop the least recently requested bundles."""
         config = self._config
         size_bytes = bundle.size_bytes + len(held)
         if size_bytes > config.bundles_bytes_max or self._disk_is_short():
             raise DiskFull("the bundle exceeds bundles_bytes_max, or the disk is short of space")
         while (
             len(self._bundles) >= BUNDLES_MAX
-            or size_bytes + sum(each.size_bytes for each in self._bundles) > config.bundles_bytes_max
+            or size_bytes + sum(each.size_bytes for each in self._bundles)
+            > config.bundles_bytes_max
         ):
             self._drop(min(self._bundles, key=lambda each: each.requested_at))
         await bundle.append(bytes(held))
         held.clear()
 
     def _disk_is_short(self) -> bool:
-        """Whether space is too low for bundles. The margin ensures that bundles are dropped before pushes are refused."""
+        """Whether space is too low for bundles.
+        The margin ensures that bundles are dropped before pushes are refused."""
         config = self._config
         return self._store.free_bytes() < config.free_bytes_min + config.pack_bytes_max
 
@@ -285,6 +321,11 @@ def _tag(repository: RepoId, node: NodeId) -> str:
 
 
 def _refs_of(register: Register) -> dict[RefName, Oid]:
-    """Return the refs to bundle: the default branch and the tags. Other branches are deleted and rewound too often."""
-    tags = nlargest(TAGS_MAX, (name for name in register.refs.resident if name.startswith("refs/tags/")))
-    return {name: ref.oid for name in (register.head, *sorted(tags)) if (ref := register.refs.get(name))}
+    """Return the refs to bundle: the default branch and the tags.
+    Other branches are deleted and rewound too often."""
+    tags = nlargest(
+        TAGS_MAX, (name for name in register.refs.resident if name.startswith("refs/tags/"))
+    )
+    return {
+        name: ref.oid for name in (register.head, *sorted(tags)) if (ref := register.refs.get(name))
+    }

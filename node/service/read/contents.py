@@ -1,4 +1,5 @@
-"""Provides repository folders to the page renderers, and files and archives for downloads. The caller checks rights."""
+"""Provides repository folders to the page renderers, and files and archives for downloads.
+The caller checks rights."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -24,7 +25,8 @@ class Folder:
 
     path: Path
     copy: tuple[int, ...]
-    """A value that changes when the repository is deleted, repaired or garbage collected. Earlier reads may then be invalid."""
+    """A value that changes when the repository is deleted, repaired or garbage collected.
+    Earlier reads may then be invalid."""
 
 
 class RepositoryContents:
@@ -52,10 +54,14 @@ class RepositoryContents:
         return self._peers.without_home_s
 
     async def folder(self, register: Register) -> Folder:
-        """Returns the repository's folder, once it contains this version or a later one. Raises ``ReadRefused``."""
+        """Returns the repository's folder, once it contains this version or a later one.
+        Raises ``ReadRefused``."""
         replica = await self._replicas.get(register.repository)
         if not await replica.write_out(register.position.version, HEAL_S, patient=True):
-            raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
+            raise ReadUnavailable(
+                f"this node cannot write the files of {register.name} now; try again, "
+                "or ask another node"
+            )
         await self._read_repair.ensure_intact(register, lately=True)
         await self.check(register)
         return Folder(self._store.path(register.name), await self._copy(register))
@@ -63,11 +69,19 @@ class RepositoryContents:
     async def _copy(self, register: Register) -> tuple[int, ...]:
         replica = await self._replicas.get(register.repository)
         repairs = self._read_repair.repair_number(register.repository)
-        return register.deleted_at_version, repairs, register.marked, int(await replica.is_collected())
+        return (
+            register.deleted_at_version,
+            repairs,
+            register.marked,
+            int(await replica.is_collected()),
+        )
 
     async def check(self, register: Register) -> None:
-        """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, as git may have read its replacement."""
-        if (await self._replicas.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
+        """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, as git may have read
+        its replacement."""
+        if (
+            await self._replicas.get(register.repository)
+        ).register.deleted_at_version != register.deleted_at_version:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
 
     def doubt(self, register: Register, sign: str) -> None:
@@ -77,27 +91,41 @@ class RepositoryContents:
     async def export(
         self, register: Register, export: Export | RemoteArchive, *, client: str = ""
     ) -> AsyncGenerator[bytes | Stored, None]:
-        """Streams an export with back-pressure. It is queued like a fetch, and raises the same errors as ``upload_pack``."""
+        """Streams an export with back-pressure.
+        It is queued like a fetch, and raises the same errors as ``upload_pack``."""
         version = export.register.position.version if export.register else None
-        key = register.repository, await self._copy(register), version, replace(export, register=None)
-        async with aclosing(self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)) as answer:
+        key = (
+            register.repository,
+            await self._copy(register),
+            version,
+            replace(export, register=None),
+        )
+        async with aclosing(
+            self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)
+        ) as answer:
             async for piece in answer:
                 if not isinstance(piece, Waiting):
                     yield piece
 
     async def commit_time(self, register: Register, oid: Oid, *, client: str) -> int | None:
-        """Returns the committer's time in seconds, or ``None`` if the object is neither a commit nor a tag of one."""
-        async with aclosing(as_bytes(self.export(register, Export("time", oid), client=client))) as pieces:
+        """Returns the committer's time in seconds, or ``None`` if the object is neither a commit
+        nor a tag of one."""
+        async with aclosing(
+            as_bytes(self.export(register, Export("time", oid), client=client))
+        ) as pieces:
             output = b"".join([piece async for piece in pieces])
         return int(output.strip() or 0) if output else None
 
-    async def _pieces(self, register: Register, export: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
+    async def _pieces(
+        self, register: Register, export: Export | RemoteArchive
+    ) -> AsyncGenerator[bytes, None]:
         await self.folder(register)
         try:
             async with aclosing(self._store.reader.export(register.name, export)) as pieces:
                 async for piece in pieces:
                     yield piece
         except FetchFailed as broke:
-            if not (isinstance(export, RemoteArchive) and isinstance(broke, FetchRefused)):  # a bad name is not damage
+            # A bad name is not damage.
+            if not (isinstance(export, RemoteArchive) and isinstance(broke, FetchRefused)):
                 self.doubt(register, str(broke))
             raise

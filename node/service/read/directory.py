@@ -30,7 +30,8 @@ ROWS = 64
 NAMES = 256
 """The number of names that are scanned before other tasks may run."""
 PREFIX_COST, NAME_COST = 16, 4
-"""The minimum cost of looking up one owner's repositories, and the cost of looking up one name, measured in scanned names."""
+"""The minimum cost of looking up one owner's repositories, and the cost of looking up one name,
+measured in scanned names."""
 
 
 @dataclass(slots=True)
@@ -45,7 +46,9 @@ class _Feed:
 class Directory:
     """Lists and locates the cluster's repositories, for this node's clients and peers."""
 
-    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, replicas: Replicas) -> None:
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, replicas: Replicas
+    ) -> None:
         self._config = env.config
         self._storage = storage
         self._cluster = cluster
@@ -60,15 +63,22 @@ class Directory:
         return EVERYTHING if right_to_record(access, who, CLUSTER) else Reach.of(access, who.holder)
 
     async def repositories(
-        self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool, reach: Reach = EVERYTHING, prefix: str = ""
+        self,
+        after: str,
+        limit: int,
+        wanted: Callable[[RepoId], bool] = bool,
+        reach: Reach = EVERYTHING,
+        prefix: str = "",
     ) -> Sequence[Register]:
-        """Returns a page of repositories from ``names``, filtered by ``wanted``, without refs. A repository has version 0 if
-        none of its voters answers."""
+        """Returns a page of repositories from ``names``, filtered by ``wanted``, without refs. A
+        repository has version 0 if none of its voters answers."""
         found: list[Register] = []
         async with aclosing(self.names(prefix, reach, after)) as pages:
             async for page in pages:
                 for first in range(0, len(page), size := max(limit, ROWS)):
-                    found += await self.located([each for _, each in page[first : first + size] if wanted(each)])
+                    found += await self.located(
+                        [each for _, each in page[first : first + size] if wanted(each)]
+                    )
                     if len(found) >= limit:
                         return found[:limit]
         return found
@@ -76,15 +86,20 @@ class Directory:
     async def names(
         self, prefix: str, reach: Reach = EVERYTHING, after: str = ""
     ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
-        """Yields pages of (lower-case name, ID) pairs, sorted by name, without querying peers. A non-empty ``prefix`` selects
-        one owner. A page may be empty. It may also contain names outside ``reach``, so the caller must check rights."""
+        """Yields pages of (lower-case name, ID) pairs, sorted by name, without querying peers. A
+        non-empty ``prefix`` selects one owner. A page may be empty. It may also contain names
+        outside ``reach``, so the caller must check rights."""
         self._replicas.check()
         page: list[tuple[RepoId, RepoId]] = []
         work = 0
-        for text, is_prefix in (reach if self._catalog.complete else EVERYTHING).parts(prefix, after):
+        for text, is_prefix in (reach if self._catalog.complete else EVERYTHING).parts(
+            prefix, after
+        ):
             reached: str | None = max(after, text)
             while reached is not None:
-                names = await self._below(text, reached) if is_prefix else self._exactly(RepoId(text))
+                names = (
+                    await self._below(text, reached) if is_prefix else self._exactly(RepoId(text))
+                )
                 reached = names[-1][0] if is_prefix and names else None
                 page += names
                 work = work + max(len(names), PREFIX_COST if is_prefix else NAME_COST)
@@ -97,10 +112,17 @@ class Directory:
 
     async def _below(self, prefix: str, after: str) -> list[tuple[RepoId, RepoId]]:
         if self._catalog.complete:
-            own = [(ACCESS_REPOSITORY.key, ACCESS_REPOSITORY.key)] if after < ACCESS_REPOSITORY.key else []
+            own = (
+                [(ACCESS_REPOSITORY.key, ACCESS_REPOSITORY.key)]
+                if after < ACCESS_REPOSITORY.key
+                else []
+            )
             names = sorted(self._catalog.names(after, NAMES) + own)[:NAMES]
         else:
-            names = [(row.repository, row.repository) for row in await self._storage.journal.repositories(after, NAMES)]
+            names = [
+                (row.repository, row.repository)
+                for row in await self._storage.journal.repositories(after, NAMES)
+            ]
         return [each for each in names if each[0].startswith(prefix)]
 
     def _exactly(self, name: RepoId) -> list[tuple[RepoId, RepoId]]:
@@ -108,16 +130,23 @@ class Directory:
         return [(name, repository)] if repository else []
 
     def aliases(self, ids: Iterable[str]) -> list[RepoId]:
-        """Returns up to ``NAMES`` names of each of these repositories, present and former, besides its ID."""
-        return [name for each in ids for name in self._catalog.index.having(Kind.ALIAS, each, "", NAMES)]
+        """Returns up to ``NAMES`` names of each of these repositories, present and former, besides
+        its ID."""
+        return [
+            name for each in ids for name in self._catalog.index.having(Kind.ALIAS, each, "", NAMES)
+        ]
 
     async def owns_any(self, owner: str) -> bool:
         """Whether this owner has a repository, which may be in the trash."""
         self._replicas.check()
-        return bool(await self._below(f"{owner}/", f"{owner}/") or self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1))
+        return bool(
+            await self._below(f"{owner}/", f"{owner}/")
+            or self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1)
+        )
 
     async def located(self, ids: Sequence[RepoId]) -> list[Register]:
-        """Returns these repositories without refs, in the given order. Omits repositories that do not exist."""
+        """Returns these repositories without refs, in the given order.
+        Omits repositories that do not exist."""
         if not self._catalog.complete:
             rows = await self._rows(ids)
             return [rows[repository] for repository in ids if repository in rows]
@@ -125,16 +154,23 @@ class Directory:
         locations = await self._cluster.locator.find_all(ids)
         found = []
         for repository in ids:
-            listed = Register(repository, lists.founders, exists=True, name=lists.name_of(repository))
+            listed = Register(
+                repository, lists.founders, exists=True, name=lists.name_of(repository)
+            )
             if (known := locations.get(repository)) is None:
                 found.append(listed)
             elif known.exists:
-                found.append(replace(listed, voters=known.voters, position=known.position, head=known.head))
+                found.append(
+                    replace(listed, voters=known.voters, position=known.position, head=known.head)
+                )
         return found
 
-    async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
-        """Returns the current voters, the target voters chosen by placement, and the read replicas. Without a majority, one
-        voter's answer is enough, because operators need this information most during an outage. Raises ``ReadRefused``."""
+    async def where(
+        self, name: RepositoryName
+    ) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
+        """Returns the current voters, the target voters chosen by placement, and the read replicas.
+        Without a majority, one voter's answer is enough, because operators need this information
+        most during an outage. Raises ``ReadRefused``."""
         catalog = self._catalog
         locator = self._cluster.locator
         await catalog.confirm(name)
@@ -147,13 +183,22 @@ class Directory:
         if not found.exists:
             raise RepositoryAbsent("the repository does not exist")
         target = catalog.wanted(name.key) if catalog.complete else found.voters.nodes
-        return replace(found, name=catalog.lists.name_of(name.key, found.name)), sorted(target), catalog.read_replicas(name.key)
+        return (
+            replace(found, name=catalog.lists.name_of(name.key, found.name)),
+            sorted(target),
+            catalog.read_replicas(name.key),
+        )
 
     async def latest(self) -> AsyncGenerator[Changed, None]:
-        """Yields the repositories in the journals of all live nodes, most recently changed first, with their current names.
-        Deleted repositories are yielded with an empty name, so that the caller can limit the work."""
+        """Yields the repositories in the journals of all live nodes, most recently changed first,
+        with their current names. Deleted repositories are yielded with an empty name, so that the
+        caller can limit the work."""
         seen = set[RepoId]()
-        others = self._cluster.peers.others - self._cluster.peers.silent if self._catalog.complete else ()
+        others = (
+            self._cluster.peers.others - self._cluster.peers.silent
+            if self._catalog.complete
+            else ()
+        )
         feeds = [_Feed(node, Latest(None, ROWS)) for node in (self._config.me, *others)]
         await asyncio.gather(*map(self._refill, feeds))
         while feeds := [feed for feed in feeds if feed.rows]:
@@ -162,7 +207,11 @@ class Directory:
             lists = self._catalog.lists
             if row.repository not in seen:
                 seen.add(row.repository)
-                yield row._replace(name=lists.name_of(row.repository, row.name) if lists.is_live(row.repository) else "")
+                yield row._replace(
+                    name=lists.name_of(row.repository, row.name)
+                    if lists.is_live(row.repository)
+                    else ""
+                )
             if not feed.rows:
                 await self._refill(feed)
 
@@ -174,7 +223,11 @@ class Directory:
         with suppress(TransportError):
             own = feed.node == self._config.me
             ask = self._cluster.peers.request
-            page = await (self.latest_page(question) if own else ask(feed.node, question, timeout_s=QUERY_TIMEOUT_S))
+            page = await (
+                self.latest_page(question)
+                if own
+                else ask(feed.node, question, timeout_s=QUERY_TIMEOUT_S)
+            )
             assert isinstance(page, LatestPage)
             feed.rows.extend(map(Changed._make, page.rows))
         if len(feed.rows) == question.limit:
@@ -183,15 +236,23 @@ class Directory:
     # ------------------------------------------------------------ for peers
 
     async def answer(self, question: Locate | Latest) -> Locations | LatestPage:
-        return await (self.locations(question) if isinstance(question, Locate) else self.latest_page(question))
+        return await (
+            self.locations(question) if isinstance(question, Locate) else self.latest_page(question)
+        )
 
     async def latest_page(self, question: Latest) -> LatestPage:
         self._replicas.check()
-        return LatestPage(tuple(await self._storage.journal.latest(question.before, question.limit)))
+        return LatestPage(
+            tuple(await self._storage.journal.latest(question.before, question.limit))
+        )
 
     async def locations(self, question: Locate) -> Locations:
         self._replicas.check()
-        wanted = [repository for repository in question.repositories if not self._storage.fence.unrestored(repository)]
+        wanted = [
+            repository
+            for repository in question.repositories
+            if not self._storage.fence.unrestored(repository)
+        ]
         rows = await self._rows(wanted) if len(wanted) > 1 and not question.fresh else {}
         found = []
         for repository in wanted:
@@ -204,7 +265,8 @@ class Directory:
         return Locations(tuple(found))
 
     async def _rows(self, repositories: Sequence[RepoId]) -> dict[RepoId, Register]:
-        """Read journal rows by page, so that a listing loads no replicas or refs. The requested IDs are mostly adjacent."""
+        """Read journal rows by page, so that a listing loads no replicas or refs.
+        The requested IDs are mostly adjacent."""
         rows: dict[RepoId, Register] = {}
         reached = ""
         for repository in sorted(repositories):
@@ -227,4 +289,6 @@ class Directory:
 
 
 def _location(of: Register) -> Location:
-    return Location(of.repository, of.voters, of.position, of.exists, of.name, of.head, of.deleted_at_version)
+    return Location(
+        of.repository, of.voters, of.position, of.exists, of.name, of.head, of.deleted_at_version
+    )

@@ -1,4 +1,5 @@
-"""Recognizes a repository that is half restored or half imported. No client may clone, fetch or fork such a repository."""
+"""Recognizes a repository that is half restored or half imported.
+No client may clone, fetch or fork such a repository."""
 
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import INCOMPLETE_PREFIXES
@@ -8,9 +9,12 @@ _COMMANDS = {"restore": "gitquorum restore", "import": "gitquorum repo import"}
 
 
 def unfinished_command(register: Register) -> str:
-    """Returns the name of the command that left an import or restore unfinished, or an empty string."""
+    """Returns the name of the command that left an import or restore unfinished, or an empty
+    string."""
     for purpose, command in _COMMANDS.items():
-        if any(RefName(prefix + purpose) in register.refs.folders for prefix in INCOMPLETE_PREFIXES):
+        if any(
+            RefName(prefix + purpose) in register.refs.folders for prefix in INCOMPLETE_PREFIXES
+        ):
             return command
     return ""
 
@@ -20,4 +24,7 @@ def why_incomplete(register: Register) -> str:
     command = unfinished_command(register)
     if not command:
         return ""
-    return f"the repository is incomplete until '{command}' has finished; if that command was interrupted, run it again"
+    return (
+        f"the repository is incomplete until '{command}' has finished; "
+        "if that command was interrupted, run it again"
+    )

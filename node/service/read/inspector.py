@@ -29,7 +29,14 @@ class ReplicaView:
 class Inspector:
     """Answers requests about a repository, as opposed to its content. The caller checks rights."""
 
-    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, replicas: Replicas, reads: Reads) -> None:
+    def __init__(
+        self,
+        config: Config,
+        storage: Storage,
+        cluster: ClusterView,
+        replicas: Replicas,
+        reads: Reads,
+    ) -> None:
         self._config = config
         self._storage = storage
         self._cluster = cluster
@@ -37,15 +44,19 @@ class Inspector:
         self._reads = reads
 
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:
-        """Returns the state of every voter's copy, compared with the highest committed version that any voter reports. The
-        voters are read once, because a handover may commit while they are queried."""
+        """Returns the state of every voter's copy, compared with the highest committed version that
+        any voter reports. The voters are read once, because a handover may commit while they are
+        queried."""
         async with self._reads.limiter.turn(name.key):
             replica = await self._replicas.get(name.key)
             own = replica.status()
             voters = replica.register.voters.nodes
             peers = [node for node in voters if node != self._config.me]
             answers = await asyncio.gather(*(self._status_of(peer, name.key) for peer in peers))
-        statuses: dict[NodeId, Status | None] = {self._config.me: own, **dict(zip(peers, answers, strict=True))}
+        statuses: dict[NodeId, Status | None] = {
+            self._config.me: own,
+            **dict(zip(peers, answers, strict=True)),
+        }
         known = [status.committed for status in statuses.values() if status is not None]
         top = max(known, key=lambda position: position.version)
         views = []
@@ -55,7 +66,11 @@ class Inspector:
                 views.append(ReplicaView(node, "offline", None))
                 continue
             doubt = status.accepted_change and status.accepted_base == status.committed
-            state = "current" if status.committed == top and status.applied == top.version else "lagging"
+            state = (
+                "current"
+                if status.committed == top and status.applied == top.version
+                else "lagging"
+            )
             if status.committed.version == top.version and status.committed != top:
                 state = "divergent"
             elif status.set_aside:
@@ -72,19 +87,30 @@ class Inspector:
             return await self._cluster.peers.request(peer, Query(repository), timeout_s=1.0)
         return None
 
-    async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
-        """Returns committed changes. Cluster admins may set ``earlier`` to include deleted repositories of the same name."""
+    async def history(
+        self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False
+    ) -> Sequence[HistoryEntry]:
+        """Returns committed changes.
+        Cluster admins may set ``earlier`` to include deleted repositories of the same name."""
         replica = await self._replicas.get(name.key)
         if not (replica.has_copy or replica.votes):
             return await self._history_of_voter(name.key, since, limit, earlier)
         since = since if earlier else max(since, replica.register.deleted_at_version)
         return await self._storage.journal.history(name.key, since, limit)
 
-    async def _history_of_voter(self, repository: RepoId, since: int, limit: int, earlier: bool) -> Sequence[HistoryEntry]:
-        """Reads history from a voter. Used for requests about several repositories, which cannot be forwarded."""
+    async def _history_of_voter(
+        self, repository: RepoId, since: int, limit: int, earlier: bool
+    ) -> Sequence[HistoryEntry]:
+        """Reads history from a voter.
+        Used for requests about several repositories, which cannot be forwarded."""
         locator = self._cluster.locator
         found = await locator.find(repository)
-        question = History(repository, since if earlier else max(since, found.deleted_at_version), limit, with_packs=False)
+        question = History(
+            repository,
+            since if earlier else max(since, found.deleted_at_version),
+            limit,
+            with_packs=False,
+        )
         for voter in locator.ranked(repository, found.voters.others(self._config.me)):
             with suppress(TransportError):
                 return (await self._cluster.peers.request(voter, question, timeout_s=2.0)).entries
@@ -93,4 +119,6 @@ class Inspector:
     async def size_bytes(self, name: RepositoryName) -> int:
         replica = await self._replicas.get(name.key)
         await replica.write_out()
-        return await self._storage.store.reader.size_bytes(replica.applied_register.name or str(name))
+        return await self._storage.store.reader.size_bytes(
+            replica.applied_register.name or str(name)
+        )

@@ -1,5 +1,5 @@
-"""Serves a client's reads of one repository, and limits how many reads run at once. ``replica/reads.py`` decides when a read
-may be served."""
+"""Serves a client's reads of one repository, and limits how many reads run at once.
+``replica/reads.py`` decides when a read may be served."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -26,12 +26,14 @@ class Consistency(Enum):
     LINEARIZABLE = "linearizable"
     """Sees every acknowledged change; needs a majority."""
     LOCAL = "local"
-    """Sees the changes applied on this node. The read never waits, and its answer is marked as possibly stale."""
+    """Sees the changes applied on this node.
+    The read never waits, and its answer is marked as possibly stale."""
 
 
 @dataclass(slots=True)
 class Bounded:
-    """Bounded staleness: the read sees every change that was acknowledged at least ``max_age_s`` before the request arrived."""
+    """Bounded staleness: the read sees every change that was acknowledged at least ``max_age_s``
+    before the request arrived."""
 
     max_age_s: float
     age_s: float = 0.0
@@ -45,13 +47,16 @@ class Bounded:
 ReadConsistency = Consistency | Bounded
 
 ROUND_TRIPS = 4
-"""A query may take this many round trips, because it can wait for an earlier query and need a new connection."""
+"""A query may take this many round trips, because it can wait for an earlier query and need a new
+connection."""
 
 
 class Reads:
     """Serves one node's reads."""
 
-    def __init__(self, env: Environment, cluster: ClusterView, replicas: Replicas, read_repair: ReadRepair) -> None:
+    def __init__(
+        self, env: Environment, cluster: ClusterView, replicas: Replicas, read_repair: ReadRepair
+    ) -> None:
         self._replicas = replicas
         self._catalog = cluster.catalog
         self._locator = cluster.locator
@@ -71,30 +76,44 @@ class Reads:
         )
 
     async def read(
-        self, name: RepositoryName, consistency: ReadConsistency, at_least: int = 0, *, client: str = ""
+        self,
+        name: RepositoryName,
+        consistency: ReadConsistency,
+        at_least: int = 0,
+        *,
+        client: str = "",
     ) -> Register:
-        """Returns the committed value. Its refs may be served at once, and its objects are on this disk. ``at_least`` is a
-        version that the reader has already seen. At any consistency, the read waits for that version or is refused. ``client``,
-        here and below, is the key for fair queueing: ``client_of(who.name)``, or an anonymous client's address.
+        """Returns the committed value. Its refs may be served at once, and its objects are on this
+        disk. ``at_least`` is a version that the reader has already seen. At any consistency, the
+        read waits for that version or is refused. ``client``, here and below, is the key for fair
+        queueing: ``client_of(who.name)``, or an anonymous client's address.
 
         Raises:
             RepositoryAbsent, ReadUnavailable, VersionNotReached, Busy.
         """
-        return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
+        return await self._confirmed(
+            name, consistency, lambda: self._read(name, consistency, at_least, client), at_least
+        )
 
-    async def require_exists(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
-        """Returns this node's state of the repository, for a response that reveals only whether it exists. Peers are queried
-        only if the repository is absent on this node and ``consistency`` requires certainty.
+    async def require_exists(
+        self, name: RepositoryName, consistency: ReadConsistency, *, client: str = ""
+    ) -> Register:
+        """Returns this node's state of the repository, for a response that reveals only whether it
+        exists. Peers are queried only if the repository is absent on this node and ``consistency``
+        requires certainty.
 
         Raises:
             RepositoryAbsent, Busy.
             ReadUnavailable: at once, if a read of this consistency would certainly be refused.
         """
-        return await self._confirmed(name, consistency, lambda: self._check_exists(name, consistency, client))
+        return await self._confirmed(
+            name, consistency, lambda: self._check_exists(name, consistency, client)
+        )
 
     def has_majority(self, repository: RepoId) -> bool:
-        """Whether a majority of the voters is reachable, as far as this node knows. Reads and writes give up by themselves if
-        it is silent, so those that still hold a slot are only slow."""
+        """Whether a majority of the voters is reachable, as far as this node knows. Reads and
+        writes give up by themselves if it is silent, so those that still hold a slot are only
+        slow."""
         try:
             if replica := self._replicas.peek(repository):
                 self._reader.check(replica)
@@ -104,18 +123,24 @@ class Reads:
 
     @asynccontextmanager
     async def unless_silent(self, name: RepositoryName, silent_s: float) -> AsyncIterator[None]:
-        """Surrounds a linearizable read that a push can do without. Raises ``TimeoutError`` after ``silent_s``, unless a
-        majority has answered by then, or this node's copy may be outdated. Such a read is worth its usual wait.
-        The time grows with the round trip to the voters."""
+        """Surrounds a linearizable read that a push can do without. Raises ``TimeoutError`` after
+        ``silent_s``, unless a majority has answered by then, or this node's copy may be outdated.
+        Such a read is worth its usual wait. The time grows with the round trip to the voters."""
         began_at = self._clock.now()
         timer: asyncio.TimerHandle
 
         def expire() -> None:
             nonlocal timer
             replica = self._replicas.peek(name.key)
-            if not replica or replica.may_be_outdated or self._majority.has_answered(replica.voters, began_at):
+            if (
+                not replica
+                or replica.may_be_outdated
+                or self._majority.has_answered(replica.voters, began_at)
+            ):
                 return
-            delay_s = ROUND_TRIPS * self._peers.heartbeats.slowest_round_trip_s(replica.voters.nodes)
+            delay_s = ROUND_TRIPS * self._peers.heartbeats.slowest_round_trip_s(
+                replica.voters.nodes
+            )
             left_s = began_at + delay_s - self._clock.now()
             if left_s > 0:
                 timer = asyncio.get_running_loop().call_later(left_s + silent_s, expire)
@@ -130,13 +155,23 @@ class Reads:
                 timer.cancel()
 
     async def _confirmed(
-        self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
+        self,
+        name: RepositoryName,
+        consistency: ReadConsistency,
+        read: Callable[[], Awaitable[Register]],
+        at_least: int = 0,
     ) -> Register:
-        """Read, then check that the name still refers to the same repository (N5). A read by ID also finds trashed ones."""
+        """Read, then check that the name still refers to the same repository (N5).
+        A read by ID also finds trashed ones."""
         if not isinstance(name, Resolved):
             return await self._patiently(name, read)
         self._replicas.check()
-        if name.unconfirmed and consistency is Consistency.LOCAL and self._catalog.loaded and not at_least:
+        if (
+            name.unconfirmed
+            and consistency is Consistency.LOCAL
+            and self._catalog.loaded
+            and not at_least
+        ):
             name = replace(name, unconfirmed=False)
         await self._confirm(name)
         try:
@@ -150,7 +185,8 @@ class Reads:
         return register
 
     async def _confirm(self, name: Resolved, label: int = 0) -> None:
-        """Check that the name is still current. If not, the error includes this node's version, as for any refused read."""
+        """Check that the name is still current.
+        If not, the error includes this node's version, as for any refused read."""
         try:
             await self._catalog.confirm(name, label)
         except ReadRefused as error:
@@ -160,7 +196,9 @@ class Reads:
                     error.position = (await self._replicas.get(name.key)).applied_register.position
             raise
 
-    async def _patiently(self, name: RepositoryName, read: Callable[[], Awaitable[Register]]) -> Register:
+    async def _patiently(
+        self, name: RepositoryName, read: Callable[[], Awaitable[Register]]
+    ) -> Register:
         """If this replica is set aside for a repair, waits for the repair and reads again."""
         try:
             return await read()
@@ -173,41 +211,56 @@ class Reads:
                 raise
         return await read()
 
-    async def _read(self, name: RepositoryName, consistency: ReadConsistency, at_least: int, client: str) -> Register:
+    async def _read(
+        self, name: RepositoryName, consistency: ReadConsistency, at_least: int, client: str
+    ) -> Register:
         replica = await self._replicas.get(name.key)
         try:
             if replica.applied >= at_least and self._needs_no_question(replica, consistency):
                 return _existing(name, await self._reader.local(replica))
-            read = self._reader.linearizable if consistency is Consistency.LINEARIZABLE else self._reader.local
+            read = (
+                self._reader.linearizable
+                if consistency is Consistency.LINEARIZABLE
+                else self._reader.local
+            )
             if isinstance(consistency, Bounded):
                 read = self._reader.confirm
                 consistency.age_s = 0.0
             async with self.limiter.turn(name.key, client):
-                replica = await self._replicas.get(name.key)  # the replica may have been closed during the wait
+                # The replica may have been closed during the wait.
+                replica = await self._replicas.get(name.key)
                 return _existing(name, await read(replica, at_least))
         except ReadUnavailable as error:
             error.position = replica.applied_register.position
             raise
 
     def _needs_no_question(self, replica: ReplicaHost, consistency: ReadConsistency) -> bool:
-        if isinstance(consistency, Bounded) and (age_s := self._reader.age_s(replica, consistency.max_age_s)) is not None:
+        if (
+            isinstance(consistency, Bounded)
+            and (age_s := self._reader.age_s(replica, consistency.max_age_s)) is not None
+        ):
             consistency.age_s = age_s
             return True
         return consistency is Consistency.LOCAL
 
-    async def _check_exists(self, name: RepositoryName, consistency: ReadConsistency, client: str) -> Register:
+    async def _check_exists(
+        self, name: RepositoryName, consistency: ReadConsistency, client: str
+    ) -> Register:
         replica = await self._replicas.get(name.key)
         linearizable = not self._needs_no_question(replica, consistency)
         if not (replica.votes or (replica.has_copy and self._catalog.keeps_read_replica(name.key))):
             at = await self._locator.find(name.key, fresh=linearizable)
-            return _existing(name, Register(name.key, at.voters, at.position, at.exists, at.name, at.head))
+            return _existing(
+                name, Register(name.key, at.voters, at.position, at.exists, at.name, at.head)
+            )
         try:
             if linearizable:
                 self._reader.check(replica)
             register = await self._reader.local(replica)
             if linearizable and not register.exists:
                 async with self.limiter.turn(name.key, client):
-                    replica = await self._replicas.get(name.key)  # the replica may have been closed during the wait
+                    # The replica may have been closed during the wait.
+                    replica = await self._replicas.get(name.key)
                     register = await self._reader.linearizable(replica)
         except ReadUnavailable as error:
             error.position = replica.applied_register.position

@@ -1,13 +1,15 @@
-"""The output of one ``git upload-pack``, shared by identical requests. It is kept from its beginning, so that later readers can
-join. Each reader has its own pace.
+"""The output of one ``git upload-pack``, shared by identical requests. It is kept from its
+beginning, so that later readers can join. Each reader has its own pace.
 
-The newest part is in memory, and the rest is in a spool. While the spool has room, git never waits for a reader and finishes
-quickly. The first piece also stays in memory, because the sender may have to inspect how the answer begins. Once the spool is
-full, the answer is closed to new readers, data that all readers have received is discarded, and git waits for the slowest
-reader. A reader that is too slow while other fetches wait is dropped, and its client's response is cut off at the next read.
+The newest part is in memory, and the rest is in a spool. While the spool has room, git never waits
+for a reader and finishes quickly. The first piece also stays in memory, because the sender may have
+to inspect how the answer begins. Once the spool is full, the answer is closed to new readers, data
+that all readers have received is discarded, and git waits for the slowest reader. A reader that is
+too slow while other fetches wait is dropped, and its client's response is cut off at the next read.
 The required speed depends on how long the other fetches have waited (``shared_fetches.py``).
 
-Only the time that a reader spends on a piece counts against it, not the time that git takes to produce the next piece.
+Only the time that a reader spends on a piece counts against it, not the time that git takes to
+produce the next piece.
 """
 
 import asyncio
@@ -31,17 +33,20 @@ LEFT_BYTES = 64 * 1024
 """How much of a finished answer is kept in memory for slow readers."""
 
 READ_BYTES = 256 * 1024
-"""The size of one read from the spool. At ``PACE_BYTES_PER_S``, a reader has 8 s to consume this much."""
+"""The size of one read from the spool.
+At ``PACE_BYTES_PER_S``, a reader has 8 s to consume this much."""
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
-"""The required reading speed while other fetches wait. A reader may fall ``GRACE_S`` seconds behind. An earlier burst does not
-make up for slow reading, because socket buffers absorb the first piece at once even if the client reads nothing."""
+"""The required reading speed while other fetches wait. A reader may fall ``GRACE_S`` seconds
+behind. An earlier burst does not make up for slow reading, because socket buffers absorb the first
+piece at once even if the client reads nothing."""
 
 LATELY_S = 30.0
 """A reader's speed is averaged over roughly this period."""
 QUICK_BYTES_PER_S = 512 * 1024
-"""A reader at this speed is never dropped as too slow. This is also the assumed speed of a new reader."""
+"""A reader at this speed is never dropped as too slow.
+This is also the assumed speed of a new reader."""
 
 POLL_S = 0.25
 """The interval between checks for slow readers while git is blocked on its output."""
@@ -61,10 +66,18 @@ class Waiting:
 
 
 class SharedAnswer:
-    """The output of one git process. ``make`` produces it once, and any number of ``AnswerReader``s read it."""
+    """The output of one git process.
+    ``make`` produces it once, and any number of ``AnswerReader``s read it."""
 
-    def __init__(self, key: Hashable, spool: Spool, clock: Clock, before: Callable[["SharedAnswer"], int | None]) -> None:
-        """``key`` identifies the request. ``before()`` returns the answer's queue position, or ``None`` if it is not queued."""
+    def __init__(
+        self,
+        key: Hashable,
+        spool: Spool,
+        clock: Clock,
+        before: Callable[["SharedAnswer"], int | None],
+    ) -> None:
+        """``key`` identifies the request.
+        ``before()`` returns the answer's queue position, or ``None`` if it is not queued."""
         self.key = key
         self.open = True
         """Whether a new reader can still read the whole answer."""
@@ -89,7 +102,10 @@ class SharedAnswer:
 
     def __repr__(self) -> str:
         state = "failed" if self._failure else "ended" if self.ended else "under way"
-        return f"<SharedAnswer {state}: {self._end} bytes, {self.stored} stored, {len(self.readers)} readers>"
+        return (
+            f"<SharedAnswer {state}: {self._end} bytes, {self.stored} stored, "
+            f"{len(self.readers)} readers>"
+        )
 
     # ------------------------------------------------------------ making it
 
@@ -99,8 +115,9 @@ class SharedAnswer:
         may_store: Callable[["SharedAnswer", int], bool],
         held_up: Callable[["SharedAnswer"], None],
     ) -> None:
-        """Produces the answer. Returns once everything except the last ``LEFT_BYTES`` has been spooled or read. The callback
-        ``may_store`` checks for room in the spool. The callback ``held_up`` runs repeatedly while git waits for readers."""
+        """Produces the answer. Returns once everything except the last ``LEFT_BYTES`` has been
+        spooled or read. The callback ``may_store`` checks for room in the spool. The callback
+        ``held_up`` runs repeatedly while git waits for readers."""
         async for piece in pieces:
             self._first = self._first or piece
             self._pieces.append((self._end, piece))
@@ -112,7 +129,8 @@ class SharedAnswer:
         await self._keep_in_memory(LEFT_BYTES, may_store, held_up)
 
     def fail(self, failure: Exception) -> None:
-        """Mark the answer as failed. It is closed to new readers, and its readers raise ``failure``."""
+        """Mark the answer as failed.
+        It is closed to new readers, and its readers raise ``failure``."""
         self.open = False
         self._failure = failure
         self._notify()
@@ -129,7 +147,8 @@ class SharedAnswer:
             self.open = False
             self._forget()
             if self._held > bytes_max:
-                if any(reader.at == self._end for reader in self.readers):  # a reader has caught up and waits for the rest
+                # A reader has caught up and waits for the rest.
+                if any(reader.at == self._end for reader in self.readers):
                     self.drop_slow_readers()
                 held_up(self)
                 self._read_on.clear()
@@ -153,7 +172,8 @@ class SharedAnswer:
         return self._end - self._pieces[0][0] if self._pieces else 0
 
     def _forget(self) -> None:
-        """Discards the chunks that all readers have received. Data in the spool is kept until the last reader has left."""
+        """Discards the chunks that all readers have received.
+        Data in the spool is kept until the last reader has left."""
         reached = min((reader.at for reader in self.readers), default=self._end)
         while self._pieces and self._pieces[0][0] + len(self._pieces[0][1]) <= reached:
             del self._pieces[0]
@@ -164,14 +184,19 @@ class SharedAnswer:
         return bool(self.stored and self.readers) and all(reader.slow for reader in self.readers)
 
     def drop_slow_readers(self, bytes_per_s: float = 0.0) -> bool:
-        """Drops all readers that are behind the required pace. If no reader is behind, drops the one that has read the least,
-        but only if its speed is below ``bytes_per_s``. Returns whether any reader was dropped."""
+        """Drops all readers that are behind the required pace. If no reader is behind, drops the
+        one that has read the least, but only if its speed is below ``bytes_per_s``. Returns whether
+        any reader was dropped."""
         going = [reader for reader in self.readers if reader.slow]
         if not going:
             last = sorted(self.readers, key=attrgetter("at"))[:1]
             going = [reader for reader in last if reader.bytes_per_s < bytes_per_s]
         for reader in going:
-            log.warning("slow fetch dropped", bytes_per_s=round(reader.bytes_per_s), behind_s=round(reader.behind_s, 1))
+            log.warning(
+                "slow fetch dropped",
+                bytes_per_s=round(reader.bytes_per_s),
+                behind_s=round(reader.behind_s, 1),
+            )
             reader.evict()
         return bool(going)
 
@@ -215,7 +240,8 @@ class SharedAnswer:
 
 
 class AnswerReader:
-    """One client's position in an answer. ``aclose`` ends the reader, even if reading never began."""
+    """One client's position in an answer.
+    ``aclose`` ends the reader, even if reading never began."""
 
     def __init__(
         self,
@@ -224,7 +250,8 @@ class AnswerReader:
         left: Callable[[SharedAnswer], None],
         hung_up: Callable[[], None] = lambda: None,
     ) -> None:
-        """The ``left`` callback runs when this reader closes. The ``hung_up`` callback runs if it closes in mid-answer."""
+        """The ``left`` callback runs when this reader closes.
+        The ``hung_up`` callback runs if it closes in mid-answer."""
         self.at = 0
         self._answer = answer
         self._clock = clock
@@ -238,7 +265,8 @@ class AnswerReader:
         self._lately_bytes = QUICK_BYTES_PER_S * LATELY_S
         """A decaying sum of the bytes read, in which recent reads count most."""
         self._held_since: float | None = clock.now()
-        """When the reader received its current piece, or ``None`` while it waits for the next one."""
+        """When the reader received its current piece, or ``None`` while it waits for the next
+        one."""
         self._gave_way = False
         answer.shared = answer.shared or bool(answer.readers)
         answer.readers.add(self)

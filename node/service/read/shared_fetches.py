@@ -1,9 +1,11 @@
-"""Schedules a node's fetches: identical requests share one answer, and each answer waits for its turn to run git.
+"""Schedules a node's fetches: identical requests share one answer, and each answer waits for its
+turn to run git.
 
-A limited number of ``git upload-pack`` processes run at once. The next turn goes to the client that holds the fewest turns, and
-ties go to the one that has waited longest. Waiting clients are told how many fetches are ahead. Identical requests for the same
-version share a ``SharedAnswer``, so 48 clones by a CI system cost as much as one. Most requests are never repeated, so an
-answer is cached for a while only if it was requested twice.
+A limited number of ``git upload-pack`` processes run at once. The next turn goes to the client that
+holds the fewest turns, and ties go to the one that has waited longest. Waiting clients are told how
+many fetches are ahead. Identical requests for the same version share a ``SharedAnswer``, so 48
+clones by a CI system cost as much as one. Most requests are never repeated, so an answer is cached
+for a while only if it was requested twice.
 
 This module checks neither read access nor freshness. Both are checked earlier, for each request.
 """
@@ -22,28 +24,38 @@ from node.common.tasks import cancel_all
 from node.ports.errors import Busy
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock
-from node.service.read.shared_answer import PACE_BYTES_PER_S, QUICK_BYTES_PER_S, AnswerReader, SharedAnswer
+from node.service.read.shared_answer import (
+    PACE_BYTES_PER_S,
+    QUICK_BYTES_PER_S,
+    AnswerReader,
+    SharedAnswer,
+)
 
 WAIT_S = 3600.0
-"""The longest a fetch waits for its turn. ``connections_max`` bounds the number of waiting fetches."""
+"""The longest a fetch waits for its turn.
+``connections_max`` bounds the number of waiting fetches."""
 
 KEEP_S = 60.0
 """How long to cache an answer that was requested twice, and how long to remember a request."""
 
 KEPT_MAX = 256
-"""The maximum number of cached answers. Each cached answer keeps its beginning and its end in memory."""
+"""The maximum number of cached answers.
+Each cached answer keeps its beginning and its end in memory."""
 
 STORED_BYTES_MAX = 1024**3
 """The maximum total size of all answers in the spool."""
 ALONE_BYTES_MAX = 64 * 1024**2
-"""The spool limit for a single-reader answer. Above it, the oldest bytes are discarded and git waits for the reader."""
+"""The spool limit for a single-reader answer.
+Above it, the oldest bytes are discarded and git waits for the reader."""
 
 STRICTER_S = 30.0
-"""A slow reader blocks git, and thereby the queued fetches. The minimum reading speed therefore rises by ``PACE_BYTES_PER_S``
-for every ``STRICTER_S`` that a queued fetch waits. The slowest reader is dropped first, which resets the minimum speed."""
+"""A slow reader blocks git, and thereby the queued fetches. The minimum reading speed therefore
+rises by ``PACE_BYTES_PER_S`` for every ``STRICTER_S`` that a queued fetch waits. The slowest reader
+is dropped first, which resets the minimum speed."""
 
 POSITIONS_S = 1.0
-"""How long queue positions are cached. Hundreds of readers may each ask for their position every few seconds."""
+"""How long queue positions are cached.
+Hundreds of readers may each ask for their position every few seconds."""
 
 REMEMBERED_MAX = 1024
 """The maximum number of entries in the table of request times."""
@@ -58,7 +70,8 @@ class _WaitingAnswer:
 
 
 class Turns:
-    """Limits how many answers are produced at once. A shared answer is charged to the requester with the fewest turns."""
+    """Limits how many answers are produced at once.
+    A shared answer is charged to the requester with the fewest turns."""
 
     def __init__(self, at_once: int, clock: Clock) -> None:
         self._at_once = self._free = at_once
@@ -78,21 +91,26 @@ class Turns:
         return Load(self._at_once - self._free, len(self._waiting), self._at_once, self._refused)
 
     def before(self, answer: SharedAnswer) -> int | None:
-        """Returns how many answers are ahead in the queue, or ``None`` if it is not queued. Positions are cached briefly."""
+        """Returns how many answers are ahead in the queue, or ``None`` if it is not queued.
+        Positions are cached briefly."""
         now = self._clock.now()
         if now >= self._positions_until:
-            self._positions = {waiter.answer: place for place, (_, waiter) in enumerate(self._order())}
+            self._positions = {
+                waiter.answer: place for place, (_, waiter) in enumerate(self._order())
+            }
             self._positions_until = now + POSITIONS_S
         return self._positions.get(answer)
 
     def held_up(self, answer: SharedAnswer) -> None:
-        """Drops the answer's slow readers if other answers are queued. Called while git is blocked by readers and still
-        occupies a turn."""
+        """Drops the answer's slow readers if other answers are queued. Called while git is blocked
+        by readers and still occupies a turn."""
         if not self._waiting:
             return
         now = self._clock.now()
         waited_s = now - max(self._waiting[0].since, self._dropped_at)
-        if answer.drop_slow_readers(min(PACE_BYTES_PER_S * (1 + waited_s / STRICTER_S), QUICK_BYTES_PER_S)):
+        if answer.drop_slow_readers(
+            min(PACE_BYTES_PER_S * (1 + waited_s / STRICTER_S), QUICK_BYTES_PER_S)
+        ):
             self._dropped_at = now
 
     @asynccontextmanager
@@ -133,15 +151,19 @@ class Turns:
                 self._waiting.remove(waiter)
             if isinstance(error, TimeoutError):
                 self._refused += 1
-                raise Busy(f"the fetch did not start within {WAIT_S / 60:.0f} minutes; try again later") from error
+                raise Busy(
+                    f"the fetch did not start within {WAIT_S / 60:.0f} minutes; try again later"
+                ) from error
             raise
         finally:
             self._positions.pop(answer, None)
 
     def _release(self, client: str) -> None:
-        """Passes the turn to the next waiter. Skips cancelled waiters, which remove themselves from the queue."""
+        """Passes the turn to the next waiter.
+        Skips cancelled waiters, which remove themselves from the queue."""
         order = self._order()
-        self._held -= Counter([client])  # as in ``concurrency_limiter.py``, the order above still counts the released turn
+        # As in ``concurrency_limiter.py``, the order above still counts the released turn.
+        self._held -= Counter([client])
         for following, waiter in order:
             if not waiter.turn.done():
                 self._waiting.remove(waiter)
@@ -159,7 +181,9 @@ def _lightest(answer: SharedAnswer, held: Counter[str]) -> str:
 class Fetches:
     """The shared answers of one node."""
 
-    def __init__(self, turns_max: int, clock: Clock, store: ObjectStore, free_bytes_min: int) -> None:
+    def __init__(
+        self, turns_max: int, clock: Clock, store: ObjectStore, free_bytes_min: int
+    ) -> None:
         self._turns = Turns(turns_max, clock)
         self._clock = clock
         self._store = store
@@ -188,15 +212,18 @@ class Fetches:
         client: str = "",
         ready: Callable[[], Awaitable[None]] | None = None,
     ) -> AnswerReader:
-        """Returns a reader of the answer for ``key``. If no such answer is available, ``make`` produces it. Because git copies
-        some data unchecked, even a successful answer may be corrupt; the ``doubt`` callback reports such a suspicion.
-        ``client`` identifies the caller (see ``concurrency_limiter.py``). ``ready`` is awaited before the answer is queued."""
+        """Returns a reader of the answer for ``key``. If no such answer is available, ``make``
+        produces it. Because git copies some data unchecked, even a successful answer may be
+        corrupt; the ``doubt`` callback reports such a suspicion. ``client`` identifies the caller
+        (see ``concurrency_limiter.py``). ``ready`` is awaited before the answer is queued."""
         answer = self._answers.get(key)
         lately = self._clock.now() - self._requested_at.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):
             doubt("a client repeated its request")
         if answer is None or not answer.open:
-            answer = self._answers[key] = SharedAnswer(key, self._store.spool(), self._clock, self._turns.before)
+            answer = self._answers[key] = SharedAnswer(
+                key, self._store.spool(), self._clock, self._turns.before
+            )
             answer.shared = lately
             self._alive[answer] = asyncio.create_task(self._make(answer, make, ready))
         answer.clients.add(client)
@@ -204,7 +231,12 @@ class Fetches:
         if timer is not None:
             timer.cancel()
         self._requested_at[key] = self._clock.now()
-        return AnswerReader(answer, self._clock, self._left, partial(doubt, "a client hung up in the middle of an answer"))
+        return AnswerReader(
+            answer,
+            self._clock,
+            self._left,
+            partial(doubt, "a client hung up in the middle of an answer"),
+        )
 
     async def close(self) -> None:
         """Called after the front end has stopped, when no readers are left."""
@@ -234,7 +266,8 @@ class Fetches:
             self._left(answer)
 
     def _left(self, answer: SharedAnswer) -> None:
-        """Called when a reader leaves or git ends. An answer without readers is cancelled, kept or dropped."""
+        """Called when a reader leaves or git ends.
+        An answer without readers is cancelled, kept or dropped."""
         if answer.readers or answer not in self._alive:
             return
         if (task := self._alive[answer]) is not None:
@@ -258,15 +291,18 @@ class Fetches:
         answer.close()
 
     def _may_store(self, answer: SharedAnswer, size: int) -> bool:
-        """Whether ``size`` more bytes fit in the spool. To make room, this method drops answers that have no readers. If that
-        is not enough, it drops answers whose readers are all too slow."""
+        """Whether ``size`` more bytes fit in the spool. To make room, this method drops answers
+        that have no readers. If that is not enough, it drops answers whose readers are all too
+        slow."""
         spare_bytes = self._store.free_bytes() - self._free_bytes_min
         if spare_bytes < size or (not answer.shared and answer.stored + size > ALONE_BYTES_MAX):
             return False
         while self._stored + size > STORED_BYTES_MAX:
             if self._kept:
                 self._drop(next(iter(self._kept)))
-            elif stalled := next((each for each in self._alive if each.stalled and each is not answer), None):
+            elif stalled := next(
+                (each for each in self._alive if each.stalled and each is not answer), None
+            ):
                 stalled.drop_slow_readers()
             else:
                 return False
@@ -274,5 +310,6 @@ class Fetches:
 
     @property
     def _stored(self) -> int:
-        """The number of bytes in the spool. Closed answers without readers are excluded, as they are about to be freed."""
+        """The number of bytes in the spool.
+        Closed answers without readers are excluded, as they are about to be freed."""
         return sum(each.stored for each in self._alive if each.open or each.readers)

@@ -14,7 +14,8 @@ from node.service.read.shared_answer import Waiting
 from node.service.read.shared_fetches import Fetches
 
 RUNS_MAX = 8
-"""How many times git may run for one fetch. Damage can recur: an ``rm -r`` may still be running when the first repair ends."""
+"""How many times git may run for one fetch.
+Damage can recur: an ``rm -r`` may still be running when the first repair ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,35 +26,46 @@ class UploadPackRequest:
     protocol: str
     """The client's ``Git-Protocol`` header, or an empty string if the client sent none."""
     same: bytes
-    """A cache key. For a given repository version, requests with the same key get the same answer."""
+    """A cache key.
+    For a given repository version, requests with the same key get the same answer."""
 
 
 class FetchService:
     """Serves fetches from this node's copy. The caller checks rights."""
 
-    def __init__(self, store: ObjectStore, replicas: Replicas, read_repair: ReadRepair, fetches: Fetches) -> None:
+    def __init__(
+        self, store: ObjectStore, replicas: Replicas, read_repair: ReadRepair, fetches: Fetches
+    ) -> None:
         self._store = store
         self._replicas = replicas
         self._read_repair = read_repair
         self.shared = fetches
 
     def expect_fetch(self, register: Register) -> None:
-        """Starts writing pending changes to the repository's folder while the client is still deciding what to fetch."""
+        """Starts writing pending changes to the repository's folder while the client is still
+        deciding what to fetch."""
         if (replica := self._replicas.peek(register.repository)) is not None:
             replica.write_out_soon()
 
     def upload_pack(
         self, register: Register, wanted: UploadPackRequest, *, client: str = ""
     ) -> AsyncIterator[bytes | Stored | Waiting]:
-        """Streams git's output at the reader's pace; closing the iterator stops it. The first piece is ``bytes``. At most
-        ``Config.fetches_max`` fetches run at once. While a fetch is queued, it yields a ``Waiting`` every few seconds.
+        """Streams git's output at the reader's pace; closing the iterator stops it. The first piece
+        is ``bytes``. At most ``Config.fetches_max`` fetches run at once. While a fetch is queued,
+        it yields a ``Waiting`` every few seconds.
 
         Raises, during iteration:
             FetchFailed: git failed half-way.
             RepositoryAbsent, Busy, StorageError: before the first byte.
         """
         repository = register.repository
-        key = repository, register.position, self._read_repair.repair_number(repository), wanted.protocol, wanted.same
+        key = (
+            repository,
+            register.position,
+            self._read_repair.repair_number(repository),
+            wanted.protocol,
+            wanted.same,
+        )
         return self.shared.fetch(
             key,
             lambda: self._pieces(register, wanted),
@@ -62,36 +74,56 @@ class FetchService:
             lambda: self._read_repair.settled(repository),
         )
 
-    async def _pieces(self, register: Register, wanted: UploadPackRequest) -> AsyncGenerator[bytes, None]:
-        """Yields git's output. If damage is found before anything has been sent, git runs again after the repair."""
+    async def _pieces(
+        self, register: Register, wanted: UploadPackRequest
+    ) -> AsyncGenerator[bytes, None]:
+        """Yields git's output.
+        If damage is found before anything has been sent, git runs again after the repair."""
         replica = await self._replicas.get(register.repository)
         if not await replica.write_out(register.position.version, HEAL_S, patient=True):
-            raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
+            raise ReadUnavailable(
+                f"this node cannot write the files of {register.name} now; try again, "
+                "or ask another node"
+            )
         await self._read_repair.ensure_intact(register)
         for run in range(1, RUNS_MAX + 1):
-            if (await self._replicas.get(register.repository)).register.deleted_at_version > register.position.version:
-                raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
+            if (
+                await self._replicas.get(register.repository)
+            ).register.deleted_at_version > register.position.version:
+                raise RepositoryAbsent(
+                    f"repository {register.name} was deleted while this fetch waited"
+                )
             begun = False
             repairs = self._read_repair.repair_number(register.repository)
             try:
-                git = self._store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
+                git = self._store.reader.upload_pack(
+                    register.name, protocol=wanted.protocol, request=wanted.body
+                )
                 async with aclosing(git) as pieces:
                     piece = await anext(pieces, b"")
-                    await self._read_repair.ensure_intact(register)  # git sends corrupt bytes without noticing
-                    if run == RUNS_MAX or self._read_repair.repair_number(register.repository) == repairs:
+                    # git sends corrupt bytes without noticing.
+                    await self._read_repair.ensure_intact(register)
+                    if (
+                        run == RUNS_MAX
+                        or self._read_repair.repair_number(register.repository) == repairs
+                    ):
                         begun = True
                         while piece:
                             yield piece
                             piece = await anext(pieces, b"")
                         return
-            except RepositoryAbsent as absent:  # the folder has just vanished, or the repository was deleted
-                if run == RUNS_MAX or not await self._read_repair.failed(register, f"not a git repository: {absent}", repairs):
+            except RepositoryAbsent as absent:
+                # The folder has just vanished, or the repository was deleted.
+                if run == RUNS_MAX or not await self._read_repair.failed(
+                    register, f"not a git repository: {absent}", repairs
+                ):
                     raise
             except FetchFailed as broke:
                 if begun:
                     self._read_repair.doubt(register, str(broke))
                     raise
-                if run == RUNS_MAX:  # each attempt found damage, so the request did not cause the failure
+                # Each attempt found damage, so the request did not cause the failure.
+                if run == RUNS_MAX:
                     raise FetchFailed(str(broke), broke.answer) from broke
                 if not await self._read_repair.failed(register, str(broke), repairs):
                     raise

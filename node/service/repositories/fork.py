@@ -1,11 +1,14 @@
-"""Forks a repository in four steps. The fork is filled by ordinary changes, whose packs and large files are already on disk.
+"""Forks a repository in four steps. The fork is filled by ordinary changes, whose packs and large
+files are already on disk.
 
 1. Create the fork. Its first change records the parent, so that a retry can recognize the fork.
 2. Add the large files, by name only.
-3. Hard-link the packs on each node. All packs are added with the first refs, because their objects refer to each other.
+3. Hard-link the packs on each node. All packs are added with the first refs, because their objects
+   refer to each other.
 4. Write the refs. The default branch comes last, and marks the fork as finished.
 
-Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the fork's owner could then access.
+Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the
+fork's owner could then access.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -23,7 +26,14 @@ from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent, 
 from node.protocol.consensus.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
-from node.protocol.model.change import MAINTENANCE, PACKS_PER_REQUEST_MAX, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.model.change import (
+    MAINTENANCE,
+    PACKS_PER_REQUEST_MAX,
+    ChangeKind,
+    PackRef,
+    RefUpdate,
+    Request,
+)
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.names import NODE_PREFIXES, RepositoryName
@@ -44,19 +54,22 @@ from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
 TRIES = 3
-"""The maximum number of attempts at a fork. An attempt can fail if the parent replaces a pack meanwhile (K4)."""
+"""The maximum number of attempts at a fork.
+An attempt can fail if the parent replaces a pack meanwhile (K4)."""
 REFS_AT_ONCE = 20_000
 FORKS_MAX = 4
 FORKS_WAITING_MAX = 64
 FORK_WAIT_S = 30.0
 
 _ALONE = INLINE_TOTAL_BYTES_MAX + 1
-"""An ``inline_bytes`` value that is large enough to prevent a request from being batched with others."""
+"""An ``inline_bytes`` value that is large enough to prevent a request from being batched with
+others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """The result of forking. ``outcome`` belongs to the last change. The counts are valid only if that change was committed."""
+    """The result of forking. ``outcome`` belongs to the last change.
+    The counts are valid only if that change was committed."""
 
     outcome: Outcome
     parent: Register
@@ -96,15 +109,22 @@ class Forks:
         self._names = names
         self._quotas = quotas
         self._limiter = ConcurrencyLimiter(
-            "forks", at_once=FORKS_MAX, at_once_each=1, waiting=FORKS_WAITING_MAX, wait_s=FORK_WAIT_S
+            "forks",
+            at_once=FORKS_MAX,
+            at_once_each=1,
+            waiting=FORKS_WAITING_MAX,
+            wait_s=FORK_WAIT_S,
         )
 
-    async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
-        """Forks ``source`` as ``name``, or resumes an unfinished fork. The outcome is REJECTED if another repository has that
-        name. Also raises ``ReadRefused``."""
+    async def fork(
+        self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None
+    ) -> Forked:
+        """Forks ``source`` as ``name``, or resumes an unfinished fork. The outcome is REJECTED if
+        another repository has that name. Also raises ``ReadRefused``."""
 
         async def admit() -> Who:
-            archived = self._access.state.repository(source.key).archived  # no client has WRITE on an archived repository
+            # No client has WRITE on an archived repository.
+            archived = self._access.state.repository(source.key).archived
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
             if created is not None:
                 return await self._access.require(by, Right.ADMIN, name.key)
@@ -112,15 +132,20 @@ class Forks:
                 who = await self._names.admit_creation(by, name)
             except AccessRefused:
                 if not self._catalog.enabled or isinstance(name, Resolved):
-                    await self._access.require(by, Right.ADMIN, name.key)  # a name that the caller cannot read appears absent
+                    # A name that the caller cannot read appears absent.
+                    await self._access.require(by, Right.ADMIN, name.key)
                 raise
             rules = of_owner(self._access.state, name.owner_id)
-            await require_lift(self._access, by, rules, "fork a repository into it")  # its refs are copied unchecked
+            # Its refs are copied unchecked.
+            await require_lift(self._access, by, rules, "fork a repository into it")
             return who
 
         created: Outcome | None = None
         source = await self._access.resolve(source, by)
-        async with self._limiter.turn(name.key, client_of((await admit()).name)), AsyncExitStack() as stack:
+        async with (
+            self._limiter.turn(name.key, client_of((await admit()).name)),
+            AsyncExitStack() as stack,
+        ):
             await require_local(source.key)
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             incomplete = why_incomplete(parent)
@@ -128,31 +153,49 @@ class Forks:
                 raise RepositoryIncomplete(f"{source} cannot be forked: {incomplete}")
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(
-                    f"cannot fork {source}: it has over {PACKS_PER_REQUEST_MAX} packs; try again after a repack"
+                    f"cannot fork {source}: it has over {PACKS_PER_REQUEST_MAX} packs; "
+                    "try again after a repack"
                 )
-            if await self._storage.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
-                raise ReadUnavailable(f"this node lacks large files of {source}; use another node, or ask an operator")
-            if self._quotas.limits(name.owner_id):  # an earlier try may have stored part of the fork
+            if await self._storage.store.files.lacking(
+                [each.file for each in parent.files.values() if not each.file.upload]
+            ):
+                raise ReadUnavailable(
+                    f"this node lacks large files of {source}; use another node, or ask an operator"
+                )
+            # An earlier try may have stored part of the fork.
+            if self._quotas.limits(name.owner_id):
                 lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
                 stack.enter_context(await self._quotas.reserve(name.owner_id, lacking_bytes))
-            created = await self._names.create(name, by=by, head=parent.head, key=key, parent=parent)
+            created = await self._names.create(
+                name, by=by, head=parent.head, key=key, parent=parent
+            )
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, parent)
             name = self._catalog.lists.resolve(name)
-            if created.kind is OutcomeKind.REJECTED and not (await self.replicas.get(name.key)).votes:
-                return Forked(created, parent)  # it cannot be a fork of this parent, or this node would be one of its voters
+            if (
+                created.kind is OutcomeKind.REJECTED
+                and not (await self.replicas.get(name.key)).votes
+            ):
+                # It cannot be a fork of this parent, or this node would be one of its voters.
+                return Forked(created, parent)
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
-                if finished:  # a retry with the same Idempotency-Key gets the original outcome; other requests are rejected
+                # A retry with the same Idempotency-Key gets the original outcome; other requests
+                # are rejected.
+                if finished:
                     return Forked(created, parent)
                 if fork is None:
                     reason = "it exists, and was changed by others before the fork was complete"
                     taken = created.with_reason(reason, OutcomeKind.REJECTED)
-                    return Forked(taken if created.kind is OutcomeKind.COMMITTED else created, parent)
+                    return Forked(
+                        taken if created.kind is OutcomeKind.COMMITTED else created, parent
+                    )
                 filling = _Filling(self._env, self, parent, fork, admit)
                 try:
                     filled = await filling.run() or created
-                    return Forked(with_notes(filled, notes_of(created)), parent, filling.copied_bytes)
+                    return Forked(
+                        with_notes(filled, notes_of(created)), parent, filling.copied_bytes
+                    )
                 except _NotCommitted as error:
                     failed = error.outcome
                 if failed.kind is OutcomeKind.UNKNOWN:
@@ -162,8 +205,11 @@ class Forks:
         kind = OutcomeKind.ABORTED if failed.kind is OutcomeKind.REJECTED else failed.kind
         return Forked(replace(failed, kind=kind, reason=reason), parent)
 
-    async def _unfinished(self, name: RepositoryName, parent: Register) -> tuple[Register | None, bool]:
-        """Returns the fork and whether its default branch exists. The fork is ``None`` if another writer has changed it."""
+    async def _unfinished(
+        self, name: RepositoryName, parent: Register
+    ) -> tuple[Register | None, bool]:
+        """Returns the fork and whether its default branch exists.
+        The fork is ``None`` if another writer has changed it."""
         try:
             fork = await self.reads.read(name, Consistency.LINEARIZABLE)
         except RepositoryAbsent:  # it was deleted meanwhile
@@ -171,9 +217,18 @@ class Forks:
         since = fork.deleted_at_version
         head = None
         finished = False
-        while since < fork.position.version and (page := await self._storage.journal.history(name.key, since, 16)):
-            for request in (each for entry in page if entry.change.kind not in MAINTENANCE for each in entry.change.requests):
-                is_collection_piece = request.actor == SYSTEM and request.packs and not request.updates
+        while since < fork.position.version and (
+            page := await self._storage.journal.history(name.key, since, 16)
+        ):
+            for request in (
+                each
+                for entry in page
+                if entry.change.kind not in MAINTENANCE
+                for each in entry.change.requests
+            ):
+                is_collection_piece = (
+                    request.actor == SYSTEM and request.packs and not request.updates
+                )
                 if request.parent != parent.repository and not is_collection_piece:
                     return None, finished
                 head = head or request.head
@@ -183,10 +238,16 @@ class Forks:
 
 
 class _Filling:
-    """One attempt to copy the missing content from ``parent`` to ``fork``. It never moves an existing ref."""
+    """One attempt to copy the missing content from ``parent`` to ``fork``.
+    It never moves an existing ref."""
 
     def __init__(
-        self, env: Environment, forks: Forks, parent: Register, fork: Register, admit: Callable[[], Awaitable[Who]]
+        self,
+        env: Environment,
+        forks: Forks,
+        parent: Register,
+        fork: Register,
+        admit: Callable[[], Awaitable[Who]],
     ) -> None:
         self.copied_bytes = 0
         self._forks = forks
@@ -197,33 +258,46 @@ class _Filling:
         self._admit = admit
 
     async def run(self) -> Outcome | None:
-        """Returns the outcome of the last change, or ``None`` if there was nothing to do. Raises ``_NotCommitted``."""
+        """Returns the outcome of the last change, or ``None`` if there was nothing to do.
+        Raises ``_NotCommitted``."""
         parent = self._parent
         fork = self._fork
         last = None
         files = [each.file for name, each in parent.files.items() if name not in fork.files]
         for first in range(0, len(files), FILES_PER_REQUEST_MAX):
             last = await self._submit(
-                ChangeKind.UPLOAD, lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX]))
+                ChangeKind.UPLOAD,
+                lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX])),
             )
         if any(each.file.upload for each in parent.files.values()):
             await self._check_bucket()
-        wanted = (ref for ref in parent.refs if ref not in fork.refs and not ref.startswith(NODE_PREFIXES))
+        wanted = (
+            ref for ref in parent.refs if ref not in fork.refs and not ref.startswith(NODE_PREFIXES)
+        )
         refs = sorted(wanted, key=lambda ref: ref == parent.head)
         packs = parent.needs(0).packs if refs else ()
         if packs:
             await self._stage(packs)
         for portion in portions(refs):
-            updates = tuple(RefUpdate(ref, ZERO_OID, parent.refs[ref].oid, parent.refs[ref].peeled) for ref in portion)
+            updates = tuple(
+                RefUpdate(ref, ZERO_OID, parent.refs[ref].oid, parent.refs[ref].peeled)
+                for ref in portion
+            )
             head = parent.head if portion[-1] == parent.head else None
             last = await self._submit(ChangeKind.UPDATE, updates=updates, head=head, packs=packs)
             packs = ()
         return last
 
     async def _check_bucket(self) -> None:
-        """Checks that the parent still lists its large files. Otherwise, the files may have been removed from the bucket."""
-        now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
-        if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
+        """Checks that the parent still lists its large files.
+        Otherwise, the files may have been removed from the bucket."""
+        now = await self._forks.reads.read(
+            RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE
+        )
+        if any(
+            name not in now.files or now.files[name].file != each.file
+            for name, each in self._parent.files.items()
+        ):
             self._fail(f"large files were removed from {self._parent.name} meanwhile")
 
     async def _stage(self, packs: tuple[PackRef, ...]) -> None:
@@ -251,7 +325,13 @@ class _Filling:
         request = Request(txn, actor, self._env.config.me, at_ms, **parts)
         outcome = await self._forks.writes.submit(
             WriteRequest(
-                kind, self._name, request, self._admit, atomic=True, inline_bytes=_ALONE, after=fork.deleted_at_version
+                kind,
+                self._name,
+                request,
+                self._admit,
+                atomic=True,
+                inline_bytes=_ALONE,
+                after=fork.deleted_at_version,
             )
         )
         if outcome.kind is not OutcomeKind.COMMITTED:
@@ -260,7 +340,13 @@ class _Filling:
 
     def _fail(self, reason: str) -> None:
         raise _NotCommitted(
-            Outcome(OutcomeKind.ABORTED, self._env.entropy.txn_id(), self._env.config.write_quorum, reason=reason, sent=False)
+            Outcome(
+                OutcomeKind.ABORTED,
+                self._env.entropy.txn_id(),
+                self._env.config.write_quorum,
+                reason=reason,
+                sent=False,
+            )
         )
 
 

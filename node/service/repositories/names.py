@@ -1,8 +1,9 @@
 """Creates, renames, deletes and undeletes repositories by editing the list of repositories.
 
-Creating a repository writes its list entry first, then the repository (N1, N2). Every other operation commits a transition to
-the list, and returns once ``transitions.py`` has finished that transition (N5). The same write may begin a transition
-of the repository's wiki (``catalog/wiki_edits.py``).
+Creating a repository writes its list entry first, then the repository (N1, N2). Every other
+operation commits a transition to the list, and returns once ``transitions.py`` has finished that
+transition (N5). The same write may begin a transition of the repository's wiki
+(``catalog/wiki_edits.py``).
 """
 
 import asyncio
@@ -14,7 +15,17 @@ from functools import partial
 from node.access.changes import SettingChange
 from node.access.protect import of_owner
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.access.rules import CLUSTER, SELF, Creation, Credential, Decision, Right, Ruling, Who, right_to_record
+from node.access.rules import (
+    CLUSTER,
+    SELF,
+    Creation,
+    Credential,
+    Decision,
+    Right,
+    Ruling,
+    Who,
+    right_to_record,
+)
 from node.access.state import AccessState
 from node.catalog import repository_edits as naming
 from node.catalog import wiki_edits
@@ -24,7 +35,14 @@ from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name
 from node.catalog.repository_edits import NameTaken, Tags
 from node.catalog.wiki_edits import Followed
 from node.peers.catalog import live_listing
-from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.errors import (
+    AccessRefused,
+    Busy,
+    NodeError,
+    ReadRefused,
+    ReadUnavailable,
+    RepositoryAbsent,
+)
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
@@ -44,10 +62,12 @@ from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
 
 NAMESAKES_MAX = 8
-"""When looking up an ``Idempotency-Key``, how many earlier repositories of the same name are searched."""
+"""When looking up an ``Idempotency-Key``, how many earlier repositories of the same name are
+searched."""
 TRASH_DAYS_MAX = 3650
 UNUSED_CHANGES = 2
-"""The history of a repository that was never used has only its creation and the label of its deletion."""
+"""The history of a repository that was never used has only its creation and the label of its
+deletion."""
 
 
 class NameService:
@@ -86,12 +106,17 @@ class NameService:
         home: str = "",
         object_format: ObjectFormat | None = None,
     ) -> Outcome:
-        """Creates a repository, or returns REJECTED if it exists. If it was created with the same ``key``, returns the original
-        outcome again. Raises ``RecordRefused`` if ``home`` names no region, or if the cluster's level is too low for
-        ``object_format``. A repository without an ``object_format`` takes the format of its first push."""
+        """Creates a repository, or returns REJECTED if it exists. If it was created with the same
+        ``key``, returns the original outcome again. Raises ``RecordRefused`` if ``home`` names no
+        region, or if the cluster's level is too low for ``object_format``. A repository without an
+        ``object_format`` takes the format of its first push."""
         who = await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
         source = parent.repository if parent else ""
-        writer = None if (await self._access.decide(by, Right.ADMIN, name.owner_id)).answer is Ruling.ALLOWED else who
+        writer = (
+            None
+            if (await self._access.decide(by, Right.ADMIN, name.owner_id)).answer is Ruling.ALLOWED
+            else who
+        )
         admit = partial(self.admit_creation if writer else self.admit_name, by, name)
         if home:
             self._cluster.nodes.check_region(home)
@@ -102,13 +127,17 @@ class NameService:
                 await self._writer.enable(writer.name)
             if not self._catalog.enabled:
                 with self._writer.unlisted():
-                    return await self._edits.create(name, by=by, head=head, key=key, parent=source, object_format=object_format)
+                    return await self._edits.create(
+                        name, by=by, head=head, key=key, parent=source, object_format=object_format
+                    )
             actor = (await admit()).name
             done = await self._done_before(ChangeKind.CREATE, name, key)
             if done:
                 return done
             restores = (key or "").startswith(RESTORE_KEY_PREFIX) and self._is_cluster_admin(who)
-            await self.transitions.change(actor, await self._reservation(name, parent, home, writer, restores), admit)
+            await self.transitions.change(
+                actor, await self._reservation(name, parent, home, writer, restores), admit
+            )
         except (Busy, AccessRefused):
             raise
         except NodeError as error:  # a list entry alone does not create a repository
@@ -116,21 +145,32 @@ class NameService:
         found = self._catalog.lists.resolve(name)
         if writer and self._access.judge(by, Right.ADMIN, found).answer is not Ruling.ALLOWED:
             taken = Reason.REPOSITORY_EXISTS.sentence(found)
-            return Outcome(OutcomeKind.REJECTED, self._env.entropy.txn_id(), reason=taken, sent=False)
+            return Outcome(
+                OutcomeKind.REJECTED, self._env.entropy.txn_id(), reason=taken, sent=False
+            )
         if parent is None:
             await require_local(found.key)
-        outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source, object_format=object_format)
+        outcome = await self._writes.create(
+            found, by=by, head=head, key=key, parent=source, object_format=object_format
+        )
         if outcome.code is Reason.REPOSITORY_EXISTS:
             return replace(outcome, reason=outcome.code.sentence(found))
         return with_notes(outcome, wiki_edits.adopted(self._access.state, name))
 
     async def _reservation(
-        self, name: RepositoryName, parent: Register | None, home: str, writer: Who | None, restores: bool
+        self,
+        name: RepositoryName,
+        parent: Register | None,
+        home: str,
+        writer: Who | None,
+        restores: bool,
     ) -> Callable[[AccessState], Tags]:
-        """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the name was used before, the new
-        repository is placed on the old repository's nodes, because those nodes store the earlier idempotency keys.
-        ``writer`` is the caller, if it is not an admin of the owner. The same write makes it the repository's admin.
-        Only a cluster admin who ``restores`` a backup may use an owner's former name, which repeating the rename replaces."""
+        """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the
+        name was used before, the new repository is placed on the old repository's nodes, because
+        those nodes store the earlier idempotency keys. ``writer`` is the caller, if it is not an
+        admin of the owner. The same write makes it the repository's admin. Only a cluster admin who
+        ``restores`` a backup may use an owner's former name, which repeating the rename
+        replaces."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
@@ -139,13 +179,21 @@ class NameService:
         home = catalog.home_of(parent.repository) if parent else home
         home = "" if home == self._cluster.nodes.home else home
         if parent and former and former.state not in ("live", "abandoned"):
-            reuse = (await self._cluster.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
+            reuse = (
+                await self._cluster.locator.find(catalog.id_of(name.key))
+            ).voters.nodes == parent.voters.nodes
         unused = await self._unused(name) if writer else None
 
         def is_free_for(access: AccessState, account: str) -> bool:
-            """Creating a repository again would let a writer replace the refs that the owner's rules forbid it to rewind."""
-            before = (access.lists.get(access.lists.id_of(each)) for each in access.spellings(name.key))
-            evades_rules = any(each not in (None, unused) for each in before) and of_owner(access, name.owner_id).rules
+            """Creating a repository again would let a writer replace the refs that the owner's
+            rules forbid it to rewind."""
+            before = (
+                access.lists.get(access.lists.id_of(each)) for each in access.spellings(name.key)
+            )
+            evades_rules = (
+                any(each not in (None, unused) for each in before)
+                and of_owner(access, name.owner_id).rules
+            )
             return naming.is_free_for(access, name, account) and not evades_rules
 
         def reserve(access: AccessState) -> Tags:
@@ -154,16 +202,29 @@ class NameService:
             if not restores:
                 naming.check_present_owner(access, name)
             if writer and not is_free_for(access, writer.holder):
-                reason = f"the name {name} was used before: choose another one, or ask an admin of {name.owner_id} to create it"
+                reason = (
+                    f"the name {name} was used before: choose another one, "
+                    f"or ask an admin of {name.owner_id} to create it"
+                )
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
             pairing = wiki_edits.why_reserved(access, writer, name) if writer else ""
             if writer and pairing:
                 reason = f"{pairing}: choose another name, or ask an admin of {name.owner_id}"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
-            placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
-            voters = catalog.founders if not catalog.complete else parent.voters if parent else catalog.place(placed_by, home)
+            placed_by = catalog.placement_id(
+                parent.repository if parent else catalog.id_of(name.key)
+            )
+            voters = (
+                catalog.founders
+                if not catalog.complete
+                else parent.voters
+                if parent
+                else catalog.place(placed_by, home)
+            )
             listing = Listing(
-                voters.nodes, placed_by=placed_by if parent or name.key in access.lists.entries else "", home=home
+                voters.nodes,
+                placed_by=placed_by if parent or name.key in access.lists.entries else "",
+                home=home,
             )
             suffix = self._env.entropy.txn_id()[-8:]
             creator = writer.holder if writer else ""
@@ -172,16 +233,22 @@ class NameService:
         return reserve
 
     async def _unused(self, name: RepositoryName) -> Listing | None:
-        """Returns the listing of the last repository of this name, if it was moved to the trash without any other change."""
+        """Returns the listing of the last repository of this name, if it was moved to the trash
+        without any other change."""
         repository = self._catalog.id_of(name.key)
         listing = self._catalog.get(repository)
         if listing is None or listing.state != "trash" or listing.pending:
             return None
         found = await self._cluster.locator.find(repository, fresh=True)
-        return listing if found.position.version - found.deleted_at_version == UNUSED_CHANGES else None
+        return (
+            listing if found.position.version - found.deleted_at_version == UNUSED_CHANGES else None
+        )
 
-    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
-        """Deletes a repository. Moves it to the trash if the trash is enabled and ``permanent`` is false."""
+    async def delete(
+        self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False
+    ) -> Outcome:
+        """Deletes a repository.
+        Moves it to the trash if the trash is enabled and ``permanent`` is false."""
         admit = partial(self._access.require, by, Right.ADMIN, name)
         who = await admit()
         actor = who.name
@@ -189,12 +256,20 @@ class NameService:
 
         def edit(access: AccessState) -> Followed:
             listing = live_listing(access.lists, name)
-            if listing.key != requested_name(name).key:  # the caller may think that the old name is a separate copy
-                reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
+            # The caller may think that the old name is a separate copy.
+            if listing.key != requested_name(name).key:
+                reason = (
+                    f"the repository was renamed to {listing.name}, "
+                    "and can be deleted only by that name"
+                )
                 raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
             if access.lists.trash_days and not permanent and name.owner_id != SYSTEM:
-                return wiki_edits.deleted(access, who, name.key, self.transitions.trashing(listing, actor, key, now))
-            return wiki_edits.deleted(access, who, name.key, self.transitions.step("erased", listing, actor, key))
+                return wiki_edits.deleted(
+                    access, who, name.key, self.transitions.trashing(listing, actor, key, now)
+                )
+            return wiki_edits.deleted(
+                access, who, name.key, self.transitions.step("erased", listing, actor, key)
+            )
 
         try:
             await self._writer.prepare()
@@ -212,12 +287,23 @@ class NameService:
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return self._failed(OutcomeKind.REJECTED if isinstance(error, RepositoryAbsent) else OutcomeKind.ABORTED, error)
+            return self._failed(
+                OutcomeKind.REJECTED
+                if isinstance(error, RepositoryAbsent)
+                else OutcomeKind.ABORTED,
+                error,
+            )
 
     async def rename(
-        self, name: RepositoryName, new: RepositoryName, *, by: Credential, keep_access: bool = False
+        self,
+        name: RepositoryName,
+        new: RepositoryName,
+        *,
+        by: Credential,
+        keep_access: bool = False,
     ) -> Outcome | None:
-        """Renames a repository, which requires ``ADMIN`` on both owners. Returns ``None`` if it already has that name."""
+        """Renames a repository, which requires ``ADMIN`` on both owners.
+        Returns ``None`` if it already has that name."""
 
         async def admit() -> Who:
             await self._access.require(by, Right.ADMIN, name)
@@ -236,13 +322,18 @@ class NameService:
             raise NameTaken(new)
         await self._writer.enable(who.name)
         wiki = wiki_edits.wiki_of(self._access.stored, self._catalog.name_of(name.key))
-        with await self._quotas.reserve_transfer(name.key, new.owner_id, wiki and self._catalog.id_of(wiki)):
+        with await self._quotas.reserve_transfer(
+            name.key, new.owner_id, wiki and self._catalog.id_of(wiki)
+        ):
             return await self._transition(name.key, who, edit, admit)
 
     # ------------------------------------------------------------ the trash
 
-    async def trash(self, by: Credential, after: str, limit: int, owner: str = "") -> Sequence[tuple[RepoId, Listing]]:
-        """Returns the trashed repositories that the caller may undelete, sorted by ID and optionally filtered by ``owner``."""
+    async def trash(
+        self, by: Credential, after: str, limit: int, owner: str = ""
+    ) -> Sequence[tuple[RepoId, Listing]]:
+        """Returns the trashed repositories that the caller may undelete, sorted by ID and
+        optionally filtered by ``owner``."""
         who = await self._access.require(by, Right.FETCH, SELF)
         await self._access.refresh()
         access = self._access.state
@@ -251,16 +342,25 @@ class NameService:
             ids = [key for _, key in catalog.index.page(Kind.TRASH, after, limit)]
             return [(key, listing) for key in ids if (listing := catalog.get(key))]
         found: dict[RepoId, Listing] = {}
-        owners = [access.present_owner(owner)] if owner else (who.holder, *access.groups_of(who.holder))
+        owners = (
+            [access.present_owner(owner)] if owner else (who.holder, *access.groups_of(who.holder))
+        )
         for each in (name for present in owners for name in access.names_of(present)):
             if right_to_record(self._access.state, who, RepoId(f"{each}/")) >= Right.ADMIN:
-                ids = sorted({*found, *catalog.index.having(Kind.TRASH_OWNER, each, after, limit)})[:limit]
-                found = {key: listing for key in ids if (listing := found.get(key) or catalog.get(key))}
+                ids = sorted({*found, *catalog.index.having(Kind.TRASH_OWNER, each, after, limit)})[
+                    :limit
+                ]
+                found = {
+                    key: listing for key in ids if (listing := found.get(key) or catalog.get(key))
+                }
                 await asyncio.sleep(0)
         return list(found.items())
 
-    async def undelete(self, repository: RepoId, new: RepositoryName | None, *, by: Credential) -> Outcome:
-        """Restores a repository from the trash, under the name ``new`` if given and otherwise under its last name."""
+    async def undelete(
+        self, repository: RepoId, new: RepositoryName | None, *, by: Credential
+    ) -> Outcome:
+        """Restores a repository from the trash, under the name ``new`` if given and otherwise under
+        its last name."""
 
         async def admit() -> Who:
             who = await self._admit_trash(by, repository)
@@ -270,11 +370,17 @@ class NameService:
             listing = _trashed(access.lists, repository)
             name = new or RepositoryName.parse(present_name(access, listing.name))
             naming.check_present_owner(access, name)
-            return wiki_edits.undeleted(access, repository, name, self.transitions.step("undeleted", listing, who.name))
+            return wiki_edits.undeleted(
+                access, repository, name, self.transitions.step("undeleted", listing, who.name)
+            )
 
         who = await admit()
         wiki = wiki_edits.trashed_with(self._catalog.lists, repository)
-        with await self._quotas.reserve_transfer(repository, new.owner_id, wiki) if new else nullcontext():
+        with (
+            await self._quotas.reserve_transfer(repository, new.owner_id, wiki)
+            if new
+            else nullcontext()
+        ):
             return await self._decided(repository, who, edit, admit)
 
     async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
@@ -282,64 +388,90 @@ class NameService:
 
         def edit(access: AccessState) -> Followed:
             listing = _trashed(access.lists, repository)
-            return wiki_edits.purged(access, repository, self.transitions.step("erased", listing, who.name))
+            return wiki_edits.purged(
+                access, repository, self.transitions.step("erased", listing, who.name)
+            )
 
         admit = partial(self._admit_trash, by, repository)
         who = await admit()
         return await self._decided(repository, who, edit, admit)
 
     async def set_trash_days(self, days: int, *, by: Credential) -> None:
-        """Sets how long newly deleted repositories stay in the trash. Raises ``ReadUnavailable`` if the write fails."""
+        """Sets how long newly deleted repositories stay in the trash.
+        Raises ``ReadUnavailable`` if the write fails."""
         actor = (await self._access.require(by, Right.ADMIN)).name
         await self._writer.enable(actor)
-        await self._writer.update(actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days})
+        await self._writer.update(
+            actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days}
+        )
 
     # ------------------------------------------------------------ shared steps
 
     async def admit_name(self, by: Credential, name: RepositoryName) -> Who:
-        """Requires admin rights on the name's owner. Rights on an earlier repository with the same name do not count."""
-        return await self._access.require(by, Right.ADMIN, name.key if name.key == ACCESS_REPOSITORY.key else name.owner_id)
+        """Requires admin rights on the name's owner.
+        Rights on an earlier repository with the same name do not count."""
+        return await self._access.require(
+            by, Right.ADMIN, name.key if name.key == ACCESS_REPOSITORY.key else name.owner_id
+        )
 
     async def admit_creation(self, by: Credential, name: RepositoryName) -> Who:
-        """Like ``admit_name``, but also admits the writers of a group that lets them create repositories."""
+        """Like ``admit_name``, but also admits the writers of a group that lets them create
+        repositories."""
         return await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
 
     def _is_cluster_admin(self, who: Who) -> bool:
         return right_to_record(self._access.state, who, CLUSTER) >= Right.ADMIN
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
-        """Requires admin rights on the account that owns a trashed repository. Rights on the repository alone do not count."""
+        """Requires admin rights on the account that owns a trashed repository.
+        Rights on the repository alone do not count."""
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
     async def _check_exists(self, name: RepositoryName) -> None:
-        """Checks that the repository exists, and that enough of its voters are reachable to finish the change."""
+        """Checks that the repository exists, and that enough of its voters are reachable to finish
+        the change."""
         await self._reads.require_exists(name, Consistency.LINEARIZABLE)
         found = await self._cluster.locator.find(name.key, fresh=True)
         if not found.exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         down = sorted(self._cluster.peers.heartbeats.unanswering.intersection(found.voters.nodes))
-        live = max(len(found.voters.nodes) - len(down), found.voters.majority)  # a majority has just answered
+        # A majority has just answered.
+        live = max(len(found.voters.nodes) - len(down), found.voters.majority)
         quorum = self._cluster.nodes.quorum(name.key, found.voters)
         if live < quorum:
-            raise ReadUnavailable(f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; nothing was sent")
+            raise ReadUnavailable(
+                f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; "
+                "nothing was sent"
+            )
 
     async def _decided(
-        self, repository: RepoId, who: Who, edit: Callable[[AccessState], Followed], admit: Callable[[], Awaitable[Who]]
+        self,
+        repository: RepoId,
+        who: Who,
+        edit: Callable[[AccessState], Followed],
+        admit: Callable[[], Awaitable[Who]],
     ) -> Outcome:
         outcome = await self._transition(repository, who, edit, admit)
         assert outcome is not None, "a change of state is always written"
         return outcome
 
     async def _transition(
-        self, repository: RepoId, who: Who, edit: Callable[[AccessState], Followed], admit: Callable[[], Awaitable[Who]]
+        self,
+        repository: RepoId,
+        who: Who,
+        edit: Callable[[AccessState], Followed],
+        admit: Callable[[], Awaitable[Who]],
     ) -> Outcome | None:
-        """Writes and finishes a transition. If another node finishes it first, returns the outcome of the write instead."""
+        """Writes and finishes a transition.
+        If another node finishes it first, returns the outcome of the write instead."""
         made, changes = Followed({}), list[SettingChange]()
 
         def tags(access: AccessState) -> Tags:
             nonlocal made
             made = edit(access)
-            changes[:] = naming.transfer_changes(access, who, made.tags, filter(None, (repository, made.wiki)))
+            changes[:] = naming.transfer_changes(
+                access, who, made.tags, filter(None, (repository, made.wiki))
+            )
             return made.tags
 
         try:
@@ -354,30 +486,48 @@ class NameService:
                 await self.transitions.finish(made.wiki)
             return with_notes(outcome, made.notes, changes)
         except NodeError as error:
-            reason = f"the change is recorded, and will be completed when the repository's voters answer ({error})"
+            reason = (
+                "the change is recorded, and will be completed when the repository's voters "
+                f"answer ({error})"
+            )
             return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)
 
-    async def _done_before(self, kind: ChangeKind, name: RepositoryName, key: str | None) -> Outcome | None:
-        """Returns the outcome of an earlier request with this key, so that a retry cannot affect a newer repository."""
+    async def _done_before(
+        self, kind: ChangeKind, name: RepositoryName, key: str | None
+    ) -> Outcome | None:
+        """Returns the outcome of an earlier request with this key, so that a retry cannot affect a
+        newer repository."""
         repository = self._catalog.id_of(name.key)
         for _ in range(NAMESAKES_MAX):
             if key is None or (listing := self._catalog.get(repository)) is None:
                 break
-            if listing.last and listing.last.key == key:  # the list may be ahead of this node's copy
+            # The list may be ahead of this node's copy.
+            if listing.last and listing.last.key == key:
                 with suppress(ReadRefused):
-                    await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
+                    await self._reads.read(
+                        RepositoryName.parse(repository), Consistency.LINEARIZABLE
+                    )
             done = await self._writes.done_before(kind, RepositoryName.parse(repository), key)
             if done:
                 return done
-            if listing.last and listing.last.key == key:  # this node has no copy of the repository's history
-                raise RepositoryAbsent(f"{name} was already deleted by a request with this idempotency key")
+            # This node has no copy of the repository's history.
+            if listing.last and listing.last.key == key:
+                raise RepositoryAbsent(
+                    f"{name} was already deleted by a request with this idempotency key"
+                )
             repository = RepoId(listing.follows)
         return None
 
     def _failed(self, kind: OutcomeKind, error: NodeError) -> Outcome:
         if isinstance(error, NotWritten) and error.outcome.kind is kind:
             return error.outcome
-        return Outcome(kind, self._env.entropy.txn_id(), self._env.config.write_quorum, reason=error.sentence, sent=False)
+        return Outcome(
+            kind,
+            self._env.entropy.txn_id(),
+            self._env.config.write_quorum,
+            reason=error.sentence,
+            sent=False,
+        )
 
 
 def _trashed(lists: Lists, repository: RepoId) -> Listing:

@@ -1,6 +1,8 @@
-"""Renames accounts and groups (N8). ``catalog/owner_edits.py`` explains why the steps after the first change no rights.
+"""Renames accounts and groups (N8). ``catalog/owner_edits.py`` explains why the steps after the
+first change no rights.
 
-Nothing records the progress. Each request looks for what still has a former name, so any node can continue the work.
+Nothing records the progress. Each request looks for what still has a former name, so any node can
+continue the work.
 """
 
 import asyncio
@@ -48,7 +50,8 @@ class RenameProgress:
 
 
 class OwnerRenames:
-    """Serves this node's requests to rename an owner. Only cluster admins may, since only they may choose an owner's name."""
+    """Serves this node's requests to rename an owner.
+    Only cluster admins may, since only they may choose an owner's name."""
 
     def __init__(
         self,
@@ -67,7 +70,8 @@ class OwnerRenames:
         self._transitions = transitions
 
     async def rename(self, old: OwnerId, new: OwnerId, *, by: Credential) -> RenameProgress:
-        """Renames an owner or continues its rename, for about ``WORK_S``. Repeat the call until the result is ``finished``.
+        """Renames an owner or continues its rename, for about ``WORK_S``. Repeat the call until the
+        result is ``finished``.
 
         Raises:
             AccessRefused, RecordRefused, NodeError: the steps that were committed stay in effect.
@@ -76,24 +80,31 @@ class OwnerRenames:
         actor = (await admit()).name
         ends_at = self._env.clock.now() + WORK_S
         if self._access.open:
-            raise RecordRefused("an open cluster has no accounts or groups: rename each repository instead")
+            raise RecordRefused(
+                "an open cluster has no accounts or groups: rename each repository instead"
+            )
         check_level(Removed(renamed_to=new), self._levels.current.active)
         await self._access.refresh()
         self._renamed(old, new, self._access.state)  # a mistyped name must not enable the list
         await self._writer.enable(actor)
-        progress = RenameProgress(await self._writer.change(actor, partial(self._renamed, old, new), admit) is not None)
+        progress = RenameProgress(
+            await self._writer.change(actor, partial(self._renamed, old, new), admit) is not None
+        )
         actor = (await admit()).name  # the caller may have renamed its own account
         for former in self._access.state.names_of(new)[1:]:
             await self._replace(former, progress, actor, admit, ends_at)
         await self._access.refresh()
         progress.finished = not any(map(self._remains, self._access.state.names_of(new)[1:]))
         if not (progress.finished or progress.renamed or progress.steps):
-            raise next(iter(progress.problems), Busy(f"other requests keep using the former names of {new}; try again"))
+            raise next(
+                iter(progress.problems),
+                Busy(f"other requests keep using the former names of {new}; try again"),
+            )
         return progress
 
     async def unfinished(self, after: str, limit: int) -> tuple[list[tuple[str, str]], str | None]:
-        """Checks the next ``limit`` former names. Returns those that remain in use, each with the owner's present name, and
-        where to continue. The caller checks the right to see them."""
+        """Checks the next ``limit`` former names. Returns those that remain in use, each with the
+        owner's present name, and where to continue. The caller checks the right to see them."""
         await self._access.try_refresh()
         checked = list(islice(self._access.state.names(Term.RENAMED, after=after), limit))
         found = []
@@ -110,37 +121,57 @@ class OwnerRenames:
         return [issuer.name for issuer in self._env.config.issuers if group in issuer.filled_groups]
 
     def _renamed(self, old: str, new: str, access: AccessState) -> Tags:
-        """Refuses a name that would bring rights: over its repositories, or for the people whom an issuer maps to it."""
+        """Refuses a name that would bring rights: over its repositories, or for the people whom an
+        issuer maps to it."""
         tags = owner_edits.renamed(access, old, new)
         if tags and access.present_owner(new) != old:
             if self._live(new, "") or self._trashed(new):
-                raise RecordRefused(f"the name {new} already owns repositories: choose another one, or transfer or purge them")
+                raise RecordRefused(
+                    f"the name {new} already owns repositories: choose another one, "
+                    "or transfer or purge them"
+                )
             issuers = self.issuers_of(new)
             if issuers:
                 advice = "choose another name, or add that mapping only after the rename"
-                raise RecordRefused(f"in node.toml, the issuer {issuers[0]} maps a group to {new}: {advice}")
+                raise RecordRefused(
+                    f"in node.toml, the issuer {issuers[0]} maps a group to {new}: {advice}"
+                )
         return tags
 
-    async def _replace(self, former: str, progress: RenameProgress, actor: str, admit: Admit, ends_at: float) -> None:
-        """Replaces a former name wherever it remains. Repositories come first, because their new URLs work only afterwards."""
+    async def _replace(
+        self, former: str, progress: RenameProgress, actor: str, admit: Admit, ends_at: float
+    ) -> None:
+        """Replaces a former name wherever it remains.
+        Repositories come first, because their new URLs work only afterwards."""
 
         def has_time() -> bool:
-            return self._env.clock.now() < ends_at or not (progress.renamed or progress.steps or progress.problems)
+            return self._env.clock.now() < ends_at or not (
+                progress.renamed or progress.steps or progress.problems
+            )
 
         after = ""
         while has_time() and (page := self._live(former, after)):
-            await asyncio.gather(*(self._move(repository, progress, actor, admit) for _, repository in page))
+            await asyncio.gather(
+                *(self._move(repository, progress, actor, admit) for _, repository in page)
+            )
             after = page[-1][0]
-        while has_time() and await self._writer.change(actor, lambda now: owner_edits.mentions_replaced(now, former), admit):
+        while has_time() and await self._writer.change(
+            actor, lambda now: owner_edits.mentions_replaced(now, former), admit
+        ):
             progress.steps += 1
         while has_time() and (trashed := self._trashed(former)):
-            if not await self._transitions.change(actor, partial(owner_edits.trash_moved, repositories=trashed), admit):
+            if not await self._transitions.change(
+                actor, partial(owner_edits.trash_moved, repositories=trashed), admit
+            ):
                 break
             progress.steps += 1
             progress.repositories += len(trashed)
 
-    async def _move(self, repository: RepoId, progress: RenameProgress, actor: str, admit: Admit) -> None:
-        """Moves one repository. A failure is recorded in ``progress``, so that it does not hold up the others."""
+    async def _move(
+        self, repository: RepoId, progress: RenameProgress, actor: str, admit: Admit
+    ) -> None:
+        """Moves one repository.
+        A failure is recorded in ``progress``, so that it does not hold up the others."""
 
         def edit(access: AccessState) -> Tags:
             listing = access.lists.get(repository)
@@ -151,7 +182,9 @@ class OwnerRenames:
             try:
                 return repository_edits.renamed(access, repository, name, step, keep_access=True)
             except repository_edits.NameTaken:
-                raise RecordRefused(f"cannot move {listing.name}, because {name} exists: rename one of the two") from None
+                raise RecordRefused(
+                    f"cannot move {listing.name}, because {name} exists: rename one of the two"
+                ) from None
 
         try:
             if await self._transitions.change(actor, edit, admit):
@@ -161,14 +194,24 @@ class OwnerRenames:
         except (RecordRefused, AccessRefused) as error:
             progress.problems.append(error)
         except NodeError as error:
-            progress.problems.append(ReadUnavailable(f"cannot move {self._catalog.name_of(repository)} yet: {error}"))
+            progress.problems.append(
+                ReadUnavailable(f"cannot move {self._catalog.name_of(repository)} yet: {error}")
+            )
 
     def _remains(self, former: str) -> bool:
-        return bool(self._live(former, "") or self._trashed(former) or any(owner_edits.mentions(self._access.state, former)))
+        return bool(
+            self._live(former, "")
+            or self._trashed(former)
+            or any(owner_edits.mentions(self._access.state, former))
+        )
 
     def _live(self, owner: str, after: str) -> Sequence[tuple[RepoId, RepoId]]:
         """Returns the (name, ID) pairs of an owner's next repositories."""
-        return [each for each in self._catalog.names(after or f"{owner}/", AT_ONCE) if each[0].startswith(f"{owner}/")]
+        return [
+            each
+            for each in self._catalog.names(after or f"{owner}/", AT_ONCE)
+            if each[0].startswith(f"{owner}/")
+        ]
 
     def _trashed(self, owner: str) -> list[RepoId]:
         return self._catalog.index.having(Kind.TRASH_OWNER, owner, "", AT_ONCE)

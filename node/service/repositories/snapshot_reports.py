@@ -1,4 +1,5 @@
-"""What a node reports to a backup. Commands can import these types without importing the service."""
+"""What a node reports to a backup.
+Commands can import these types without importing the service."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -8,7 +9,8 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 
 LISTED = "list"
-"""The value of ``SummaryPage.journal`` if the page comes from the list of repositories. Such a page covers all members."""
+"""The value of ``SummaryPage.journal`` if the page comes from the list of repositories.
+Such a page covers all members."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +36,8 @@ class Copy:
     unrestored: bool
     """Whether this node may have lost some of this repository's data (P6)."""
     history_missing: bool = False
-    """Whether this node has skipped part of the history, and its last attempt to download that part has failed (K10)."""
+    """Whether this node has skipped part of the history, and its last attempt to download that part
+    has failed (K10)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,5 @@
-"""Serves the data that a backup reads. It holds no lock or slot while it streams, so no push waits for it."""
+"""Serves the data that a backup reads.
+It holds no lock or slot while it streams, so no push waits for it."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
@@ -8,7 +9,14 @@ from node.ports.errors import ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Held
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
-from node.protocol.messages import SUMMARY_PAGE, History, HistoryEntry, Summaries, Summary, SummaryPage
+from node.protocol.messages import (
+    SUMMARY_PAGE,
+    History,
+    HistoryEntry,
+    Summaries,
+    Summary,
+    SummaryPage,
+)
 from node.protocol.model.change import ChangeKind, PackRef, Request
 from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.names import RepositoryName
@@ -51,41 +59,58 @@ class NodeSnapshots:
     def signers(self) -> Signers:
         records = self._cluster.nodes.records
         return Signers(
-            self._env.config.cluster, {node: (*each.public_keys, *each.retired_keys) for node, each in records.items()}
+            self._env.config.cluster,
+            {node: (*each.public_keys, *each.retired_keys) for node, each in records.items()},
         )
 
     async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
-        """Returns a page of copies sorted by ID, or only the copy of ``name``. Returns ``None`` if the list of repositories is
-        incomplete. If ``fresh`` is set, that list is first refreshed from a majority."""
+        """Returns a page of copies sorted by ID, or only the copy of ``name``. Returns ``None`` if
+        the list of repositories is incomplete. If ``fresh`` is set, that list is first refreshed
+        from a majority."""
         catalog = self._cluster.catalog
         self._replicas.check()
         await (self._refresh() if fresh else catalog.source.load())
         if not catalog.complete:
             return None
         own = [ACCESS_REPOSITORY.key] if after < ACCESS_REPOSITORY.key else []
-        ids = [catalog.id_of(name)] if name else sorted(catalog.ids(after, COPIES_PAGE) + own)[:COPIES_PAGE]
+        ids = (
+            [catalog.id_of(name)]
+            if name
+            else sorted(catalog.ids(after, COPIES_PAGE) + own)[:COPIES_PAGE]
+        )
         rows = await self._rows(ids)
         found = []
         for key in ids:
             listing = catalog.get(key)
             if listing or key == ACCESS_REPOSITORY.key:
-                state, first = (listing.state, listing.voters) if listing else ("live", catalog.founders)
-                position, voters = (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
+                state, first = (
+                    (listing.state, listing.voters) if listing else ("live", catalog.founders)
+                )
+                position, voters = (
+                    (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
+                )
                 gaps = self._storage.fence.unrestored(key), key in self._transfers.unfilled
-                found.append(Copy(key, catalog.name_of(key), state, position, voters or first, *gaps))
+                found.append(
+                    Copy(key, catalog.name_of(key), state, position, voters or first, *gaps)
+                )
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
         """Returns the journal rows in the range that ``ids`` spans. ``ids`` must be sorted."""
         rows = dict[RepoId, Held]()
         after = f"{ids[0][:-1]}{chr(ord(ids[0][-1]) - 1)}\x7f" if ids else ""
-        while ids and after < ids[-1] and (page := await self._storage.journal.held(after, COPIES_PAGE)):
+        while (
+            ids
+            and after < ids[-1]
+            and (page := await self._storage.journal.held(after, COPIES_PAGE))
+        ):
             rows.update((row.repository, row) for row in page)
             after = page[-1].repository
         return rows
 
     async def _refresh(self) -> None:
-        """Refreshes the catalog, since this node may have missed a new repository or the enabling of the repository list."""
+        """Refreshes the catalog, since this node may have missed a new repository or the enabling
+        of the repository list."""
         if Feature.REPOSITORY_LIST.allowed_at(self._storage.journal.levels.current.sending):
             await self._cluster.catalog.refresh()
 
@@ -94,32 +119,41 @@ class NodeSnapshots:
         return (await self._replicas.get(repository)).register
 
     async def known(self, node: NodeId, since: int) -> SummaryPage:
-        """Returns one page of repository IDs, including those of deleted repositories. The page comes from the repository list,
-        which has no versions, or from the given node's journal if that list is incomplete. Raises ``ReadUnavailable``."""
+        """Returns one page of repository IDs, including those of deleted repositories. The page
+        comes from the repository list, which has no versions, or from the given node's journal if
+        that list is incomplete. Raises ``ReadUnavailable``."""
         journal = self._storage.journal
         catalog = self._cluster.catalog
         self._replicas.check()
         await self._refresh()
-        if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat an id, but never skips one
+        # Ids never leave the list (N1), so paging by offset may repeat an id, but never skips one.
+        if catalog.complete:
             ids, reached = await catalog.ids_at(since, SUMMARY_PAGE - (not since))
-            listed = tuple(Summary(each, ORIGIN) for each in (ids if since else (ACCESS_REPOSITORY.key, *ids)))
+            listed = tuple(
+                Summary(each, ORIGIN) for each in (ids if since else (ACCESS_REPOSITORY.key, *ids))
+            )
             return SummaryPage(LISTED, reached, listed)
         if node == self._env.config.me:
             sequence, summaries = await journal.summaries(since, SUMMARY_PAGE)
             return SummaryPage(journal.identity.journal, sequence, tuple(summaries))
         try:
-            return await self._cluster.peers.request(node, Summaries(since), timeout_s=QUERY_TIMEOUT_S)
+            return await self._cluster.peers.request(
+                node, Summaries(since), timeout_s=QUERY_TIMEOUT_S
+            )
         except TransportError as error:
             raise ReadUnavailable(f"cannot list the repositories of {node}: {error}") from error
 
     async def present(self, repository: RepoId, *, local: bool = False) -> Register:
-        """Performs a linearizable read, or returns this node's copy if ``local`` is set. Raises ``ReadRefused``."""
+        """Performs a linearizable read, or returns this node's copy if ``local`` is set.
+        Raises ``ReadRefused``."""
         return await self._reads.read(
-            RepositoryName.parse(repository), Consistency.LOCAL if local else Consistency.LINEARIZABLE
+            RepositoryName.parse(repository),
+            Consistency.LOCAL if local else Consistency.LINEARIZABLE,
         )
 
     async def proof(self, register: Register) -> Snapshot:
-        """Returns a certified snapshot. A missing certificate (V2) is fetched from the node that decided the change."""
+        """Returns a certified snapshot.
+        A missing certificate (V2) is fetched from the node that decided the change."""
         register = await self._with_value(register)
         repository = register.repository
         version = register.position.version
@@ -129,30 +163,45 @@ class NodeSnapshots:
                     if entry.certificate is not None and entry.change.position == register.position:
                         return Snapshot(register, entry)
         advice = "try again; if it was lost with its node, any push creates a new one"
-        raise ReadUnavailable(f"no reachable node has the certificate of version {version}; {advice}")
+        raise ReadUnavailable(
+            f"no reachable node has the certificate of version {version}; {advice}"
+        )
 
     async def _with_value(self, register: Register) -> Register:
-        """Commits an empty update if the last change lacks the ``value`` field that a proof needs (release c5eb477)."""
-        last = await self._entries(self._env.config.me, register.repository, register.position.version)
+        """Commits an empty update if the last change lacks the ``value`` field that a proof needs
+        (release c5eb477)."""
+        last = await self._entries(
+            self._env.config.me, register.repository, register.position.version
+        )
         if not last or last[0].change.value:
             return register
 
-        request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms())
+        request = Request(
+            self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms()
+        )
         outcome = await self._writes.submit(
             WriteRequest(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
         )
         if outcome.kind is not OutcomeKind.COMMITTED:
-            raise ReadUnavailable(f"cannot prepare the repository for its first backup since the upgrade: {outcome.reason}")
+            raise ReadUnavailable(
+                "cannot prepare the repository for its first backup since the upgrade: "
+                f"{outcome.reason}"
+            )
         return await self.present(register.repository)
 
-    async def _entries(self, node: NodeId, repository: RepoId, version: int) -> tuple[HistoryEntry, ...]:
+    async def _entries(
+        self, node: NodeId, repository: RepoId, version: int
+    ) -> tuple[HistoryEntry, ...]:
         if node == self._env.config.me:
             return await self._storage.journal.history(repository, version - 1, 1)
         question = History(repository, version - 1, 1, with_packs=False)
-        return (await self._cluster.peers.request(node, question, timeout_s=QUERY_TIMEOUT_S)).entries
+        return (
+            await self._cluster.peers.request(node, question, timeout_s=QUERY_TIMEOUT_S)
+        ).entries
 
     async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
-        """Streams the pack, then its index. Returns ``None`` if the repository no longer lists the pack."""
+        """Streams the pack, then its index.
+        Returns ``None`` if the repository no longer lists the pack."""
         register = (await self._replicas.get(repository)).register
         if register.packs.get(name) is None:  # the snapshot may have come from another voter
             register = await self.present(repository)
@@ -160,9 +209,12 @@ class NodeSnapshots:
         return None if listed is None else self._bytes(register, listed.pack)
 
     async def _bytes(self, register: Register, pack: PackRef) -> AsyncIterator[bytes]:
-        """Streams a pack and its index. A failure truncates the stream, and the client detects this by size and checksum."""
+        """Streams a pack and its index.
+        A failure truncates the stream, and the client detects this by size and checksum."""
         store = self._storage.store
-        inline = next(iter(store.inline([pack])), None) or await self._storage.journal.inline_pack(pack)
+        inline = next(iter(store.inline([pack])), None) or await self._storage.journal.inline_pack(
+            pack
+        )
         if inline:
             yield inline.pack + inline.index
             return

@@ -1,4 +1,5 @@
-"""The garbage collections that admins ask for: what one would delete, how it starts, and what it has deleted."""
+"""The garbage collections that admins ask for: what one would delete, how it starts, and what it
+has deleted."""
 
 import asyncio
 from collections.abc import Collection
@@ -58,10 +59,15 @@ class Sweeps:
         self._writes = writes
         self._contents = contents
         self._replacing = replacing
-        self._previews = ConcurrencyLimiter("sweep previews", at_once=2, at_once_each=1, waiting=16, wait_s=20)
+        self._previews = ConcurrencyLimiter(
+            "sweep previews", at_once=2, at_once_each=1, waiting=16, wait_s=20
+        )
 
-    async def start(self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool) -> Outcome:
-        """Marks the repository. If it has no packs, no collection follows, so its orphans are dropped here."""
+    async def start(
+        self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool
+    ) -> Outcome:
+        """Marks the repository.
+        If it has no packs, no collection follows, so its orphans are dropped here."""
         outcome = await self._writes.mark(name, by=by, now=now, orphans=orphans)
         if outcome.kind is not OutcomeKind.COMMITTED or not orphans:
             return outcome
@@ -70,33 +76,43 @@ class Sweeps:
             if register.marked and not register.marked_packs:
                 await drop_files(self._storage.journal, self._replacing, register, ())
         except NodeError as error:
-            raise ReadUnavailable(f"the sweep has begun, but may not finish ({error}); repeat it") from error
+            raise ReadUnavailable(
+                f"the sweep has begun, but may not finish ({error}); repeat it"
+            ) from error
         return outcome
 
     def refuses_keeping(self) -> str:
-        """Returns why no collection can promise to keep orphans, or an empty string. Any voter may run the collection, and
-        releases up to 0.6.0 always delete them."""
-        return Feature.KEPT_ORPHANS.refusal("keeping orphans", self._storage.journal.levels.current.active)
+        """Returns why no collection can promise to keep orphans, or an empty string. Any voter may
+        run the collection, and releases up to 0.6.0 always delete them."""
+        return Feature.KEPT_ORPHANS.refusal(
+            "keeping orphans", self._storage.journal.levels.current.active
+        )
 
     def obstacle(self, register: Register) -> str:
         return obstacle_to_collection(self._env.config, self._storage.store, register)
 
     async def garbage(self, register: Register, *, now: bool) -> Garbage:
-        """Walks the repository's history. The caller checks rights. Raises ``Busy`` and ``ReadRefused``."""
+        """Walks the repository's history. The caller checks rights.
+        Raises ``Busy`` and ``ReadRefused``."""
         journal = self._storage.journal
         version = register.position.version
         async with self._previews.turn(register.repository):
             await self._contents.folder(register)
             try:
-                keeps_from = version if now else await oldest_kept(self._env, journal, self._peers, register)
+                keeps_from = (
+                    version if now else await oldest_kept(self._env, journal, self._peers, register)
+                )
                 roots = await roots_of(journal, register, keeps_from, version)
-                reach = await self._replacing.repacker.reach(register.name, register.needs(0).packs, roots)
+                reach = await self._replacing.repacker.reach(
+                    register.name, register.needs(0).packs, roots
+                )
             except NodeError as error:
                 raise ReadUnavailable(f"this node cannot search the repository: {error}") from error
             return await asyncio.to_thread(_garbage, register, keeps_from, reach)
 
     async def dropped_count(self, register: Register) -> int | None:
-        """Returns how many large files the latest collection has dropped, or ``None`` if this node lacks that history."""
+        """Returns how many large files the latest collection has dropped, or ``None`` if this node
+        lacks that history."""
         try:
             return await count_dropped(self._storage.journal, register)
         except NodeError:

@@ -1,10 +1,11 @@
 """Finishes changes of a repository's name or state (N5, N6), and empties the trash.
 
-The change is already committed in the list of repositories. Three idempotent steps remain, which any node may run: write the
-label, delete the repository if it is being erased, and clear ``pending``. Normally the node that got the request runs them.
+The change is already committed in the list of repositories. Three idempotent steps remain, which
+any node may run: write the label, delete the repository if it is being erased, and clear
+``pending``. Normally the node that got the request runs them.
 
-The time in the trash starts at the latest time that the clocks allow, and ends by the earliest. If a fast clock has put the
-start in the future, it is corrected once a majority agrees.
+The time in the trash starts at the latest time that the clocks allow, and ends by the earliest. If
+a fast clock has put the start in the future, it is corrected once a majority agrees.
 """
 
 import asyncio
@@ -35,7 +36,8 @@ from node.service.write.request import Admit, WriteRequest, always
 from node.service.write.writes import Writes
 
 ROUND_S = 5.0
-"""The interval between checks. A transition that is pending at two consecutive checks counts as abandoned."""
+"""The interval between checks.
+A transition that is pending at two consecutive checks counts as abandoned."""
 EXPIRY_ROUNDS = 12
 """The number of rounds between two checks of the trash."""
 
@@ -45,26 +47,39 @@ log = structlog.get_logger()
 class Transitions:
     """Finishes this node's transitions, and any transitions abandoned by other nodes."""
 
-    def __init__(self, env: Environment, cluster: ClusterView, writes: Writes, writer: ListWriter) -> None:
+    def __init__(
+        self, env: Environment, cluster: ClusterView, writes: Writes, writer: ListWriter
+    ) -> None:
         self._env = env
         self._cluster = cluster
         self._catalog = cluster.catalog
         self._writes = writes
         self._writer = writer
 
-    def step(self, action: Action, before: Listing, actor: str, key: str | None = None) -> Transition:
-        """Builds a ``Transition`` that records the current time and the current version of the repository list."""
-        return Transition(action, before.name, actor, self._env.clock.wall_ms(), self._catalog.version, key)
+    def step(
+        self, action: Action, before: Listing, actor: str, key: str | None = None
+    ) -> Transition:
+        """Builds a ``Transition`` that records the current time and the current version of the
+        repository list."""
+        return Transition(
+            action, before.name, actor, self._env.clock.wall_ms(), self._catalog.version, key
+        )
 
     def trashing(self, before: Listing, actor: str, key: str | None, now: Now) -> Transition:
-        """Builds the step into the trash, dated so that the time there cannot be short. Raises ``ReadUnavailable``."""
+        """Builds the step into the trash, dated so that the time there cannot be short.
+        Raises ``ReadUnavailable``."""
         if not now.known:
-            raise ReadUnavailable(f"{UNDECIDED}, so nothing was deleted: try again, or use another node")
+            raise ReadUnavailable(
+                f"{UNDECIDED}, so nothing was deleted: try again, or use another node"
+            )
         step = self.step("trashed", before, actor, key)
         return structs.replace(step, at_ms=max(step.at_ms, now.latest_ms))
 
-    async def change(self, actor: str, edit: Callable[[AccessState], Tags], admit: Admit = always) -> Outcome | None:
-        """Calls ``ListWriter.change``. If an earlier transition blocks the change, finishes that transition first."""
+    async def change(
+        self, actor: str, edit: Callable[[AccessState], Tags], admit: Admit = always
+    ) -> Outcome | None:
+        """Calls ``ListWriter.change``.
+        If an earlier transition blocks the change, finishes that transition first."""
         for _ in range(TRIES):
             try:
                 return await self._writer.change(actor, edit, admit)
@@ -73,34 +88,50 @@ class Transitions:
         raise Busy("this repository is being renamed or deleted by other requests; try again")
 
     async def finish(self, repository: RepoId) -> Outcome | None:
-        """Finishes the pending transition. Returns the outcome, or ``None`` if another node was first. Raises ``NodeError``."""
+        """Finishes the pending transition.
+        Returns the outcome, or ``None`` if another node was first. Raises ``NodeError``."""
         listing = self._catalog.get(repository)
         if listing is None or not listing.pending or (step := listing.last) is None:
             return None
         label = Label(self._catalog.version, Event(step.action, listing.name, step.previous).text)
         erases = step.action == "erased"
         request = replace(self._request(step), label=label, key=None if erases else step.key)
-        outcome = await self._submit(ChangeKind.LABEL, repository, request, list_version=step.version)
+        outcome = await self._submit(
+            ChangeKind.LABEL, repository, request, list_version=step.version
+        )
         if erases:
             outcome = await self._erase(repository, listing, step)
         try:
-            await self._writer.change(step.by, lambda access: naming.finished(access.lists, repository, step))
+            await self._writer.change(
+                step.by, lambda access: naming.finished(access.lists, repository, step)
+            )
         except NodeError as error:  # the client waits only for the label
             if outcome is None:
                 raise ReadUnavailable(str(error)) from error
         return outcome
 
-    async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
-        """Deletes the repository. IDs can be reused, so the request includes the version of the previous deletion, and a late
-        duplicate is rejected (N6). That version must be read while the list entry is still in state ``erasing``."""
+    async def _erase(
+        self, repository: RepoId, listing: Listing, step: Transition
+    ) -> Outcome | None:
+        """Deletes the repository. IDs can be reused, so the request includes the version of the
+        previous deletion, and a late duplicate is rejected (N6). That version must be read while
+        the list entry is still in state ``erasing``."""
         found = await self._cluster.locator.find(repository, fresh=True)
         await self._catalog.refresh()
         if not found.exists or self._catalog.get(repository) != listing:
             return None
-        return await self._submit(ChangeKind.DELETE, repository, self._request(step), after=found.deleted_at_version)
+        return await self._submit(
+            ChangeKind.DELETE, repository, self._request(step), after=found.deleted_at_version
+        )
 
     def _request(self, step: Transition) -> Request:
-        return Request(self._env.entropy.txn_id(), step.by, self._env.config.me, self._env.clock.wall_ms(), key=step.key)
+        return Request(
+            self._env.entropy.txn_id(),
+            step.by,
+            self._env.config.me,
+            self._env.clock.wall_ms(),
+            key=step.key,
+        )
 
     async def _submit(
         self,
@@ -111,9 +142,17 @@ class Transitions:
         list_version: int | None = None,
         after: int | None = None,
     ) -> Outcome | None:
-        """Submits a label or a deletion. The coordinator uses the list version in ``listed`` to reject duplicate labels."""
+        """Submits a label or a deletion.
+        The coordinator uses the list version in ``listed`` to reject duplicate labels."""
         outcome = await self._writes.submit(
-            WriteRequest(kind, RepositoryName.parse(repository), request, always, list_version=list_version, after=after)
+            WriteRequest(
+                kind,
+                RepositoryName.parse(repository),
+                request,
+                always,
+                list_version=list_version,
+                after=after,
+            )
         )
         if outcome.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
             raise ReadUnavailable(outcome.reason)
@@ -127,7 +166,10 @@ class Transitions:
         catalog = self._catalog
         while True:
             for _ in range(EXPIRY_ROUNDS):
-                before = {repository: catalog.get(repository) async for repository in catalog.walk(Kind.PENDING)}
+                before = {
+                    repository: catalog.get(repository)
+                    async for repository in catalog.walk(Kind.PENDING)
+                }
                 await asyncio.sleep(ROUND_S)
                 for repository, listing in before.items():
                     if catalog.get(repository) == listing:
@@ -135,13 +177,21 @@ class Transitions:
             now = self._env.clock.bounds()
             async for repository in catalog.expiring(0, now.earliest_ms):
                 await self._attend(repository, self._erased_if_due)
-            async for repository in catalog.expiring(now.latest_ms + catalog.lists.trash_days * DAY_MS, inf):
+            async for repository in catalog.expiring(
+                now.latest_ms + catalog.lists.trash_days * DAY_MS, inf
+            ):
                 listing = catalog.get(repository)
                 if listing and listing.last and now.ahead(listing.last.at_ms - AGREE_MS):
-                    await self._attend(repository, lambda each, access, now: naming.redated(access.lists, each, now.latest_ms))
+                    await self._attend(
+                        repository,
+                        lambda each, access, now: naming.redated(access.lists, each, now.latest_ms),
+                    )
 
-    async def _attend(self, repository: RepoId, edit: Callable[[RepoId, AccessState, Now], Tags] | None = None) -> None:
-        """Makes the edit by a confirmed time, and finishes any pending transition. One responsive node does this for all."""
+    async def _attend(
+        self, repository: RepoId, edit: Callable[[RepoId, AccessState, Now], Tags] | None = None
+    ) -> None:
+        """Makes the edit by a confirmed time, and finishes any pending transition.
+        One responsive node does this for all."""
         me = self._env.config.me
         peers = self._cluster.peers
         alive = {me, *peers.others} - peers.suspected
@@ -155,10 +205,16 @@ class Transitions:
                 await self.change(SYSTEM, lambda access: edit(repository, access, now))
             await self.finish(repository)
         except NodeError as error:
-            log.info("rename or deletion not finished yet", repository=repository, reason=str(error))
+            log.info(
+                "rename or deletion not finished yet", repository=repository, reason=str(error)
+            )
 
     def _erased_if_due(self, repository: RepoId, access: AccessState, now: Now) -> Tags:
         listing = access.lists.get(repository)
         if listing is None or listing.state != "trash" or not now.passed(listing.until_ms):
             return {}
-        return {} if listing.outposts else naming.deleted(access, repository, self.step("erased", listing, SYSTEM))
+        return (
+            {}
+            if listing.outposts
+            else naming.deleted(access, repository, self.step("erased", listing, SYSTEM))
+        )

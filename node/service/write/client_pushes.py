@@ -1,5 +1,6 @@
-"""Admits a client's push, and chooses the ``Pusher`` with which ``push.py`` runs it. A new default branch is admitted
-here too, because the same protection rules apply to it. Only releases and restores may push the hidden refs of metadata."""
+"""Admits a client's push, and chooses the ``Pusher`` with which ``push.py`` runs it. A new default
+branch is admitted here too, because the same protection rules apply to it. Only releases and
+restores may push the hidden refs of metadata."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -14,7 +15,13 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName, TxnId
-from node.protocol.model.metadata_refs import METADATA_PREFIX, RESTORE_OPTION, feature_of, is_metadata, shown_updates
+from node.protocol.model.metadata_refs import (
+    METADATA_PREFIX,
+    RESTORE_OPTION,
+    feature_of,
+    is_metadata,
+    shown_updates,
+)
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.service.access.authorizer import Access
@@ -29,7 +36,8 @@ from node.service.write.writes import Writes
 
 
 class ClientPushes:
-    """Checks the right to push before anything is read from the client. Methods raise the errors of ``Pushes.run``."""
+    """Checks the right to push before anything is read from the client.
+    Methods raise the errors of ``Pushes.run``."""
 
     def __init__(
         self,
@@ -50,18 +58,26 @@ class ClientPushes:
         self._pushes = pushes
 
     async def push(self, request: PushRequest, by: Credential) -> Outcome:
-        """Runs a push. Over HTTP, its outcome also accounts for the other copies that git may have sent (D1)."""
+        """Runs a push.
+        Over HTTP, its outcome also accounts for the other copies that git may have sent (D1)."""
         if request.arrival is None:
             return await self._push(request, by)
         with request.wait.on("the other nodes"):
-            return await self._writes.repeats.once(request.arrival, partial(self._push, request, by))
+            return await self._writes.repeats.once(
+                request.arrival, partial(self._push, request, by)
+            )
 
     async def _push(self, request: PushRequest, by: Credential) -> Outcome:
         name = request.name
         who = await self._access.require(by, Right.WRITE, name.key)
         client = ClientPusher(self._access, self._protector, request, by, who)
-        if isinstance(name, Resolved) and name.outpost and self._journal.levels.current.allows(Feature.ACCESS_VERSIONS):
-            client.access_version = self._catalog.version  # there must be no await between the access check and this line
+        if (
+            isinstance(name, Resolved)
+            and name.outpost
+            and self._journal.levels.current.allows(Feature.ACCESS_VERSIONS)
+        ):
+            # There must be no await between the access check and this line.
+            client.access_version = self._catalog.version
         if RESTORE_OPTION not in request.options:
             return await self._pushes.run(request, client)
         admit = partial(self._access.require, by, Right.ADMIN)
@@ -72,29 +88,47 @@ class ClientPushes:
 
     async def push_release(self, request: PushRequest, by: Credential) -> Outcome:
         who = await self._access.require(by, Right.WRITE, request.name.key)
-        return await self._pushes.run(request, ReleasePusher(self._access, self._protector, request, by, who))
+        return await self._pushes.run(
+            request, ReleasePusher(self._access, self._protector, request, by, who)
+        )
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
-        """Changes the default branch. Returns REJECTED if that branch does not exist, or if its tip lacks the statuses that
-        the rules for ``HEAD`` require. ``head`` must be a valid name."""
+        """Changes the default branch. Returns REJECTED if that branch does not exist, or if its tip
+        lacks the statuses that the rules for ``HEAD`` require. ``head`` must be a valid name."""
         who = await self._protector.admit_head(name, by)
         contexts = self._protector.required_of_head(name, who)
         seen = None
 
         async def admit() -> None:
-            if self._protector.required_of_head(name, now := await self._protector.admit_head(name, by)) != contexts:
-                raise AccessRefused(Decision(Ruling.FORBIDDEN, now, "the protection rules have just changed: try again"))
+            if (
+                self._protector.required_of_head(
+                    name, now := await self._protector.admit_head(name, by)
+                )
+                != contexts
+            ):
+                raise AccessRefused(
+                    Decision(
+                        Ruling.FORBIDDEN, now, "the protection rules have just changed: try again"
+                    )
+                )
 
         if contexts:
             seen = await self._reads.read(name, Consistency.LINEARIZABLE)
             if head not in seen.refs:
                 return _rejected(f"{head} is not a branch here: push it first")
             required = Requirement(seen.refs[head].oid, contexts)
-            if head != seen.head and (reason := await self._protector.refuses_head(name, head, required)):
+            if head != seen.head and (
+                reason := await self._protector.refuses_head(name, head, required)
+            ):
                 return _rejected(f"the default branch is {reason}")
         outcome = await self._writes.point_head(name, head, who.name, admit, seen)
-        if outcome.kind is OutcomeKind.REJECTED and outcome.code in (Reason.REF_MOVED, Reason.GC_BEGAN):
-            return outcome.with_reason("the repository changed while the statuses were checked: try again")
+        if outcome.kind is OutcomeKind.REJECTED and outcome.code in (
+            Reason.REF_MOVED,
+            Reason.GC_BEGAN,
+        ):
+            return outcome.with_reason(
+                "the repository changed while the statuses were checked: try again"
+            )
         return outcome
 
 
@@ -103,7 +137,8 @@ def _rejected(reason: str) -> Outcome:
 
 
 class ReleasePusher(ClientPusher):
-    """Pushes a release with its new tag, so that neither exists alone. Protection and ``pre_receive`` see only the tag."""
+    """Pushes a release with its new tag, so that neither exists alone.
+    Protection and ``pre_receive`` see only the tag."""
 
     obeys_quotas = shows_options = False
     select = Pusher.select  # the node has built the commands, so they may name hidden refs
@@ -115,7 +150,8 @@ class ReleasePusher(ClientPusher):
 
 
 class RestorePusher(Pusher):
-    """``gitquorum restore``, run by a cluster admin. It may create these refs, but neither move nor delete them."""
+    """``gitquorum restore``, run by a cluster admin.
+    It may create these refs, but neither move nor delete them."""
 
     def __init__(self, protector: Protector, name: RepositoryName, who: Who, admit: Admit) -> None:
         super().__init__(who.name, admit)
@@ -129,8 +165,21 @@ class RestorePusher(Pusher):
         await self._protector.admit_restored_metadata(self._name, self._who, revalidation)
         return await super().protect(updates, quarantine, revalidation)
 
-    def select(self, commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate], Refusals]:
-        reason = feature_of([command.ref for command in commands]).refusal("restoring statuses and releases", level)
-        if not reason and not all(is_metadata(command.ref) and command.old == ZERO_OID for command in commands):
-            reason = f"a push with the option {RESTORE_OPTION.decode()} may only create refs below {METADATA_PREFIX}"
-        return ((), {RefName(command.ref): reason for command in commands}) if reason else super().select(commands, level)
+    def select(
+        self, commands: Sequence[Command], level: int
+    ) -> tuple[Sequence[RefUpdate], Refusals]:
+        reason = feature_of([command.ref for command in commands]).refusal(
+            "restoring statuses and releases", level
+        )
+        if not reason and not all(
+            is_metadata(command.ref) and command.old == ZERO_OID for command in commands
+        ):
+            reason = (
+                f"a push with the option {RESTORE_OPTION.decode()} may only create refs below "
+                f"{METADATA_PREFIX}"
+            )
+        return (
+            ((), {RefName(command.ref): reason for command in commands})
+            if reason
+            else super().select(commands, level)
+        )

@@ -1,8 +1,10 @@
-"""Connects a waiting write with its client. The transport asks what the write waits for, and reports if the client leaves.
+"""Connects a waiting write with its client. The transport asks what the write waits for, and
+reports if the client leaves.
 
-Leaving ends only a wait that is safe to end: for a slot, for the check or the copy of a pack, or in the coordinator's queue. A
-delegated request is recalled, and a proposed one runs to its outcome. A withdrawn request is aborted like any other, so a
-repeat of it that reaches another node is simply the only copy (D4).
+Leaving ends only a wait that is safe to end: for a slot, for the check or the copy of a pack, or in
+the coordinator's queue. A delegated request is recalled, and a proposed one runs to its outcome. A
+withdrawn request is aborted like any other, so a repeat of it that reaches another node is simply
+the only copy (D4).
 """
 
 import asyncio
@@ -11,7 +13,8 @@ from contextlib import asynccontextmanager, contextmanager
 
 
 class ClientLeft(Exception):
-    """The client has left, and nothing was written. It is not a ``NodeError``, because no one is there to hear a refusal."""
+    """The client has left, and nothing was written.
+    It is not a ``NodeError``, because no one is there to hear a refusal."""
 
 
 class ClientWait:
@@ -38,8 +41,11 @@ class ClientWait:
             raise ClientLeft
 
     @contextmanager
-    def on(self, what: str | Callable[[], str], end: Callable[[], object] | None = None) -> Iterator[None]:
-        """Describes the wait within the context. ``end`` is called if the client leaves meanwhile."""
+    def on(
+        self, what: str | Callable[[], str], end: Callable[[], object] | None = None
+    ) -> Iterator[None]:
+        """Describes the wait within the context.
+        ``end`` is called if the client leaves meanwhile."""
         before = self._what, self._end
         self._what = (lambda: what) if isinstance(what, str) else what
         self._end = end or self._end

@@ -26,7 +26,8 @@ class Command:
     """A request to move one ref from ``old`` to ``new``."""
 
     ref: str
-    """The ref name as the client sent it, not checked yet. Bytes that are not UTF-8 are represented as surrogates."""
+    """The ref name as the client sent it, not checked yet.
+    Bytes that are not UTF-8 are represented as surrogates."""
     old: Oid
     new: Oid
 
@@ -46,7 +47,8 @@ class Arrival:
     key: str
     """See ``repeats.key_of``."""
     from_git: bool
-    """Whether the client reads the refs before each push, and may send a request again without telling its user."""
+    """Whether the client reads the refs before each push, and may send a request again without
+    telling its user."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,22 +66,28 @@ class PushRequest:
     """The values of ``git push -o``."""
     progress: Callable[[str], None] = lambda line: None
     say: Callable[[str], None] = lambda text: None
-    """Receives warnings and the output of ``Config.pre_receive``, whereas ``progress`` receives periodic status lines."""
+    """Receives warnings and the output of ``Config.pre_receive``, whereas ``progress`` receives
+    periodic status lines."""
     wait: ClientWait = field(default_factory=ClientWait)
     key: str | None = None
     """The idempotency key."""
     arrival: Arrival | None = None
     """Set if the push came over HTTP, so that it may be the repeat of an earlier one (D1)."""
     stores: Oid | None = None
-    """In a push without commands, an object of the pack that is kept as if a ref to it had just been deleted (K3)."""
+    """In a push without commands, an object of the pack that is kept as if a ref to it had just
+    been deleted (K3)."""
     txn: TxnId | None = None
-    """An ID chosen by a forwarding node, which reports it to the client if this node stops answering."""
+    """An ID chosen by a forwarding node, which reports it to the client if this node stops
+    answering."""
     source_bytes: int = 0
     """See ``ObjectStore.receive``."""
 
 
-def select(commands: Sequence[Command], level: int, *, client: bool = True) -> tuple[Sequence[RefUpdate], Refusals]:
-    """Returns the commands that are valid at this cluster level, and the reason for each refused command."""
+def select(
+    commands: Sequence[Command], level: int, *, client: bool = True
+) -> tuple[Sequence[RefUpdate], Refusals]:
+    """Returns the commands that are valid at this cluster level, and the reason for each refused
+    command."""
     times = Counter(command.ref for command in commands)
     updates: list[RefUpdate] = []
     refusals: Refusals = {}
@@ -99,7 +107,9 @@ def select(commands: Sequence[Command], level: int, *, client: bool = True) -> t
                 refusals[ref] = str(error)
                 continue
             if command.deletes and command.old == ZERO_OID:
-                refusals[ref] = Reason.REF_MOVED.sentence(note=" (stale: it did not exist when the push began)")
+                refusals[ref] = Reason.REF_MOVED.sentence(
+                    note=" (stale: it did not exist when the push began)"
+                )
             else:
                 updates.append(update)
     return updates, refusals

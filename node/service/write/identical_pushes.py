@@ -1,4 +1,5 @@
-"""Finds the committed pushes that have one idempotency key. ``repeats.py`` decides what they mean for a push that arrives."""
+"""Finds the committed pushes that have one idempotency key.
+``repeats.py`` decides what they mean for a push that arrives."""
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -11,7 +12,8 @@ from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.register import Register
 
 SEARCHED_MAX = 4096
-"""How many of the latest versions are searched. The journal's index finds the first push with a key, however old it is."""
+"""How many of the latest versions are searched.
+The journal's index finds the first push with a key, however old it is."""
 PAGE = 128
 
 
@@ -24,9 +26,11 @@ class IdenticalPushes:
     txn: TxnId
     """The transaction of the latest of them."""
     written: dict[RefName, RefUpdate]
-    """The updates that any of them has made. A push that is not atomic may have written only some of its refs."""
+    """The updates that any of them has made.
+    A push that is not atomic may have written only some of its refs."""
     overwritten_at: int = 0
-    """The first version at which one of these refs changed after the latest push, or 0 if the search saw none."""
+    """The first version at which one of these refs changed after the latest push, or 0 if the
+    search saw none."""
 
     @property
     def version(self) -> int:
@@ -34,7 +38,8 @@ class IdenticalPushes:
 
 
 async def find_identical(journal: Journal, register: Register, key: str) -> IdenticalPushes | None:
-    """Searches history up to the register's version. Raises ``ReadUnavailable`` if some of the versions are missing."""
+    """Searches history up to the register's version.
+    Raises ``ReadUnavailable`` if some of the versions are missing."""
     repository = register.repository
     newest = register.position.version
     since = max(newest - SEARCHED_MAX, 0)
@@ -53,7 +58,9 @@ async def find_identical(journal: Journal, register: Register, key: str) -> Iden
     return found
 
 
-def _including(found: IdenticalPushes | None, entry: HistoryEntry, key: str) -> IdenticalPushes | None:
+def _including(
+    found: IdenticalPushes | None, entry: HistoryEntry, key: str
+) -> IdenticalPushes | None:
     """Extends the result of a search by the next change."""
     change = entry.change
     for request in change.requests:
@@ -68,7 +75,9 @@ def _including(found: IdenticalPushes | None, entry: HistoryEntry, key: str) -> 
     return found
 
 
-async def _history(journal: Journal, repository: RepoId, since: int, up_to: int) -> AsyncIterator[HistoryEntry]:
+async def _history(
+    journal: Journal, repository: RepoId, since: int, up_to: int
+) -> AsyncIterator[HistoryEntry]:
     while since < up_to:
         entries = await journal.history(repository, since, min(PAGE, up_to - since))
         if not entries:

@@ -1,5 +1,6 @@
-"""Finds LFS pointers in a push that refer to missing files (L4). A repository that has ever stored a large file refuses such a
-push. Any other repository accepts the push with a warning, because the files may be uploaded later."""
+"""Finds LFS pointers in a push that refer to missing files (L4). A repository that has ever stored
+a large file refuses such a push. Any other repository accepts the push with a warning, because the
+files may be uploaded later."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Protocol
@@ -14,20 +15,32 @@ from node.replica.replicas import Replicas
 from node.service.write.revalidation import Revalidation
 
 OPTION = b"missing-files"
-"""``git push -o missing-files`` allows a push whose large files are missing, and suppresses the warning."""
+"""``git push -o missing-files`` allows a push whose large files are missing, and suppresses the
+warning."""
 MOVE_BYTES = 8 * 1024**2
-"""A pack of at least this size counts as a migration. Searching it for LFS pointers is much faster than receiving it."""
+"""A pack of at least this size counts as a migration.
+Searching it for LFS pointers is much faster than receiving it."""
 
 
 class Adopter(Protocol):
-    """Lets a repository reuse the large files of related repositories. ``service/lfs/files.py`` implements this protocol."""
+    """Lets a repository reuse the large files of related repositories.
+    ``service/lfs/files.py`` implements this protocol."""
 
-    async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register: ...
+    async def adopt(
+        self, register: Register, names: Collection[Digest], *, by: Credential
+    ) -> Register: ...
 
 
-def looks_like_a_move(register: Register, updates: Sequence[RefUpdate], quarantine: Quarantine) -> bool:
-    """Whether the push looks like a migration. Other pushes do not justify running git just to warn about missing files."""
-    return not register.refs or len(updates) > 2 or sum(pack.size_bytes for pack in quarantine.packs) >= MOVE_BYTES
+def looks_like_a_move(
+    register: Register, updates: Sequence[RefUpdate], quarantine: Quarantine
+) -> bool:
+    """Whether the push looks like a migration.
+    Other pushes do not justify running git just to warn about missing files."""
+    return (
+        not register.refs
+        or len(updates) > 2
+        or sum(pack.size_bytes for pack in quarantine.packs) >= MOVE_BYTES
+    )
 
 
 async def lacking_files(
@@ -39,9 +52,10 @@ async def lacking_files(
     *,
     with_git: bool,
 ) -> set[Digest]:
-    """Returns the large files that the push needs and the repository lacks. ``adopt`` first adds files from related
-    repositories. Only new pointers count, because git also copies existing objects into a pack as delta bases. If ``with_git``
-    is false, the pack is searched only if it can be read in memory."""
+    """Returns the large files that the push needs and the repository lacks. ``adopt`` first adds
+    files from related repositories. Only new pointers count, because git also copies existing
+    objects into a pack as delta bases. If ``with_git`` is false, the pack is searched only if it
+    can be read in memory."""
     pointers = await quarantine.pointers(with_git=with_git)
     if not pointers:
         return set()
@@ -55,23 +69,31 @@ async def lacking_files(
     staying = [each.pack for each in register.packs.values() if each.version > register.marked]
     known = await quarantine.known(lacking, staying)
     files = {file for oid, file in lacking.items() if oid not in known}
-    if adopt and files:  # only new pointers count: another client may have planted an old pointer to a private file
+    # Only new pointers count: another client may have planted an old pointer to a private file.
+    if adopt and files:
         register = await adopt(register, files)
     return {file for file in files if file not in register.files}
 
 
 def refusal(files: Collection[Digest]) -> str:
-    advice = f"run git lfs install, and push again; if a file is lost for good, push with -o {OPTION.decode()}"
+    advice = (
+        "run git lfs install, and push again; if a file is lost for good, "
+        f"push with -o {OPTION.decode()}"
+    )
     return f"{_subject(files)} not uploaded: {advice}"
 
 
 def warning(files: Collection[Digest], name: RepositoryName) -> str:
     return (
         f"warning: this push points to files in Git LFS, but {_subject(files)} not uploaded.\n"
-        "warning: fetch the files from the old server (git lfs fetch --all), and upload them (git lfs push --all NEW_URL).\n"
-        f"warning: keep the old server until this command lists no file: gitquorum lfs missing {name}"
+        "warning: fetch the files from the old server (git lfs fetch --all), and upload them (git "
+        "lfs push --all NEW_URL).\n"
+        "warning: keep the old server until this command lists no file: "
+        f"gitquorum lfs missing {name}"
     )
 
 
 def _subject(files: Collection[Digest]) -> str:
-    return f"large file {min(files)[:10]} " + (f"and {len(files) - 1:,} more were" if len(files) > 1 else "was")
+    return f"large file {min(files)[:10]} " + (
+        f"and {len(files) - 1:,} more were" if len(files) > 1 else "was"
+    )

@@ -1,10 +1,13 @@
-"""Lets clients look up a transaction's record, or resolve an ``unknown`` outcome by requesting the outcome's URL.
+"""Lets clients look up a transaction's record, or resolve an ``unknown`` outcome by requesting the
+outcome's URL.
 
-Looking up a hidden transaction must take the same steps as looking up a missing one, so rights are checked within the lookup.
+Looking up a hidden transaction must take the same steps as looking up a missing one, so rights are
+checked within the lookup.
 
-The response from that URL contains only the outcome and the version, so a client may receive it even if the record is hidden.
-For example, the records of access changes and of deleted repositories are hidden. The response is never stored, because it
-depends on a base that the client supplies, which may be wrong. ``replica/transactions/settling.py`` determines the outcome.
+The response from that URL contains only the outcome and the version, so a client may receive it
+even if the record is hidden. For example, the records of access changes and of deleted repositories
+are hidden. The response is never stored, because it depends on a base that the client supplies,
+which may be wrong. ``replica/transactions/settling.py`` determines the outcome.
 """
 
 from functools import partial
@@ -45,30 +48,40 @@ class Outcomes:
         self._limiter = limiter
         self._settling = Settling(env, journal, cluster)
 
-    async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
-        """Finds the transaction's record on this node or a peer, and prefers a settled record. Only the sender and the
-        repository's current readers may see a record. Unless ``earlier`` is true, a record is also hidden if it predates the
-        repository's last deletion. A lookup takes the same steps whether the record is hidden or missing."""
+    async def transaction(
+        self, txn: TxnId, *, by: Credential, earlier: bool = False
+    ) -> TransactionRecord | None:
+        """Finds the transaction's record on this node or a peer, and prefers a settled record. Only
+        the sender and the repository's current readers may see a record. Unless ``earlier`` is
+        true, a record is also hidden if it predates the repository's last deletion. A lookup takes
+        the same steps whether the record is hidden or missing."""
         self._replicas.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
-        if record is not None:  # only a voter has the history that shows whether the record predates a deletion
+        # Only a voter has the history that shows whether the record predates a deletion.
+        if record is not None:
             await require_local(record.repository)
         return record
 
-    async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
-        """Whether the client may see the record, as its sender or as a reader of the repository. This check is local."""
+    async def _shown(
+        self, by: Credential, record: TransactionRecord, *, earlier: bool = False
+    ) -> bool:
+        """Whether the client may see the record, as its sender or as a reader of the repository.
+        This check is local."""
         if not self._access.open:
             decision = self._access.judge(by, Right.READ, record.repository)
             if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
                 return False
         if earlier:
             return True
-        return await self._records.follows(record, (await self._replicas.get(record.repository)).register.deleted_at_version)
+        return await self._records.follows(
+            record, (await self._replicas.get(record.repository)).register.deleted_at_version
+        )
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
-        """Resolves an ``unknown`` outcome, given the transaction's base. This works even if no node has a record, but may need
-        a majority. Returns ``None`` if the client may not read the repository, or if the transaction belongs to another
-        repository. A transaction in another repository is treated as nonexistent if the client may not see it.
+        """Resolves an ``unknown`` outcome, given the transaction's base. This works even if no node
+        has a record, but may need a majority. Returns ``None`` if the client may not read the
+        repository, or if the transaction belongs to another repository. A transaction in another
+        repository is treated as nonexistent if the client may not see it.
 
         Raises:
             AccessRefused: this node cannot determine the client's rights.
@@ -89,19 +102,34 @@ class Outcomes:
         await require_local(base.repository)
         async with self._limiter.turn(base.repository, client_of(decision.who.name)):
             known = await self._records.find(txn, counts)
-            if known is None or (known.outcome is OutcomeKind.UNKNOWN and known.repository == base.repository):
+            if known is None or (
+                known.outcome is OutcomeKind.UNKNOWN and known.repository == base.repository
+            ):
                 replica = await self._replicas.get(base.repository)
-                fate = await self._settling.fate(replica, txn, base.version, may_settle=await self._may_write(by, on))
+                fate = await self._settling.fate(
+                    replica, txn, base.version, may_settle=await self._may_write(by, on)
+                )
                 return await self._checked(txn, base, fate, counts)
-        return _bare(txn, base, known.outcome, position=known.position) if known.repository == base.repository else None
+        return (
+            _bare(txn, base, known.outcome, position=known.position)
+            if known.repository == base.repository
+            else None
+        )
 
     async def _may_write(self, by: Credential, on: Name) -> bool:
-        """Whether the client has the WRITE or ADMIN right. An admin may delete an archived repository, but not push to it."""
-        rulings = [(await self._access.decide(by, right, on)).answer for right in (Right.WRITE, Right.ADMIN)]
+        """Whether the client has the WRITE or ADMIN right.
+        An admin may delete an archived repository, but not push to it."""
+        rulings = [
+            (await self._access.decide(by, right, on)).answer
+            for right in (Right.WRITE, Right.ADMIN)
+        ]
         return Ruling.ALLOWED in rulings
 
-    async def _checked(self, txn: TxnId, base: Base, fate: Fate, counts: Shown) -> TransactionRecord | None:
-        """Builds the answer. A wrong ``base`` can make a committed transaction look aborted, so this checks the history."""
+    async def _checked(
+        self, txn: TxnId, base: Base, fate: Fate, counts: Shown
+    ) -> TransactionRecord | None:
+        """Builds the answer. A wrong ``base`` can make a committed transaction look aborted, so
+        this checks the history."""
         if fate.kind is OutcomeKind.UNKNOWN:
             return _bare(txn, base, fate.kind, reason=fate.reason)
         found = await self._journal.find(txn) if fate.kind is OutcomeKind.ABORTED else None
@@ -121,4 +149,6 @@ def _bare(
     reason: str = "",
     settled_by: str = "",
 ) -> TransactionRecord:
-    return TransactionRecord(txn, base.repository, "", NodeId(""), "", 0, kind, reason, position, settled_by=settled_by)
+    return TransactionRecord(
+        txn, base.repository, "", NodeId(""), "", 0, kind, reason, position, settled_by=settled_by
+    )

@@ -1,7 +1,9 @@
-"""Once a push's objects are validated, checks its refs against the repository's rules, and then runs the operator's program.
+"""Once a push's objects are validated, checks its refs against the repository's rules, and then
+runs the operator's program.
 
-``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client may not rewind, and
-statuses are read only for refs whose rules require them (``metadata/required.py``).
+``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client
+may not rewind, and statuses are read only for refs whose rules require them
+(``metadata/required.py``).
 """
 
 import os
@@ -38,11 +40,13 @@ from node.service.write.command import Refusals
 from node.service.write.revalidation import Revalidation
 
 REWINDS_MAX = 64
-"""The maximum number of refs in one push whose ancestry git checks, and of commits whose statuses are read."""
+"""The maximum number of refs in one push whose ancestry git checks, and of commits whose statuses
+are read."""
 _TOO_MANY = f"more than {REWINDS_MAX} protected refs in one push, push it again"
 
 CREATION_WITHIN = 16
-"""How many changes are searched for a repository's creation. Only handovers and labels can precede it."""
+"""How many changes are searched for a repository's creation.
+Only handovers and labels can precede it."""
 
 JUDGED_S = 30.0
 """How long a push may wait for a slot to run the ``pre_receive`` program."""
@@ -56,23 +60,34 @@ class Requirement(NamedTuple):
 
 class StatusCheck(Protocol):
     async def unmet(self, home: RepoId, required: Mapping[RefName, Requirement]) -> Refusals:
-        """Returns the reason for each ref whose commit lacks a success. Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
+        """Returns the reason for each ref whose commit lacks a success.
+        Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
 
 
 class ProtectionVerdict(NamedTuple):
-    """The result of the protection check: the refused refs, and the state that the check relied on."""
+    """The result of the protection check: the refused refs, and the state that the check relied
+    on."""
 
     refusals: Refusals
     grounds: object
-    """The access records that the check relied on. They must be unchanged when the push reaches the front of the queue."""
+    """The access records that the check relied on.
+    They must be unchanged when the push reaches the front of the queue."""
     head: RefName | None
-    """The default branch according to this node. The node may be behind, so the coordinator checks it again."""
+    """The default branch according to this node.
+    The node may be behind, so the coordinator checks it again."""
 
 
 class Protector:
     """Applies branch protection and ``pre_receive`` to this node's pushes."""
 
-    def __init__(self, config: Config, journal: Journal, replicas: Replicas, access: Access, statuses: StatusCheck) -> None:
+    def __init__(
+        self,
+        config: Config,
+        journal: Journal,
+        replicas: Replicas,
+        access: Access,
+        statuses: StatusCheck,
+    ) -> None:
         self._open = config.access == "open"
         self._program = config.pre_receive
         self._judged = ConcurrencyLimiter(
@@ -82,7 +97,8 @@ class Protector:
             waiting=config.writes_waiting_max,
             wait_s=JUDGED_S,
         )
-        """The hook has its own limiter. Otherwise a slow hook would block access changes, which also need the pack limiter."""
+        """The hook has its own limiter.
+        Otherwise a slow hook would block access changes, which also need the pack limiter."""
         self._journal = journal
         self._replicas = replicas
         self._access = access
@@ -96,7 +112,13 @@ class Protector:
         own = access.repository(name.key).protect
         owners = inherited(access, name.key)
         of_owner = (owners, right_of(access, who, owners.owner)) if owners.rules else None
-        return own, of_owner, right_of(access, who, name.key), access.groups_of(who.holder), who.refs
+        return (
+            own,
+            of_owner,
+            right_of(access, who, name.key),
+            access.groups_of(who.holder),
+            who.refs,
+        )
 
     async def judge(
         self,
@@ -108,8 +130,9 @@ class Protector:
         revalidation: Revalidation,
         options: Sequence[bytes] = (),
     ) -> ProtectionVerdict:
-        """Applies the protection rules, then runs the hook with the push's ``options``, and passes its output to ``say``. If
-        the rules refuse a ref, they are reloaded and applied again, because they may just have changed."""
+        """Applies the protection rules, then runs the hook with the push's ``options``, and passes
+        its output to ``say``. If the rules refuse a ref, they are reloaded and applied again,
+        because they may just have changed."""
         judged = (
             ProtectionVerdict({}, None, None)
             if self._open
@@ -120,7 +143,8 @@ class Protector:
                 reason = "this node cannot confirm the protection rules with its peers: push again"
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
             register = (await self._replicas.get(name.key)).applied_register
-            if register.head not in register.refs:  # the rules for HEAD cover more while this node knows no default branch
+            # The rules for HEAD cover more while this node knows no default branch.
+            if register.head not in register.refs:
                 await revalidation.moved()
             judged = await self._by_rules(name, who, updates, quarantine, revalidation)
             _require_readable(inherited(self._access.state, name.key), who)
@@ -128,8 +152,14 @@ class Protector:
             judged.refusals.update(await self._held(name.outpost, updates))
         left = [update for update in updates if update.ref not in judged.refusals]
         if all(update.deletes and update.ref.startswith(TEMPORARY_PREFIXES) for update in left):
-            return judged  # skip the hook: if it forbade deleting these refs, an import or restore could never finish
-        if self._program and (reason := await self._by_program(name, who, say, left, quarantine, revalidation, options)):
+            # Skip the hook: if it forbade deleting these refs, an import or restore could never
+            # finish.
+            return judged
+        if self._program and (
+            reason := await self._by_program(
+                name, who, say, left, quarantine, revalidation, options
+            )
+        ):
             judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
         return judged
 
@@ -141,9 +171,11 @@ class Protector:
             await require_lift(self._access, by, owners, "change the default branch")
         return who
 
-    async def admit_restored_metadata(self, name: RepositoryName, who: Who, revalidation: Revalidation) -> None:
-        """Saved statuses name their own reporters, so they could satisfy any rule. If the owner has rules, this raises
-        ``AccessRefused`` unless the repository is being restored."""
+    async def admit_restored_metadata(
+        self, name: RepositoryName, who: Who, revalidation: Revalidation
+    ) -> None:
+        """Saved statuses name their own reporters, so they could satisfy any rule. If the owner has
+        rules, this raises ``AccessRefused`` unless the repository is being restored."""
 
         async def is_restoring() -> bool:
             register = (await self._replicas.get(name.key)).applied_register
@@ -152,13 +184,23 @@ class Protector:
         if inherited(self._access.state, name.key).rules and not await is_restoring():
             await revalidation.moved()
             if not await is_restoring():
-                reason = "the owner has rules, so only an unfinished gitquorum restore may write saved statuses and releases"
+                reason = (
+                    "the owner has rules, so only an unfinished gitquorum restore may write saved "
+                    "statuses and releases"
+                )
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
     async def _is_from_backup(self, register: Register) -> bool:
-        """Whether a restore has created the repository. Raises ``HistorySkipped`` if this node lacks that change."""
-        history = await self._journal.history(register.repository, register.deleted_at_version, CREATION_WITHIN)
-        keys = (each.change.requests[0].key or "" for each in history if each.change.kind is ChangeKind.CREATE)
+        """Whether a restore has created the repository.
+        Raises ``HistorySkipped`` if this node lacks that change."""
+        history = await self._journal.history(
+            register.repository, register.deleted_at_version, CREATION_WITHIN
+        )
+        keys = (
+            each.change.requests[0].key or ""
+            for each in history
+            if each.change.kind is ChangeKind.CREATE
+        )
         return next(keys, "").startswith(RESTORE_KEY_PREFIX)
 
     def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[RequiredStatus]:
@@ -172,22 +214,42 @@ class Protector:
         refs = (await self._replicas.get(outpost.id)).applied_register.refs
         region = outpost.region
         held = {
-            each.ref: conflict_ref(region, each.ref, each.old) for each in updates if is_kept(refs, region, each.ref, each.old)
+            each.ref: conflict_ref(region, each.ref, each.old)
+            for each in updates
+            if is_kept(refs, region, each.ref, each.old)
         }
         return {
-            ref: f"it conflicts with home: merge or delete {kept}; see gitquorum repo conflicts" for ref, kept in held.items()
+            ref: f"it conflicts with home: merge or delete {kept}; see gitquorum repo conflicts"
+            for ref, kept in held.items()
         }
 
     async def _by_rules(
-        self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+        self,
+        name: RepositoryName,
+        who: Who,
+        updates: Sequence[RefUpdate],
+        quarantine: Quarantine,
+        revalidation: Revalidation,
     ) -> ProtectionVerdict:
         register = (await self._replicas.get(name.key)).applied_register
-        may_be_exempt = inherited(self._access.state, name.key).rules and mentions_restore(updates, register.refs)
+        may_be_exempt = inherited(self._access.state, name.key).rules and mentions_restore(
+            updates, register.refs
+        )
         from_backup = bool(may_be_exempt) and await self._is_from_backup(register)
         head = register.head
         grounds = self.grounds(name, who)
-        judge = partial(refused, self._access.state, who, name.key, head, updates, register.refs, from_backup=from_backup)
-        characters = "".join(update.ref for update in updates)  # the time to match patterns grows with the length of the names
+        judge = partial(
+            refused,
+            self._access.state,
+            who,
+            name.key,
+            head,
+            updates,
+            register.refs,
+            from_backup=from_backup,
+        )
+        # The time to match patterns grows with the length of the names.
+        characters = "".join(update.ref for update in updates)
         found, if_rewound, contexts = await offloaded(characters, judge)
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
@@ -198,9 +260,18 @@ class Protector:
                 stale = Reason.REF_MOVED.sentence(note=revalidation.lag_note)
                 found[update.ref] = stale if descends is None else if_rewound[update.ref]
         found |= dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), _TOO_MANY)
-        if contexts and (gated := [update for update in updates if update.ref in contexts and update.ref not in found]):
-            required = {each.ref: Requirement(each.peeled or each.new, contexts[each.ref]) for each in gated[:REWINDS_MAX]}
-            found |= await self._statuses.unmet(self._access.state.lists.home_id(name.key), required)
+        if contexts and (
+            gated := [
+                update for update in updates if update.ref in contexts and update.ref not in found
+            ]
+        ):
+            required = {
+                each.ref: Requirement(each.peeled or each.new, contexts[each.ref])
+                for each in gated[:REWINDS_MAX]
+            }
+            found |= await self._statuses.unmet(
+                self._access.state.lists.home_id(name.key), required
+            )
             found |= dict.fromkeys((update.ref for update in gated[REWINDS_MAX:]), _TOO_MANY)
         return ProtectionVerdict(found, grounds, head)
 
@@ -214,11 +285,14 @@ class Protector:
         revalidation: Revalidation,
         options: Sequence[bytes],
     ) -> str:
-        if not await self._here(name) and not (await revalidation.moved() and await self._here(name)):
+        if not await self._here(name) and not (
+            await revalidation.moved() and await self._here(name)
+        ):
             return Reason.REPOSITORY_ABSENT.sentence(note=revalidation.lag_note)
         assert self._program is not None
         replica = await self._replicas.get(name.key)
-        await replica.write_out()  # the program reads refs from disk, so they must be written first (F2)
+        # The program reads refs from disk, so they must be written first (F2).
+        await replica.write_out()
         account = who.name if who.holder == CLUSTER else who.holder
         environment = {
             "GITQUORUM_ACCOUNT": account,
@@ -233,19 +307,26 @@ class Protector:
 
 
 def _option_variables(options: Sequence[bytes]) -> dict[str, str]:
-    """Returns the variables in which git's hook finds the push options. The parser has limited their number and size. As in
-    git, an option loses one final newline, and ends at a NUL, which a variable cannot hold. All other bytes are kept."""
+    """Returns the variables in which git's hook finds the push options. The parser has limited
+    their number and size. As in git, an option loses one final newline, and ends at a NUL, which a
+    variable cannot hold. All other bytes are kept."""
     texts = (os.fsdecode(each.removesuffix(b"\n").partition(b"\0")[0]) for each in options)
-    return {"GIT_PUSH_OPTION_COUNT": str(len(options))} | {f"GIT_PUSH_OPTION_{at}": text for at, text in enumerate(texts)}
+    return {"GIT_PUSH_OPTION_COUNT": str(len(options))} | {
+        f"GIT_PUSH_OPTION_{at}": text for at, text in enumerate(texts)
+    }
 
 
 async def require_lift(access: Access, by: Credential, owners: Inherited, action: str) -> None:
-    """Reserves an action that would get around an owner's rules for those who could lift them. Raises ``AccessRefused``."""
+    """Reserves an action that would get around an owner's rules for those who could lift them.
+    Raises ``AccessRefused``."""
     if not owners.rules:
         return
     decision = await access.decide(by, Right.ADMIN, owners.owner)
     if decision.answer is Ruling.FORBIDDEN:
-        reason = f"{owners.owner} has rules for all of its repositories, so only its admins may {action}: ask one of them"
+        reason = (
+            f"{owners.owner} has rules for all of its repositories, "
+            f"so only its admins may {action}: ask one of them"
+        )
         raise AccessRefused(decision._replace(reason=reason))
     if decision.answer is not Ruling.ALLOWED:
         raise AccessRefused(decision)
@@ -254,5 +335,8 @@ async def require_lift(access: Access, by: Credential, owners: Inherited, action
 
 def _require_readable(owners: Inherited, who: Who) -> None:
     if owners.unreadable:
-        reason = f"this node cannot read the protection rules of {owners.owner}: try again, or ask another node"
+        reason = (
+            f"this node cannot read the protection rules of {owners.owner}: try again, "
+            "or ask another node"
+        )
         raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))

@@ -1,4 +1,5 @@
-"""Runs a push from its first byte to its outcome. All git transports use this module, which is independent of HTTP.
+"""Runs a push from its first byte to its outcome. All git transports use this module, which is
+independent of HTTP.
 
     select     remove bad names and duplicates                              ``command.py``
     receive    git checks the pack in a quarantine                          ``storage/git/receive/quarantine.py``
@@ -11,11 +12,12 @@
 
 The ``Pusher`` says which refs the sender may name, and which rules and quotas apply to it.
 
-If a step refuses a command, the other commands continue, unless the push is atomic. Before ``submit``, nothing is visible or
-sent. A push whose client leaves is dropped, unless it has been proposed (``client_wait.py``).
+If a step refuses a command, the other commands continue, unless the push is atomic. Before
+``submit``, nothing is visible or sent. A push whose client leaves is dropped, unless it has been
+proposed (``client_wait.py``).
 
-The right to push is checked before anything is read from the client; after ``receive``, which a client can prolong; when the
-push gets a write slot; and every second after that (``queued.py``).
+The right to push is checked before anything is read from the client; after ``receive``, which a
+client can prolong; when the push gets a write slot; and every second after that (``queued.py``).
 """
 
 from collections.abc import AsyncIterator, Sequence, Set
@@ -24,7 +26,15 @@ from functools import partial
 
 from node.access.records import ACCESS_REPOSITORY
 from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskFull, NodeError, PackRefused, QuotaExceeded
+from node.ports.errors import (
+    AccessRefused,
+    Busy,
+    DiskFailed,
+    DiskFull,
+    NodeError,
+    PackRefused,
+    QuotaExceeded,
+)
 from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -44,7 +54,13 @@ from node.replica.transfer.distribute import Distributor
 from node.service.disk import Disk
 from node.service.read.reads import Reads
 from node.service.write.command import PushRequest, Refusals
-from node.service.write.lfs_pointers import Adopter, lacking_files, looks_like_a_move, refusal, warning
+from node.service.write.lfs_pointers import (
+    Adopter,
+    lacking_files,
+    looks_like_a_move,
+    refusal,
+    warning,
+)
 from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
 from node.service.write.request import WriteRequest
@@ -52,8 +68,9 @@ from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
 BUFFERED_BYTES_MAX = 64 * 1024
-"""A pack of up to this size is buffered in full before git reads it, and the upload occupies no push slot. A larger pack is
-streamed to git. This limit does not decide whether a pack is sent to peers inline: the size of git's output does (O1)."""
+"""A pack of up to this size is buffered in full before git reads it, and the upload occupies no
+push slot. A larger pack is streamed to git. This limit does not decide whether a pack is sent to
+peers inline: the size of git's output does (O1)."""
 
 
 @dataclass(slots=True)
@@ -72,15 +89,18 @@ class _Push:
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
     deleted_at_version: int = 0
-    """The value of ``Register.deleted_at_version`` when the pack was validated. A later deletion voids the validation."""
+    """The value of ``Register.deleted_at_version`` when the pack was validated.
+    A later deletion voids the validation."""
     marked: int = 0
     """The value of ``Register.marked`` when the pack was validated (K3)."""
     dropped: int = 0
     """The value of ``Register.dropped`` when the pack was validated (L5)."""
     has_files: bool = False
-    """Whether the repository has ever stored a large file. If so, LFS pointers must be checked (L4)."""
+    """Whether the repository has ever stored a large file.
+    If so, LFS pointers must be checked (L4)."""
     may_use_garbage: bool = False
-    """Whether git may have validated the pack against objects that a garbage collection will remove."""
+    """Whether git may have validated the pack against objects that a garbage collection will
+    remove."""
     lacking: Set[Digest] = frozenset()
     """The large files that the push points to, and that the repository lacks."""
 
@@ -126,20 +146,37 @@ class Pushes:
             AccessRefused: the sender may not push here.
             Busy: too many pushes are under way.
             ClientLeft: the client has left.
-            ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this node is not a member now.
+            ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this
+                node is not a member now.
             Exceptions from ``request.pack`` propagate.
         """
         txn = request.txn or self._env.entropy.txn_id()
-        updates, refusals = pusher.select(request.commands, self._storage.journal.levels.current.active)
+        updates, refusals = pusher.select(
+            request.commands, self._storage.journal.levels.current.active
+        )
         if _nothing_left(request, updates, refusals):
             return _rejected(txn, refusals)
 
         replica = await self._admit(request.name)
-        revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register, request.wait)
-        object_format = updates[0].object_format if updates else ObjectFormat.of(request.stores or "")
-        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), object_format)
+        revalidation = Revalidation(
+            self._reads, self._read_repair, request.name, replica.applied_register, request.wait
+        )
+        object_format = (
+            updates[0].object_format if updates else ObjectFormat.of(request.stores or "")
+        )
+        push = _Push(
+            request,
+            pusher,
+            revalidation,
+            txn,
+            updates,
+            refusals,
+            Stopwatch("judge", 0.0),
+            object_format,
+        )
         if await self._refuses_format(push):
-            await revalidation.moved()  # this node may still have an earlier repository of the same name
+            # This node may still have an earlier repository of the same name.
+            await revalidation.moved()
             reason = await self._refuses_format(push)
             if reason:
                 return _rejected(txn, refusals | {update.ref: reason for update in updates}, reason)
@@ -181,7 +218,8 @@ class Pushes:
         return Feature.SHA256.refusal("a SHA-256 repository", level)
 
     async def _receive(self, push: _Push) -> Quarantine:
-        """Receives the pack. Only a buffered pack can be validated twice, so the node catches up before it streams a pack."""
+        """Receives the pack. Only a buffered pack can be validated twice, so the node catches up
+        before it streams a pack."""
         pack = push.request.pack
         clock = self._env.clock
         start, whole = await _beginning(pack)
@@ -189,15 +227,21 @@ class Pushes:
         if not whole:
             await push.revalidation.moved()
         try:
-            return await self._quarantine(push, start, None if whole else _Arriving(pack, push.watch, clock))
+            return await self._quarantine(
+                push, start, None if whole else _Arriving(pack, push.watch, clock)
+            )
         except PackRefused as error:
             if not await push.revalidation.recover_from(str(error)):
                 raise type(error)(f"{error}{push.revalidation.lag_note}") from error
             if not whole:
-                raise type(error)(f"{error} (this node was missing data but has now caught up; push again)") from error
+                raise type(error)(
+                    f"{error} (this node was missing data but has now caught up; push again)"
+                ) from error
         return await self._quarantine(push, start, None)
 
-    async def _quarantine(self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None) -> Quarantine:
+    async def _quarantine(
+        self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None
+    ) -> Quarantine:
         name = push.request.name
         shallow = push.request.shallow
         replica = await self._replicas.get(name.key)
@@ -205,7 +249,8 @@ class Pushes:
         push.deleted_at_version = register.deleted_at_version
         push.checked_against(register)
         if replica.register.exists:
-            name = RepositoryName.parse(replica.register.name)  # the folder name keeps the creator's capitalization
+            # The folder name keeps the creator's capitalization.
+            name = RepositoryName.parse(replica.register.name)
         return await self._storage.store.receive(
             name,
             push.txn,
@@ -223,18 +268,22 @@ class Pushes:
         """Writes the repository's objects to disk, because git is about to read them (F2)."""
         replica = await self._replicas.get(push.request.name.key)
         await push.revalidation.write_objects(replica)
-        push.deleted_at_version = min(push.deleted_at_version, replica.disk_register.deleted_at_version)
+        push.deleted_at_version = min(
+            push.deleted_at_version, replica.disk_register.deleted_at_version
+        )
         if replica.disk_register.exists:
             await self._read_repair.ensure_intact(replica.disk_register, lately=True)
         if not await replica.is_collected():
             push.may_use_garbage = True
 
     async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
-        """Refuses each update whose new value is invalid, or which violates the protection rules."""
+        """Refuses each update whose new value is invalid, or which violates the protection
+        rules."""
         fitting, faults = await quarantine.examine(push.updates)
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
-        note = push.revalidation.lag_note  # with a note, the reason is uncertain, and loses its code
+        # With a note, the reason is uncertain, and loses its code.
+        note = push.revalidation.lag_note
         refusals = {ref: reason + note if note else reason for ref, reason in faults.items()}
         if fitting or push.request.stores:
             barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
@@ -243,11 +292,16 @@ class Pushes:
         push.refusals |= refusals
 
     async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
-        """Reserves quota and submits the push. If the pack exceeds a quota, only the push's ref deletions are submitted."""
+        """Reserves quota and submits the push.
+        If the pack exceeds a quota, only the push's ref deletions are submitted."""
         try:
-            reservation = await self._quotas.reserve(push.request.name.key, sum(map(size_of, quarantine.packs)))
+            reservation = await self._quotas.reserve(
+                push.request.name.key, sum(map(size_of, quarantine.packs))
+            )
         except QuotaExceeded as error:
-            push.refusals |= {update.ref: str(error) for update in push.updates if not update.deletes}
+            push.refusals |= {
+                update.ref: str(error) for update in push.updates if not update.deletes
+            }
             push.updates = [update for update in push.updates if update.deletes]
             if not push.updates or (push.request.atomic and push.refusals):
                 return _rejected(push.txn, push.refusals, str(error))
@@ -258,26 +312,32 @@ class Pushes:
             return await self._decide(push, quarantine)
 
     async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
-        """Submits the updates that have passed the checks, and adds the earlier refusals to their outcome."""
+        """Submits the updates that have passed the checks, and adds the earlier refusals to their
+        outcome."""
         prepared = await self._prepare(push, quarantine)
         outcome = prepared if isinstance(prepared, Outcome) else await self._submit(push, prepared)
         if push.lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
             push.request.say(warning(push.lacking, push.request.name))
         if push.refusals:
             outcome = replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections))
-            if outcome.kind is OutcomeKind.COMMITTED:  # a repeat of this push takes the reasons from the record (D2)
+            # A repeat of this push takes the reasons from the record (D2).
+            if outcome.kind is OutcomeKind.COMMITTED:
                 await self._writes.amend(outcome.txn, outcome)
         return outcome
 
     async def _prepare(self, push: _Push, quarantine: Quarantine) -> WriteRequest | Outcome:
-        """Takes the steps that a garbage collection makes outdated, and stages the pack. Returns the write to submit, or a
-        refusal."""
+        """Takes the steps that a garbage collection makes outdated, and stages the pack. Returns
+        the write to submit, or a refusal."""
         if push.may_use_garbage:
             await self._complete(push, quarantine)
         push.lacking = await self._lacking_files(push, quarantine)
         if push.lacking and push.has_files:
             lacks = refusal(push.lacking) + push.revalidation.lag_note
-            return _rejected(push.txn, {update.ref: lacks for update in push.updates}, "" if push.updates else lacks)
+            return _rejected(
+                push.txn,
+                {update.ref: lacks for update in push.updates},
+                "" if push.updates else lacks,
+            )
         write = self._write_request(push, quarantine)
         push.watch.enter("stage", self._env.clock.now())
         try:
@@ -289,12 +349,19 @@ class Pushes:
         push.watch.enter("queue", self._env.clock.now())
         return refused or write
 
-    async def _prepare_again(self, push: _Push, quarantine: Quarantine, txn: TxnId) -> WriteRequest | Outcome:
-        push.may_use_garbage, push.txn, push.watch = True, txn, Stopwatch("judge", self._env.clock.now())
+    async def _prepare_again(
+        self, push: _Push, quarantine: Quarantine, txn: TxnId
+    ) -> WriteRequest | Outcome:
+        push.may_use_garbage, push.txn, push.watch = (
+            True,
+            txn,
+            Stopwatch("judge", self._env.clock.now()),
+        )
         return await self._prepare(push, quarantine)
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
-        """Returns the push's large files that are neither in this repository nor in a related one the client may read (L4)."""
+        """Returns the push's large files that are neither in this repository nor in a related one
+        the client may read (L4)."""
         name = push.request.name
         by = push.pusher.by
         if push.pusher.may_lack_files or not (push.has_files or by):
@@ -303,25 +370,34 @@ class Pushes:
         try:
             register = (await self._replicas.get(name.key)).register
             with_git = push.has_files or looks_like_a_move(register, push.updates, quarantine)
-            return await lacking_files(self._replicas, name, quarantine, push.revalidation, adopt, with_git=with_git)
+            return await lacking_files(
+                self._replicas, name, quarantine, push.revalidation, adopt, with_git=with_git
+            )
         except NodeError:
             if push.has_files:
                 raise
-            return set()  # skipping the warning is harmless: ``lfs/missing.py`` still reports the files
+            # Skipping the warning is harmless: ``lfs/missing.py`` still reports the files.
+            return set()
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
-        """Extends the pack with the unreachable objects that the push needs, because a garbage collection would remove them
-        (K3)."""
+        """Extends the pack with the unreachable objects that the push needs, because a garbage
+        collection would remove them (K3)."""
         replica = await self._replicas.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()
         tips = {update.new for update in push.updates if not update.deletes}
         try:
-            await quarantine.complete({push.request.stores} if push.request.stores else tips, register.refs)
+            await quarantine.complete(
+                {push.request.stores} if push.request.stores else tips, register.refs
+            )
         except PackRefused as error:
             if replica.register.deleted_at_version != push.deleted_at_version:
-                raise PackRefused("the repository was deleted meanwhile: push again once it exists") from error
-            raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
+                raise PackRefused(
+                    "the repository was deleted meanwhile: push again once it exists"
+                ) from error
+            raise PackRefused(
+                f"{error} (the repository is being swept: fetch, and push again)"
+            ) from error
         push.checked_against(register)
 
     def _write_request(self, push: _Push, quarantine: Quarantine) -> WriteRequest:
@@ -353,8 +429,11 @@ class Pushes:
             wait=push.request.wait,
         )
 
-    async def _stage(self, push: _Push, quarantine: Quarantine, write: WriteRequest) -> Outcome | None:
-        """Stages the packs on this node, and the large ones on a quorum (O3). Returns a refusal, or ``None``."""
+    async def _stage(
+        self, push: _Push, quarantine: Quarantine, write: WriteRequest
+    ) -> Outcome | None:
+        """Stages the packs on this node, and the large ones on a quorum (O3).
+        Returns a refusal, or ``None``."""
         small = {pack.sha256: pack for pack in quarantine.inline}
         large = tuple(pack for pack in quarantine.packs if pack.sha256 not in small)
         if large and (stale := await self._writes.stale(write)):
@@ -380,11 +459,14 @@ class Pushes:
             return self._aborted(push, error.sentence)
 
     def _aborted(self, push: _Push, reason: str) -> Outcome:
-        return Outcome(OutcomeKind.ABORTED, push.txn, self._env.config.write_quorum, reason=reason, sent=False)
+        return Outcome(
+            OutcomeKind.ABORTED, push.txn, self._env.config.write_quorum, reason=reason, sent=False
+        )
 
 
 class _Arriving(AsyncIterator[bytes]):
-    """Streams the rest of a pack. Starts the stopwatch at the last byte, so that timings exclude the upload."""
+    """Streams the rest of a pack.
+    Starts the stopwatch at the last byte, so that timings exclude the upload."""
 
     def __init__(self, pack: AsyncIterator[bytes], watch: Stopwatch, clock: Clock) -> None:
         self._pack = pack
@@ -402,7 +484,9 @@ def _nothing_left(request: PushRequest, updates: Sequence[RefUpdate], refusals: 
 
 
 def _rejected(txn: TxnId, refusals: Refusals, reason: str = "") -> Outcome:
-    return Outcome(OutcomeKind.REJECTED, txn, reason=reason, rejections=tuple(refusals.items()), sent=False)
+    return Outcome(
+        OutcomeKind.REJECTED, txn, reason=reason, rejections=tuple(refusals.items()), sent=False
+    )
 
 
 async def as_stream(pack: bytes) -> AsyncIterator[bytes]:

@@ -1,4 +1,5 @@
-"""The sender of a push. ``push.py`` takes the same steps for every sender, and asks the ``Pusher`` about what differs."""
+"""The sender of a push.
+``push.py`` takes the same steps for every sender, and asks the ``Pusher`` about what differs."""
 
 from collections.abc import Sequence
 
@@ -18,7 +19,8 @@ from node.service.write.revalidation import Revalidation
 
 
 class Pusher:
-    """The node itself, pushing on behalf of ``actor``. It may write hidden refs, and is exempt from quotas and protection."""
+    """The node itself, pushing on behalf of ``actor``.
+    It may write hidden refs, and is exempt from quotas and protection."""
 
     by: Credential | None = None
     """The client's credential. Large files are reused only from repositories that it may read."""
@@ -34,7 +36,9 @@ class Pusher:
         self.actor = actor
         self.admit = admit
 
-    def select(self, commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate], Refusals]:
+    def select(
+        self, commands: Sequence[Command], level: int
+    ) -> tuple[Sequence[RefUpdate], Refusals]:
         return select(commands, level, client=False)
 
     async def protect(
@@ -52,7 +56,9 @@ class ClientPusher(Pusher):
     shows_options = True
     """Whether the request's options are the client's, so that ``pre_receive`` gets them."""
 
-    def __init__(self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who) -> None:
+    def __init__(
+        self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who
+    ) -> None:
         self._access = access
         self._protector = protector
         self._name = request.name
@@ -68,13 +74,20 @@ class ClientPusher(Pusher):
         self._judged: ProtectionVerdict | None = None
 
     async def admit(self) -> None:
-        """Raises ``AccessRefused`` if the client may no longer write, or if the rules have changed since ``protect`` ran."""
+        """Raises ``AccessRefused`` if the client may no longer write, or if the rules have changed
+        since ``protect`` ran."""
         who = await self._access.require(self.by, Right.WRITE, self._name.key)
-        if self._judged is not None and self._judged.grounds != self._protector.grounds(self._name, who):
-            reason = "the protection rules for these refs changed while the push was waiting: push again"
+        if self._judged is not None and self._judged.grounds != self._protector.grounds(
+            self._name, who
+        ):
+            reason = (
+                "the protection rules for these refs changed while the push was waiting: push again"
+            )
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
-    def select(self, commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate], Refusals]:
+    def select(
+        self, commands: Sequence[Command], level: int
+    ) -> tuple[Sequence[RefUpdate], Refusals]:
         return select(commands, level, client=True)
 
     async def protect(
@@ -82,7 +95,8 @@ class ClientPusher(Pusher):
     ) -> ProtectionVerdict:
         if not updates:
             return ProtectionVerdict({}, None, None)
-        if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):  # admins only: these refs block every fetch
+        # Admins only: these refs block every fetch.
+        if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):
             await self._access.require(self.by, Right.ADMIN, self._name.key)
         self._judged = await self._protector.judge(
             self._name, self._who, self._say, updates, quarantine, revalidation, self._options

@@ -1,7 +1,8 @@
-"""Watches a write while the coordinator has it, and withdraws it if its client leaves or loses the right to write.
+"""Watches a write while the coordinator has it, and withdraws it if its client leaves or loses the
+right to write.
 
-A request may wait for a minute. The check is repeated meanwhile, so that the wait does not delay a revocation. It runs in a
-task, which is started only if the request is still waiting after a second.
+A request may wait for a minute. The check is repeated meanwhile, so that the wait does not delay a
+revocation. It runs in a task, which is started only if the request is still waiting after a second.
 """
 
 import asyncio
@@ -30,7 +31,8 @@ class QueuedWrite:
         self._unconfirmed = False
 
     async def submit(self, submitted: Submitted) -> Outcome:
-        """Returns the outcome. If nothing was written, may instead raise ``ClientLeft`` or what ``admit`` has raised."""
+        """Returns the outcome.
+        If nothing was written, may instead raise ``ClientLeft`` or what ``admit`` has raised."""
         wait = self._write.wait
         wait.require_client()
         timer = asyncio.get_running_loop().call_later(RECHECK_S, self._start_rechecks)
@@ -46,14 +48,17 @@ class QueuedWrite:
             if self._refusal:
                 raise self._refusal
             if self._unconfirmed:
-                return outcome.with_reason(Reason.RIGHTS_UNCONFIRMED.worded("the right to write was not confirmed in time"))
+                return outcome.with_reason(
+                    Reason.RIGHTS_UNCONFIRMED.worded("the right to write was not confirmed in time")
+                )
         return outcome
 
     def _start_rechecks(self) -> None:
         self._rechecks.append(asyncio.create_task(self._recheck()))
 
     async def _recheck(self) -> None:
-        """A check that has to wait may end in a refusal, so the request must not be proposed meanwhile."""
+        """A check that has to wait may end in a refusal, so the request must not be proposed
+        meanwhile."""
         try:
             while True:
                 async with asyncio.timeout(RECHECK_S):

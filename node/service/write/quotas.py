@@ -1,10 +1,12 @@
 """Storage quotas for a repository, or for all repositories of an owner.
 
-Usage is the size of one copy of the packs, their indexes and the large files that the journal lists. The node that receives a
-write checks the quota, and counts its own writes in progress. Other nodes' writes are counted only after they are committed and
-this node recounts, so concurrent writes through several nodes can exceed a quota. A node always recounts before it refuses.
+Usage is the size of one copy of the packs, their indexes and the large files that the journal
+lists. The node that receives a write checks the quota, and counts its own writes in progress. Other
+nodes' writes are counted only after they are committed and this node recounts, so concurrent writes
+through several nodes can exceed a quota. A node always recounts before it refuses.
 
-Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash counts toward its owner's quota.
+Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash
+counts toward its owner's quota.
 """
 
 import asyncio
@@ -28,7 +30,8 @@ from node.service.access.authorizer import Access
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
-"""If measuring the usage is slow, the result is cached for this many times as long as the measurement took."""
+"""If measuring the usage is slow, the result is cached for this many times as long as the
+measurement took."""
 PAGE = 500
 
 
@@ -49,7 +52,8 @@ class _Tally:
     reserved_bytes: int = 0
     """The bytes of writes that are in progress."""
     written_bytes: int = 0
-    """The total size of the writes that have finished since the usage was last measured. Failed writes are included."""
+    """The total size of the writes that have finished since the usage was last measured.
+    Failed writes are included."""
     counting: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
@@ -58,9 +62,12 @@ class _Tally:
 
 
 class QuotaService:
-    """Reports usage, and enforces quotas on this node's writes. The caller checks the right to see the usage."""
+    """Reports usage, and enforces quotas on this node's writes.
+    The caller checks the right to see the usage."""
 
-    def __init__(self, clock: Clock, storage: Storage, cluster: ClusterView, access: Access) -> None:
+    def __init__(
+        self, clock: Clock, storage: Storage, cluster: ClusterView, access: Access
+    ) -> None:
         self._clock = clock
         self._storage = storage
         self._cluster = cluster
@@ -77,12 +84,14 @@ class QuotaService:
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
 
     async def reserve(self, repository: str, size_bytes: int) -> AbstractContextManager[None]:
-        """Reserves space. Enter the returned context at once, and exit it after the write. Raises the errors of ``check``."""
+        """Reserves space. Enter the returned context at once, and exit it after the write.
+        Raises the errors of ``check``."""
         await self.check(repository, size_bytes)
         return _reserved([self._tallies[name] for name in self.limits(repository)], size_bytes)
 
     async def check(self, repository: str, size_bytes: int) -> None:
-        """Raises ``QuotaExceeded`` if ``size_bytes`` would exceed a quota, or another ``NodeError`` if the usage is unknown."""
+        """Raises ``QuotaExceeded`` if ``size_bytes`` would exceed a quota, or another ``NodeError``
+        if the usage is unknown."""
         if size_bytes and await self._refusal(repository, size_bytes, fresh=False):
             await self._access.try_refresh()  # the quota may just have been raised
             refusal = await self._refusal(repository, size_bytes, fresh=True)
@@ -90,24 +99,32 @@ class QuotaService:
                 raise QuotaExceeded(refusal)
 
     async def usage(self, name: str) -> QuotaUsage:
-        """Returns the usage of a repository, given by its id, or of an owner. Raises ``NodeError``."""
+        """Returns the usage of a repository, given by its id, or of an owner.
+        Raises ``NodeError``."""
         await self._access.try_refresh()
         name = self._access.state.present_owner(self._access.state.lists.subject(name))
-        return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.state.records.get(name)))
+        return QuotaUsage(
+            await self.count(name, exact=True), quota_of(self._access.state.records.get(name))
+        )
 
     async def reserve_transfer(
         self, repository: RepoId, owner: str, wiki: RepoId | None = None
     ) -> AbstractContextManager[None]:
-        """Reserves space in the new owner's quota for the transfer of a repository and its wiki. See ``reserve``."""
+        """Reserves space in the new owner's quota for the transfer of a repository and its wiki.
+        See ``reserve``."""
         before = self._cluster.catalog.name_of(repository).lower().partition("/")[0]
         moves = self.limits(owner) and self._access.state.present_owner(before) != owner
         return await self.reserve(
-            owner, await self._sum([repository, wiki] if wiki else [repository], exact=True) if moves else 0
+            owner,
+            await self._sum([repository, wiki] if wiki else [repository], exact=True)
+            if moves
+            else 0,
         )
 
     async def count(self, name: str, *, exact: bool = False) -> int:
-        """Returns the bytes used by the named owner or repository. Unless ``exact`` is true, a repository counts as empty if
-        none of its voters is reachable. Otherwise that repository would block writes to other repositories."""
+        """Returns the bytes used by the named owner or repository. Unless ``exact`` is true, a
+        repository counts as empty if none of its voters is reachable. Otherwise that repository
+        would block writes to other repositories."""
         self._storage.fence.check()
         catalog = self._cluster.catalog
         if not catalog.complete:
@@ -115,7 +132,8 @@ class QuotaService:
         if "/" in name:
             each = catalog.lists.holder(name)
             return await self._sum([each] if each else [], exact=exact)
-        present, *former = self._access.state.names_of(name)  # a repository that moves meanwhile is counted, perhaps twice
+        # A repository that moves meanwhile is counted, perhaps twice.
+        present, *former = self._access.state.names_of(name)
         return sum([await self._count_below(each, exact=exact) for each in (*former, present)])
 
     async def _count_below(self, name: str, *, exact: bool) -> int:
@@ -123,7 +141,9 @@ class QuotaService:
         prefix = f"{name}/"
         total = 0
         after = prefix
-        while page := {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}:
+        while page := {
+            key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)
+        }:
             total = total + await self._sum(sorted(page.values()), exact=exact)
             after = max(page)
         after = ""
@@ -133,12 +153,17 @@ class QuotaService:
         return total
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
-        """Sums the repositories' sizes. If a repository and its outposts report different sizes, the largest size counts."""
+        """Sums the repositories' sizes.
+        If a repository and its outposts report different sizes, the largest size counts."""
         catalog = self._cluster.catalog
-        outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
+        outposts = [
+            outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts
+        ]
         found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)
         if exact and not found.keys() >= set(ids):
-            raise ReadUnavailable("storage usage is unknown: all voters of one repository are unreachable")
+            raise ReadUnavailable(
+                "storage usage is unknown: all voters of one repository are unreachable"
+            )
         sizes = defaultdict[RepoId, int](int)
         for key, each in found.items():
             home = catalog.lists.home_id(key)
@@ -146,14 +171,17 @@ class QuotaService:
         return sum(sizes.values())
 
     async def _count_here(self, name: str) -> int:
-        """Measures usage from the local journal. Every node stores every repository until the repository list is complete."""
+        """Measures usage from the local journal.
+        Every node stores every repository until the repository list is complete."""
         journal = self._storage.journal
         total = 0
         after = f"{name}/"
         if "/" in name:
             return sum((await journal.sizes([RepoId(name)])).values())
         while page := [
-            each.repository for each in await journal.repositories(after, PAGE) if each.repository.startswith(f"{name}/")
+            each.repository
+            for each in await journal.repositories(after, PAGE)
+            if each.repository.startswith(f"{name}/")
         ]:
             total = total + sum((await journal.sizes(page)).values())
             after = page[-1]
@@ -163,19 +191,23 @@ class QuotaService:
         limits = self.limits(repository)
         for name in limits:
             await self._recount(name, fresh=fresh)
-        for name, limit in limits.items():  # there must be no await between this check and the reservation
+        # There must be no await between this check and the reservation.
+        for name, limit in limits.items():
             used = self._tallies[name].used_bytes
             if used + size_bytes > limit:
                 return (
-                    f"quota exceeded: {name} uses {size_text(used)} of {size_text(limit)}, and this needs "
-                    f"{size_text(size_bytes)} more; free some space, or ask a cluster admin"
+                    f"quota exceeded: {name} uses {size_text(used)} of {size_text(limit)}, "
+                    f"and this needs {size_text(size_bytes)} more; free some space, "
+                    "or ask a cluster admin"
                 )
         return ""
 
     async def _recount(self, name: str, *, fresh: bool) -> None:
         tally = self._tallies[name]
         clock = self._clock
-        unless_after = clock.now() - (0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s))
+        unless_after = clock.now() - (
+            0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s)
+        )
         async with tally.counting:
             if tally.counted_at <= unless_after:
                 began_at = clock.now()

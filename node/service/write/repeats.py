@@ -1,15 +1,17 @@
 """Keeps the answer to a push true although git may have sent that push twice (D1–D5).
 
-If a reused connection dies before the answer, curl sends git's POST again, perhaps to another node. git adds nothing that
-identifies a push, so no node can tell such a repeat from a deliberate push with the same bytes. This module does not try.
-It gives only answers that are true in both cases:
+If a reused connection dies before the answer, curl sends git's POST again, perhaps to another node.
+git adds nothing that identifies a push, so no node can tell such a repeat from a deliberate push
+with the same bytes. This module does not try. It gives only answers that are true in both cases:
 
-    success   this copy has written the ref, or a majority has just confirmed that the ref has the pushed value
+    success   this copy has written the ref, or a majority has just confirmed that the ref has the
+              pushed value
     refusal   no identical push has written the ref, and none is pending
     unknown   anything else, together with what is known
 
-Identical pushes share an idempotency key, by which ``identical_pushes.py`` finds them in history. A copy that is still in
-transit when git ends cannot be found. It meets the same checks when it arrives.
+Identical pushes share an idempotency key, by which ``identical_pushes.py`` finds them in history. A
+copy that is still in transit when git ends cannot be found. It meets the same checks when it
+arrives.
 """
 
 import asyncio
@@ -53,9 +55,11 @@ QUERY_TIMEOUT_S = 1.0
 """How long to wait for the report of a voter that answers no heartbeats."""
 PAUSE_S = 0.1
 PAUSE_MAX_S = 1.0
-"""The pause between two searches while an earlier copy may still commit. It grows with the time waited."""
+"""The pause between two searches while an earlier copy may still commit.
+It grows with the time waited."""
 NEW_NAME_MS = 600_000
-"""For this long after a repository has received its name, an earlier copy may have reached the name's previous holder."""
+"""For this long after a repository has received its name, an earlier copy may have reached the
+name's previous holder."""
 
 REFUSED_BEFORE = "it was refused when this push first arrived; push again to see the reason"
 
@@ -73,7 +77,8 @@ def digest_of_client(by: Credential) -> str:
 
 
 def key_of(client: str, commands: Iterable[Command], words: Iterable[bytes]) -> str:
-    """Returns a push's idempotency key. ``words`` are the client's capabilities and push options."""
+    """Returns a push's idempotency key.
+    ``words`` are the client's capabilities and push options."""
     lines = (f"{command.old} {command.new} {command.ref}" for command in commands)
     return KEY_PREFIX + digest_of(client, *lines, *(word.hex() for word in words))[:DIGEST_DIGITS]
 
@@ -108,11 +113,13 @@ class Repeats:
         replica.advertisements.note(client, register.position.version)
         listing = self._catalog.get(register.repository)
         if listing and (listing.last or listing.follows):
-            replica.advertisements.note(_under_this_name(client, listing), register.position.version)
+            replica.advertisements.note(
+                _under_this_name(client, listing), register.position.version
+            )
 
     async def once(self, arrival: Arrival, push: Callable[[], Awaitable[Outcome]]) -> Outcome:
-        """Calls ``push`` unless that could write a push twice, and returns an outcome that is true of all copies.
-        Raises what ``push`` raises if no copy has written anything."""
+        """Calls ``push`` unless that could write a push twice, and returns an outcome that is true
+        of all copies. Raises what ``push`` raises if no copy has written anything."""
         try:
             async with self.receiving(arrival) as replica:
                 outcome = await self._without_writing(arrival, replica)
@@ -128,18 +135,23 @@ class Repeats:
         if not (arrival.from_git and outcome.txn):
             return outcome
         # An earlier copy may also have written the refs that this copy was refused.
-        advice = "an earlier copy of this push may commit even if this transaction is aborted, so fetch to see the refs"
+        advice = (
+            "an earlier copy of this push may commit even if this transaction is aborted, "
+            "so fetch to see the refs"
+        )
         return replace(outcome, reason=f"{outcome.reason}; {advice}", rejections=())
 
     @asynccontextmanager
     async def receiving(self, arrival: Arrival) -> AsyncIterator[ReplicaHost]:
-        """Reports this copy as pending. It must surround every wait after which the copy may still be written (D4)."""
+        """Reports this copy as pending.
+        It must surround every wait after which the copy may still be written (D4)."""
         replica = await self._replicas.get(arrival.name.key)
         with replica.receiving(arrival.key):
             yield replica
 
     async def after_error(self, arrival: Arrival, error: NodeError) -> Outcome:
-        """Raises the error that stopped this copy if no copy has written anything. Otherwise returns the push's outcome."""
+        """Raises the error that stopped this copy if no copy has written anything.
+        Otherwise returns the push's outcome."""
         outcome = await self._instead_of(arrival, error)
         if outcome is None:
             raise error
@@ -155,10 +167,12 @@ class Repeats:
         return None
 
     async def _without_writing(self, arrival: Arrival, replica: ReplicaHost) -> Outcome | None:
-        """Returns the outcome of a copy that must not run. For a new push, this needs no peer and no write to the disk."""
+        """Returns the outcome of a copy that must not run.
+        For a new push, this needs no peer and no write to the disk."""
         flush = _has_new_value(arrival, replica.register)
         if await self._journal.find_key(replica.repository, arrival.key, flush=flush):
-            with suppress(ReadUnavailable):  # The push then runs, and a refusal of it is examined afterwards.
+            # The push then runs, and a refusal of it is examined afterwards.
+            with suppress(ReadUnavailable):
                 register = await self._read(arrival)
                 identical = await find_identical(self._journal, register, arrival.key)
                 if identical and _is_in_effect(arrival, identical, register):
@@ -166,11 +180,15 @@ class Repeats:
                 if identical and not await self._may_write_again(arrival, identical):
                     return _unknown(_facts(identical, register))
         if await self._may_be_for_previous_holder(arrival, replica):
-            return _unknown("the name has just passed to this repository, and the push may be meant for another one")
+            return _unknown(
+                "the name has just passed to this repository, "
+                "and the push may be meant for another one"
+            )
         return None
 
     async def _may_write_again(self, arrival: Arrival, identical: IdenticalPushes) -> bool:
-        """Whether the client has read the refs since the identical push was overwritten, as a deliberate push does (D3)."""
+        """Whether the client has read the refs since the identical push was overwritten, as a
+        deliberate push does (D3)."""
         if not (arrival.from_git and self._may_query):
             return True
         version = identical.overwritten_at or identical.version + 1
@@ -178,7 +196,8 @@ class Repeats:
         return any(report and report.advertised >= version for report in reports)
 
     async def _may_be_for_previous_holder(self, arrival: Arrival, replica: ReplicaHost) -> bool:
-        """Whether the repository has just received the requested name, and no voter has shown it to the client since (D5)."""
+        """Whether the repository has just received the requested name, and no voter has shown it to
+        the client since (D5)."""
         listing = self._catalog.get(replica.repository)
         if not (listing and arrival.from_git and self._may_query):
             return False
@@ -195,7 +214,8 @@ class Repeats:
         return not any(report and report.advertised for report in reports)
 
     async def _instead_of(self, arrival: Arrival, failure: Failure) -> Outcome | None:
-        """Returns the outcome to report instead of ``failure``, or ``None`` if the failure is true of every copy (D4)."""
+        """Returns the outcome to report instead of ``failure``, or ``None`` if the failure is true
+        of every copy (D4)."""
         if _is_transient(failure) and not arrival.from_git:
             return None
         try:
@@ -210,8 +230,11 @@ class Repeats:
             doubt = "an earlier copy may take effect"
         return _unknown(doubt, failure) if doubt and arrival.from_git else None
 
-    async def _wait_for_copies(self, arrival: Arrival, failure: Failure) -> tuple[Reports, Register, IdenticalPushes | None]:
-        """Waits until no pending copy can change the answer. Raises ``TimeoutError`` if a silent voter may hold such a copy."""
+    async def _wait_for_copies(
+        self, arrival: Arrival, failure: Failure
+    ) -> tuple[Reports, Register, IdenticalPushes | None]:
+        """Waits until no pending copy can change the answer.
+        Raises ``TimeoutError`` if a silent voter may hold such a copy."""
         began_at = pending_at = self._clock.now()
         while True:
             # Ask before reading, so that the read sees a copy that has ended in between.
@@ -219,7 +242,11 @@ class Repeats:
             register = await self._read(arrival)
             identical = await find_identical(self._journal, register, arrival.key)
             now = self._clock.now()
-            if identical and _is_in_effect(arrival, identical, register) and not _unwritten(arrival, identical):
+            if (
+                identical
+                and _is_in_effect(arrival, identical, register)
+                and not _unwritten(arrival, identical)
+            ):
                 break
             if any(report and report.pending for report in reports):
                 pending_at = now
@@ -234,12 +261,15 @@ class Repeats:
     async def _success(self, arrival: Arrival, identical: IdenticalPushes) -> Outcome:
         outcome = await self._as_committed(arrival.name, identical.entry, identical.txn)
         reasons = dict(outcome.rejections)
-        rejections = tuple((ref, reasons.get(ref, REFUSED_BEFORE)) for ref in _unwritten(arrival, identical))
+        rejections = tuple(
+            (ref, reasons.get(ref, REFUSED_BEFORE)) for ref in _unwritten(arrival, identical)
+        )
         return replace(outcome, rejections=rejections)
 
     async def _read(self, arrival: Arrival) -> Register:
-        """Reads the repository by its ID, because it may have been renamed or moved to the trash since the first copy.
-        A deleted repository reads as empty. It keeps its history, which can still be searched for that copy."""
+        """Reads the repository by its ID, because it may have been renamed or moved to the trash
+        since the first copy. A deleted repository reads as empty. It keeps its history, which can
+        still be searched for that copy."""
         key = arrival.name.key
         try:
             return await self._reads.read(RepositoryName.parse(key), Consistency.LINEARIZABLE)
@@ -269,7 +299,8 @@ class Repeats:
 
 
 def _under_this_name(client: str, listing: Listing) -> str:
-    """Returns the key for the advertisements to this client since the repository's latest change of name."""
+    """Returns the key for the advertisements to this client since the repository's latest change of
+    name."""
     return f"{client} {listing.last.version if listing.last else 0}"
 
 
@@ -283,12 +314,14 @@ def _has_new_value(arrival: Arrival, register: Register) -> bool:
 
 
 def _unwritten(arrival: Arrival, identical: IdenticalPushes) -> list[RefName]:
-    return [RefName(command.ref) for command in arrival.commands if command.ref not in identical.written]
+    return [
+        RefName(command.ref) for command in arrival.commands if command.ref not in identical.written
+    ]
 
 
 def _is_in_effect(arrival: Arrival, identical: IdenticalPushes, register: Register) -> bool:
-    """Whether the refs that identical pushes wrote have the pushed values (D2). The register cannot show that if the other
-    end of an outpost may have moved them."""
+    """Whether the refs that identical pushes wrote have the pushed values (D2). The register cannot
+    show that if the other end of an outpost may have moved them."""
     if has_other_end(arrival.name) or not register.exists:
         return False
     return all(_value(register, ref) == update.new for ref, update in identical.written.items())
@@ -302,7 +335,8 @@ def _contradicts(identical: IdenticalPushes, failure: Failure) -> bool:
 
 
 def _is_transient(failure: Failure) -> bool:
-    """Whether the failure belongs to one node or one moment, so that another copy need not meet it."""
+    """Whether the failure belongs to one node or one moment, so that another copy need not meet
+    it."""
     if isinstance(failure, Outcome):
         return failure.kind is OutcomeKind.ABORTED
     if isinstance(failure, AccessRefused):
@@ -311,7 +345,8 @@ def _is_transient(failure: Failure) -> bool:
 
 
 def _is_premature(arrival: Arrival, failure: Failure, register: Register) -> bool:
-    """Whether a coordinator has rejected the push for a change that is not committed, and may be an earlier copy (C1)."""
+    """Whether a coordinator has rejected the push for a change that is not committed, and may be an
+    earlier copy (C1)."""
     if not isinstance(failure, Outcome) or failure.kind is not OutcomeKind.REJECTED:
         return False
     if not (failure.voters and failure.rejections):
@@ -326,10 +361,11 @@ def _is_premature(arrival: Arrival, failure: Failure, register: Register) -> boo
 
 
 def _doubt(arrival: Arrival, failure: Failure, reports: Reports, register: Register) -> str:
-    """Says where a copy may be that neither history nor the reports show. Returns an empty string if the failure stands.
+    """Says where a copy may be that neither history nor the reports show. Returns an empty string
+    if the failure stands.
 
-    A copy on a silent voter must pass the same rules and have the right old values, so a refusal for either stands.
-    The other end of an outpost has the same rules too, but its own refs."""
+    A copy on a silent voter must pass the same rules and have the right old values, so a refusal
+    for either stands. The other end of an outpost has the same rules too, but its own refs."""
     name = arrival.name
     if _is_transient(failure) and not all(reports):
         return "an earlier copy may take effect"
@@ -347,11 +383,14 @@ def _has_moved(arrival: Arrival, failure: Failure, register: Register) -> bool:
     if isinstance(failure, Outcome) and failure.kind is OutcomeKind.COMMITTED:
         refused = dict(failure.rejections)
         commands = [command for command in commands if command.ref in refused]
-    return not register.exists or any(_value(register, command.ref) != command.old for command in commands)
+    return not register.exists or any(
+        _value(register, command.ref) != command.old for command in commands
+    )
 
 
 def _facts(identical: IdenticalPushes, register: Register) -> str:
-    """Says which version had the identical push, and where the first ref that has changed since is now."""
+    """Says which version had the identical push, and where the first ref that has changed since is
+    now."""
     committed = f"an identical push was committed as version {identical.version}"
     if not register.exists:
         return f"{committed}, and the repository was deleted"
@@ -364,11 +403,14 @@ def _facts(identical: IdenticalPushes, register: Register) -> str:
 
 
 def _unknown(known: str, failure: Failure | None = None) -> Outcome:
-    """Builds an unknown outcome. It keeps this copy's transaction, which the log and the trace name."""
+    """Builds an unknown outcome.
+    It keeps this copy's transaction, which the log and the trace name."""
     txn = failure.txn if isinstance(failure, Outcome) else TxnId("")
     may_succeed_later = failure is None or _is_transient(failure)
     advice = "fetch, or push again" if may_succeed_later else "fetch to see the refs"
-    reason = f"git may have sent this push twice; this copy {_effect(failure)}, but {known}; {advice}"
+    reason = (
+        f"git may have sent this push twice; this copy {_effect(failure)}, but {known}; {advice}"
+    )
     return Outcome(OutcomeKind.UNKNOWN, txn, reason=reason, sent=False)
 
 

@@ -1,4 +1,5 @@
-"""A write as ``Writes.submit`` takes it: the request for history, and the conditions under which it may be committed."""
+"""A write as ``Writes.submit`` takes it: the request for history, and the conditions under which it
+may be committed."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import KW_ONLY, dataclass, field
@@ -11,12 +12,14 @@ from node.replica.transactions.times import Stopwatch
 from node.service.write.client_wait import ClientWait
 
 Admit = Callable[[], Awaitable[object]]
-"""Raises ``AccessRefused`` unless this change is allowed now. It is called again about once a second while the write waits."""
+"""Raises ``AccessRefused`` unless this change is allowed now.
+It is called again about once a second while the write waits."""
 
 
 @dataclass(frozen=True, slots=True)
 class WriteRequest:
-    """A validated write, whose objects are staged. ``Submitted`` explains the fields that have no description here."""
+    """A validated write, whose objects are staged.
+    ``Submitted`` explains the fields that have no description here."""
 
     kind: ChangeKind
     name: RepositoryName
@@ -29,18 +32,22 @@ class WriteRequest:
     judged_head: RefName | None = None
     tries: int = 1
     list_version: int | None = None
-    """Only for the node's own writes. A client's write gets the version that confirms the repository's name (N5)."""
+    """Only for the node's own writes.
+    A client's write gets the version that confirms the repository's name (N5)."""
     root: Oid | None = None
-    """An object of the request's pack that garbage collection keeps although no ref reaches it (K3)."""
+    """An object of the request's pack that garbage collection keeps although no ref reaches it
+    (K3)."""
     keeps_txn: bool = False
-    """Whether a forwarding node has chosen the transaction ID, and may report it to the client (C6)."""
+    """Whether a forwarding node has chosen the transaction ID, and may report it to the client
+    (C6)."""
     revalidate: "Callable[[TxnId], Awaitable[WriteRequest | Outcome]] | None" = None
-    """Checks the objects again after a garbage collection has begun (K3). Returns the write to submit under the given ID, or a
-    refusal."""
+    """Checks the objects again after a garbage collection has begun (K3). Returns the write to
+    submit under the given ID, or a refusal."""
     watch: Stopwatch | None = None
     """Times a push, and must be in its ``queue`` phase."""
     wait: ClientWait = field(default_factory=ClientWait)
 
 
 async def always() -> None:
-    """Admits every write, regardless of the repository's name or state. Used for the node's own writes."""
+    """Admits every write, regardless of the repository's name or state.
+    Used for the node's own writes."""

@@ -1,8 +1,10 @@
-"""Rechecks a push, so that it is not refused merely because this node lacks objects that other nodes have.
+"""Rechecks a push, so that it is not refused merely because this node lacks objects that other
+nodes have.
 
-A load balancer may show a client the refs of one node and send its push to another node that lags, or a file on this node may
-be damaged. In both cases git cannot find committed objects. The node repairs the damage or catches up, and checks the push
-again. A push that passes its checks the first time causes no request to a peer.
+A load balancer may show a client the refs of one node and send its push to another node that lags,
+or a file on this node may be damaged. In both cases git cannot find committed objects. The node
+repairs the damage or catches up, and checks the push again. A push that passes its checks the first
+time causes no request to a peer.
 """
 
 from contextlib import suppress
@@ -24,10 +26,16 @@ log = structlog.get_logger(__name__)
 
 
 class Revalidation:
-    """Lets this node catch up so that it can recheck one push. The push waits for silent peers only once."""
+    """Lets this node catch up so that it can recheck one push.
+    The push waits for silent peers only once."""
 
     def __init__(
-        self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register, wait: ClientWait
+        self,
+        reads: Reads,
+        read_repair: ReadRepair,
+        name: RepositoryName,
+        register: Register,
+        wait: ClientWait,
     ) -> None:
         """``register`` is this node's state of the repository at the start of the push."""
         self._on_disk = True
@@ -43,43 +51,64 @@ class Revalidation:
 
     @property
     def lag_note(self) -> str:
-        """A suffix for a refusal, explaining why this node may lack committed data. It is empty if the node lacks nothing."""
+        """A suffix for a refusal, explaining why this node may lack committed data.
+        It is empty if the node lacks nothing."""
         if self._uncompared:
-            return f" (this node could not check whether it is up to date: {self._uncompared}; try again)"
-        return "" if self._on_disk else " (this node has not written the latest pushes to its disk yet; try again)"
+            return (
+                f" (this node could not check whether it is up to date: {self._uncompared}; "
+                "try again)"
+            )
+        return (
+            ""
+            if self._on_disk
+            else " (this node has not written the latest pushes to its disk yet; try again)"
+        )
 
     async def write_objects(self, replica: ReplicaHost) -> None:
-        """Writes committed objects to disk before git reads them. If the write fails, ``lag_note`` mentions the failure."""
+        """Writes committed objects to disk before git reads them.
+        If the write fails, ``lag_note`` mentions the failure."""
         with self._wait.on("this node's disk"):
             self._on_disk = await replica.write_out_objects()
 
     async def recover_from(self, refusal: str) -> bool:
-        """Reacts to git's ``refusal`` by repairing damage or catching up. Returns whether this node obtained missing data.
+        """Reacts to git's ``refusal`` by repairing damage or catching up. Returns whether this node
+        obtained missing data.
 
         Raises:
             ReadUnavailable: this node's copy is damaged, and not repaired yet.
         """
-        damaged = self._register.exists and await self._read_repair.failed(self._register, refusal, self._repairs)
+        damaged = self._register.exists and await self._read_repair.failed(
+            self._register, refusal, self._repairs
+        )
         self._repairs = self._read_repair.repair_number(self._name.key)
         return damaged or await self.moved()
 
     async def moved(self) -> bool:
-        """Catches up. Returns whether this node's version has advanced since the previous call, or since the push began."""
+        """Catches up. Returns whether this node's version has advanced since the previous call, or
+        since the push began."""
         before = self._position
         # If the repository was deleted meanwhile, the first refusal stands.
         with suppress(RepositoryAbsent), self._wait.on("the newest refs"):
             await self._catch_up()
         if self._position != before:
-            log.info("caught up for a push", repository=str(self._name), before=str(before), now=str(self._position))
+            log.info(
+                "caught up for a push",
+                repository=str(self._name),
+                before=str(before),
+                now=str(self._position),
+            )
         return self._position != before
 
     async def _catch_up(self) -> None:
         try:
             async with self._reads.unless_silent(self._name, self._silent_s):
-                self._position = (await self._reads.read(self._name, Consistency.LINEARIZABLE)).position
+                self._position = (
+                    await self._reads.read(self._name, Consistency.LINEARIZABLE)
+                ).position
             self._uncompared = ""
         except (ReadUnavailable, Busy, TimeoutError) as error:
             self._uncompared = str(error) or f"not within {CATCH_UP_S:g} s"
             self._silent_s = 0.0
-            with suppress(ReadUnavailable):  # this node may have applied some changes before the failure
+            # This node may have applied some changes before the failure.
+            with suppress(ReadUnavailable):
                 self._position = (await self._reads.read(self._name, Consistency.LOCAL)).position

@@ -1,7 +1,8 @@
 """Lists the former values of a repository's refs, and restores a ref to a former value.
 
-The reflog is a view of the repository's history. A restore is a push without objects, so rights, protection, ``pre_receive``
-and webhooks apply as usual, and a concurrent garbage collection cannot remove the restored objects (K3).
+The reflog is a view of the repository's history. A restore is a push without objects, so rights,
+protection, ``pre_receive`` and webhooks apply as usual, and a concurrent garbage collection cannot
+remove the restored objects (K3).
 """
 
 import asyncio
@@ -24,10 +25,14 @@ from node.service.write.push import as_stream
 
 VERSIONS_PER_READ = 128
 VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
-"""A page ends after this many versions or updates have been searched, even if the page is still empty."""
+"""A page ends after this many versions or updates have been searched, even if the page is still
+empty."""
 HOOK_OUTPUT_MAX = 500
 
-GONE = "its objects are not in the repository, or garbage collection has removed them; push it from a clone or a backup"
+GONE = (
+    "its objects are not in the repository, or garbage collection has removed them; "
+    "push it from a clone or a backup"
+)
 _WORDING: Mapping[Reason | None, str] = {
     Reason.REF_EXISTS: "reference already exists",
     Reason.REF_MOVED: "it has changed meanwhile",
@@ -50,9 +55,11 @@ class ReflogEntry:
 async def reflog(
     inspector: Inspector, register: Register, ref: str, until: int, limit: int
 ) -> tuple[list[ReflogEntry], int | None]:
-    """Returns the ref updates up to the given version, newest first, and the ``until`` argument for the next page.
+    """Returns the ref updates up to the given version, newest first, and the ``until`` argument for
+    the next page.
 
-    ``ref`` is a full or short name, or "" for all refs. A page may exceed ``limit``, because it contains only whole versions.
+    ``ref`` is a full or short name, or "" for all refs. A page may exceed ``limit``, because it
+    contains only whole versions.
     """
     name = RepositoryName.parse(register.name)
     created = register.deleted_at_version + 1
@@ -75,7 +82,8 @@ async def reflog(
 
 
 def _collect(changes: Sequence[Change], ref: str, entries: list[ReflogEntry], limit: int) -> int:
-    """Appends the matching updates to ``entries``. Returns the newest version that was not searched."""
+    """Appends the matching updates to ``entries``.
+    Returns the newest version that was not searched."""
     for change in reversed(changes):
         entries += _entries_of(change, ref)
         if len(entries) >= limit:
@@ -84,17 +92,30 @@ def _collect(changes: Sequence[Change], ref: str, entries: list[ReflogEntry], li
 
 
 def _entries_of(change: Change, ref: str) -> Iterator[ReflogEntry]:
-    names = {ref} if ref.startswith("refs/") else {f"refs/{ref}", f"refs/tags/{ref}", f"refs/heads/{ref}"}
+    names = (
+        {ref}
+        if ref.startswith("refs/")
+        else {f"refs/{ref}", f"refs/tags/{ref}", f"refs/heads/{ref}"}
+    )
     for request in reversed(change.requests):
         for update in request.updates:
-            if (not ref or update.ref in names) and update.old != update.new and not update.ref.startswith(HIDDEN_PREFIX):
+            if (
+                (not ref or update.ref in names)
+                and update.old != update.new
+                and not update.ref.startswith(HIDDEN_PREFIX)
+            ):
                 yield ReflogEntry(change.base.version + 1, request, update)
 
 
 async def restore_ref(
-    pushes: ClientPushes, name: RepositoryName, update: RefUpdate, by: Credential, txn: TxnId | None = None
+    pushes: ClientPushes,
+    name: RepositoryName,
+    update: RefUpdate,
+    by: Credential,
+    txn: TxnId | None = None,
 ) -> Outcome:
-    """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and the same errors as ``Pushes.run``."""
+    """Returns a committed, aborted or unknown outcome.
+    Raises ``NotRestored``, and the same errors as ``Pushes.run``."""
     if update.deletes:
         raise NotRestored("the ref has no former value to restore")
     output = ""
@@ -105,10 +126,14 @@ async def restore_ref(
 
     commands = [Command(update.ref, update.old, update.new)]
     try:
-        outcome = await pushes.push(PushRequest(name, commands, as_stream(EMPTY_PACK), say=keep, txn=txn), by)
+        outcome = await pushes.push(
+            PushRequest(name, commands, as_stream(EMPTY_PACK), say=keep, txn=txn), by
+        )
     except PackRefused as error:
         raise NotRestored(str(error)) from error
     if outcome.kind is OutcomeKind.REJECTED:
-        reason = _WORDING.get(outcome.code_of(update.ref)) or dict(outcome.rejections).get(update.ref, outcome.reason)
+        reason = _WORDING.get(outcome.code_of(update.ref)) or dict(outcome.rejections).get(
+            update.ref, outcome.reason
+        )
         raise NotRestored(f"{reason}: {' '.join(output.split())}" if output.strip() else reason)
     return outcome

@@ -1,4 +1,5 @@
-"""Creates, changes and deletes repositories for clients. Each change goes to the coordinator, which decides the outcome."""
+"""Creates, changes and deletes repositories for clients.
+Each change goes to the coordinator, which decides the outcome."""
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
@@ -53,10 +54,11 @@ from node.service.write.repeats import Repeats
 from node.service.write.request import Admit, WriteRequest, always
 
 SUBMISSIONS_MAX = 3
-"""How often a request is submitted if the repository is renamed, or a garbage collection begins, each time that the request is
-queued."""
+"""How often a request is submitted if the repository is renamed, or a garbage collection begins,
+each time that the request is queued."""
 LOAD_S = 0.1
-"""How long a request for refs waits for the replica to be loaded, in order to prepare for the push."""
+"""How long a request for refs waits for the replica to be loaded, in order to prepare for the
+push."""
 STALE_POLL_S = 1.0
 """How long to wait for silent peers to confirm that a large push is based on outdated refs."""
 
@@ -110,7 +112,8 @@ class Writes:
         parent: str = "",
         object_format: ObjectFormat | None = None,
     ) -> Outcome:
-        """Creates a repository, or returns REJECTED if it exists. For the meaning of ``after``, see ``Submitted``."""
+        """Creates a repository, or returns REJECTED if it exists.
+        For the meaning of ``after``, see ``Submitted``."""
 
         async def admit() -> Who:
             await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
@@ -131,12 +134,20 @@ class Writes:
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
-        return await self._submit_without_refs(ChangeKind.DELETE, name, (await admit()).name, admit, key)
+        return await self._submit_without_refs(
+            ChangeKind.DELETE, name, (await admit()).name, admit, key
+        )
 
     async def point_head(
-        self, name: RepositoryName, head: RefName, actor: str, admit: Admit, seen: Register | None = None
+        self,
+        name: RepositoryName,
+        head: RefName,
+        actor: str,
+        admit: Admit,
+        seen: Register | None = None,
     ) -> Outcome:
-        """Changes the default branch. Returns REJECTED if that branch does not exist, or has moved since ``seen``."""
+        """Changes the default branch.
+        Returns REJECTED if that branch does not exist, or has moved since ``seen``."""
         if seen is None:
             return await self._submit_without_refs(ChangeKind.UPDATE, name, actor, admit, head=head)
         txn = self._env.entropy.txn_id()
@@ -144,15 +155,22 @@ class Writes:
         tip = seen.refs[head].oid
         unmoved = (RefUpdate(head, tip, tip),)
         at_ms = self._env.clock.wall_ms()
-        request = Request(txn, actor, me, at_ms, unmoved, head=head, marked=seen.marked, dropped=seen.dropped)
+        request = Request(
+            txn, actor, me, at_ms, unmoved, head=head, marked=seen.marked, dropped=seen.dropped
+        )
         return await self.submit(
-            WriteRequest(ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version)
+            WriteRequest(
+                ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version
+            )
         )
 
-    async def mark(self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool = False) -> Outcome:
-        """Submits the marker change that starts garbage collection on the nodes (K3). If ``now`` is true, the collection keeps
-        only the objects that are reachable from the current refs. With ``orphans``, it also drops the large files that have no
-        pointer (L5). May raise ``ReadRefused``."""
+    async def mark(
+        self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool = False
+    ) -> Outcome:
+        """Submits the marker change that starts garbage collection on the nodes (K3). If ``now`` is
+        true, the collection keeps only the objects that are reachable from the current refs. With
+        ``orphans``, it also drops the large files that have no pointer (L5). May raise
+        ``ReadRefused``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         actor = (await admit()).name
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
@@ -164,23 +182,45 @@ class Writes:
             keeps_from = (
                 register.position.version
                 if now
-                else await oldest_kept(self._env, self._storage.journal, self._cluster.peers, register)
+                else await oldest_kept(
+                    self._env, self._storage.journal, self._cluster.peers, register
+                )
             )
             if now:
                 await self._cluster.peers.transport.renew_copies(empty=True)
             at_ms = self._env.clock.wall_ms()
-            request = Request(txn, actor, self._env.config.me, at_ms, marked=register.marked, keeps_from=keeps_from)
+            request = Request(
+                txn,
+                actor,
+                self._env.config.me,
+                at_ms,
+                marked=register.marked,
+                keeps_from=keeps_from,
+            )
             if orphans:
                 request = dropping_orphans(request)
-            return await self.submit(WriteRequest(ChangeKind.MARK, name, request, admit, after=register.deleted_at_version))
+            return await self.submit(
+                WriteRequest(
+                    ChangeKind.MARK, name, request, admit, after=register.deleted_at_version
+                )
+            )
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=error.sentence, sent=False)
+            return Outcome(
+                OutcomeKind.ABORTED,
+                txn,
+                self._env.config.write_quorum,
+                reason=error.sentence,
+                sent=False,
+            )
 
     def recordable(self, object_format: ObjectFormat | None) -> ObjectFormat | None:
-        """Returns the object format to record at creation. Raises ``RecordRefused`` if the cluster level is too low for it."""
-        refusal = Feature.SHA256.refusal("a SHA-256 repository", self._storage.journal.levels.current.active)
+        """Returns the object format to record at creation.
+        Raises ``RecordRefused`` if the cluster level is too low for it."""
+        refusal = Feature.SHA256.refusal(
+            "a SHA-256 repository", self._storage.journal.levels.current.active
+        )
         if not refusal:
             return object_format
         if object_format not in (None, ObjectFormat.SHA1):
@@ -191,9 +231,17 @@ class Writes:
         """Returns the version of the last deletion known to this node, or 0."""
         return (await self._replicas.get(name.key)).register.deleted_at_version
 
-    async def make(self, name: RepositoryName, actor: str, admit: Admit, object_format: ObjectFormat | None = None) -> Outcome:
+    async def make(
+        self,
+        name: RepositoryName,
+        actor: str,
+        admit: Admit,
+        object_format: ObjectFormat | None = None,
+    ) -> Outcome:
         """Creates a repository for gitquorum's own use."""
-        return await self._submit_without_refs(ChangeKind.CREATE, name, actor, admit, object_format=object_format)
+        return await self._submit_without_refs(
+            ChangeKind.CREATE, name, actor, admit, object_format=object_format
+        )
 
     async def _submit_without_refs(
         self,
@@ -228,17 +276,31 @@ class Writes:
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=error.sentence, sent=False)
+            return Outcome(
+                OutcomeKind.ABORTED,
+                txn,
+                self._env.config.write_quorum,
+                reason=error.sentence,
+                sent=False,
+            )
         return outcome
 
     async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
-        """If the ``Idempotency-Key`` was used before, returns the original outcome, even if another node decided it."""
+        """If the ``Idempotency-Key`` was used before, returns the original outcome, even if another
+        node decided it."""
         entry = await self._storage.journal.find_key(name.key, key)
         if entry is None:
             return None
         txn = next(request.txn for request in entry.change.requests if request.key == key)
-        if kind is not (ChangeKind.DELETE if entry.change.kind is ChangeKind.LABEL else entry.change.kind):
-            return Outcome(OutcomeKind.REJECTED, txn, reason="idempotency key was used for another request", sent=False)
+        if kind is not (
+            ChangeKind.DELETE if entry.change.kind is ChangeKind.LABEL else entry.change.kind
+        ):
+            return Outcome(
+                OutcomeKind.REJECTED,
+                txn,
+                reason="idempotency key was used for another request",
+                sent=False,
+            )
         return await self._as_committed(name, entry, txn)
 
     async def _as_committed(self, name: RepositoryName, entry: HistoryEntry, txn: TxnId) -> Outcome:
@@ -263,8 +325,8 @@ class Writes:
     # ------------------------------------------------------------ shared with pushes
 
     async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
-        """Returns the committed push with this idempotency key, searching up to the given version. Returns ``None`` if there is
-        no such push. Raises ``HistorySkipped``."""
+        """Returns the committed push with this idempotency key, searching up to the given version.
+        Returns ``None`` if there is no such push. Raises ``HistorySkipped``."""
         journal = self._storage.journal
         written = await journal.history(name.key, version - 1, 1)
         skipped = await journal.skipped(name.key)
@@ -279,20 +341,27 @@ class Writes:
             await self._transactions.end_again(txn, outcome)
 
     def check(self, name: RepositoryName) -> None:
-        """Raises ``Busy`` if the queue of writes is full. It is called when a client lists refs before a push."""
+        """Raises ``Busy`` if the queue of writes is full.
+        It is called when a client lists refs before a push."""
         self.limiter.check(name.key)
 
     async def expect(self, name: RepositoryName) -> None:
-        """Prepares for a push by a client that has the right to push and asks for the refs. Failures are left to the push."""
+        """Prepares for a push by a client that has the right to push and asks for the refs.
+        Failures are left to the push."""
         with suppress(NodeError, TimeoutError):
             async with asyncio.timeout(LOAD_S):
                 replica = await self._replicas.get(name.key)
-            if replica.register.exists and replica.votes and not self._disk.refuses(name.key, ChangeKind.UPDATE):
+            if (
+                replica.register.exists
+                and replica.votes
+                and not self._disk.refuses(name.key, ChangeKind.UPDATE)
+            ):
                 replica.expect_push()
 
     async def missing_quorum(self, name: RepositoryName, *, confirmed: bool) -> str:
-        """Returns why a push could not reach its quorum now, or an empty string. ``confirmed`` means that a majority has just
-        answered a read. Otherwise the voters are asked, because heartbeats take seconds to reveal a failure."""
+        """Returns why a push could not reach its quorum now, or an empty string. ``confirmed``
+        means that a majority has just answered a read. Otherwise the voters are asked, because
+        heartbeats take seconds to reveal a failure."""
         replica = await self._replicas.get(name.key)
         voters = replica.voters
         quorum = self._cluster.nodes.quorum(name.key, voters)
@@ -318,16 +387,24 @@ class Writes:
     async def submit(self, write: WriteRequest) -> Outcome:
         """Submits a write, and returns its outcome. A ``NodeError`` means that nothing was written.
 
-        This is the only place that resubmits. It does so if the coordinator has rejected the request because its checks are
-        outdated: by a new name or state of the repository (N5), or by a garbage collection (K3). It also does so after
-        withdrawing a request whose rights had to be confirmed again. All submissions share one time limit."""
+        This is the only place that resubmits. It does so if the coordinator has rejected the
+        request because its checks are outdated: by a new name or state of the repository (N5), or
+        by a garbage collection (K3). It also does so after withdrawing a request whose rights had
+        to be confirmed again. All submissions share one time limit."""
         began_at = self._env.clock.now()
         outcome = await self._submit_once(write, began_at, first=True)
         for _ in range(SUBMISSIONS_MAX - 1):
-            if outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED) and write.admit is not always:
+            if (
+                outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED)
+                and write.admit is not always
+            ):
                 write = await self._with_next_txn(write, outcome)
                 await self._cluster.catalog.refresh()
-            elif outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED and (revalidate := write.revalidate):
+            elif (
+                outcome.code is Reason.GC_BEGAN
+                and outcome.kind is OutcomeKind.REJECTED
+                and (revalidate := write.revalidate)
+            ):
                 write = await self._with_next_txn(write, outcome)
                 revalidated = await revalidate(write.request.txn)
                 if isinstance(revalidated, Outcome):
@@ -342,17 +419,21 @@ class Writes:
         return replace(outcome, reason=with_causes(outcome.reason, causes))
 
     async def _with_next_txn(self, write: WriteRequest, rejection: Outcome) -> WriteRequest:
-        """Gives a resubmission a new ID, unless a client may look up the present one. In that case the rejection is removed
-        from the record, and the request continues with its rejected attempt, which was never proposed (C6)."""
+        """Gives a resubmission a new ID, unless a client may look up the present one. In that case
+        the rejection is removed from the record, and the request continues with its rejected
+        attempt, which was never proposed (C6)."""
         txn = write.request.txn
         write = replace(write, watch=None)
         if not write.keeps_txn:
             return replace(write, request=replace(write.request, txn=self._env.entropy.txn_id()))
-        await self.amend(txn, Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False))
+        await self.amend(
+            txn, Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False)
+        )
         return replace(write, tries=int(rejection.txn.partition(".")[2] or 1))
 
     async def _submit_once(self, write: WriteRequest, began_at: float, *, first: bool) -> Outcome:
-        """Waits for a write slot, checks the client's rights, which may have changed meanwhile, and asks the coordinator."""
+        """Waits for a write slot, checks the client's rights, which may have changed meanwhile, and
+        asks the coordinator."""
         name = write.name
         txn = write.request.txn
         clock = self._env.clock
@@ -370,12 +451,18 @@ class Writes:
                     list_version = await self._admit(write)
                 replica = await self._replicas.get(name.key)
                 submitted = self._submitted(write, list_version, began_at)
-                # A resubmission may reuse the ID, so a late reply to an earlier delegation could be taken for its own.
+                # A resubmission may reuse the ID, so a late reply to an earlier delegation could be
+                # taken for its own.
                 if first and may_delegate(self._storage, name.key, submitted):
                     submitted = replace(submitted, may_delegate=True)
                 return await QueuedWrite(replica, write).submit(submitted)
             except RepositoryAbsent:
-                return Outcome(OutcomeKind.REJECTED, txn, reason=Reason.REPOSITORY_ABSENT.sentence(), sent=False)
+                return Outcome(
+                    OutcomeKind.REJECTED,
+                    txn,
+                    reason=Reason.REPOSITORY_ABSENT.sentence(),
+                    sent=False,
+                )
             finally:
                 self._batcher.ended(batch)
 
@@ -389,28 +476,43 @@ class Writes:
         if write.kind is ChangeKind.CREATE:
             check_name_level(repository, self._storage.journal.levels.current.active)
         if config.me not in voters.nodes and not self._cluster.nodes.from_list:
-            return Outcome(OutcomeKind.ABORTED, txn, reason="this node is not a voter of this repository", sent=False)
+            return Outcome(
+                OutcomeKind.ABORTED,
+                txn,
+                reason="this node is not a voter of this repository",
+                sent=False,
+            )
         problem = self._disk.refuses(repository, write.kind)
         if problem:
-            return Outcome(OutcomeKind.ABORTED, txn, config.write_quorum, reason=problem, sent=False)
+            return Outcome(
+                OutcomeKind.ABORTED, txn, config.write_quorum, reason=problem, sent=False
+            )
         return None
 
     async def _admit(self, write: WriteRequest) -> int | None:
-        """Confirms the name and the client's rights. Returns the version of the list of repositories that was used (N5)."""
+        """Confirms the name and the client's rights.
+        Returns the version of the list of repositories that was used (N5)."""
         if write.admit is always:
             return write.list_version
         catalog = self._cluster.catalog
         label = (await self._replicas.get(write.name.key)).register.labeled
-        list_version = await catalog.confirm(write.name, label) if catalog.enabled else catalog.version
+        list_version = (
+            await catalog.confirm(write.name, label) if catalog.enabled else catalog.version
+        )
         await write.admit()
         return list_version
 
-    def _submitted(self, write: WriteRequest, list_version: int | None, began_at: float) -> Submitted:
-        """Starts the deadline. A request that waits for a slot has none, because it has not been sent to any voter."""
+    def _submitted(
+        self, write: WriteRequest, list_version: int | None, began_at: float
+    ) -> Submitted:
+        """Starts the deadline.
+        A request that waits for a slot has none, because it has not been sent to any voter."""
         request = with_root(write.request, write.root, self._storage.journal.levels.current.active)
         now = self._env.clock.now()
         return replace(
-            Submitted.timed(write.kind, request, self._env.config.timing, now, waited_s=now - began_at),
+            Submitted.timed(
+                write.kind, request, self._env.config.timing, now, waited_s=now - began_at
+            ),
             atomic=write.atomic,
             name=folder_of(write.name) if write.kind is ChangeKind.CREATE else "",
             inline_bytes=write.inline_bytes,
@@ -421,8 +523,9 @@ class Writes:
         )
 
     async def stale(self, write: WriteRequest) -> Outcome | None:
-        """Returns a rejection if a large push conflicts with the committed state, and ``None`` otherwise. A rejected pack is
-        not copied to any node. This node may be behind, so a majority has to confirm the conflict."""
+        """Returns a rejection if a large push conflicts with the committed state, and ``None``
+        otherwise. A rejected pack is not copied to any node. This node may be behind, so a majority
+        has to confirm the conflict."""
         name = write.name
         request = write.request
         pending = Pending.of(self._submitted(write, None, self._env.clock.now()))
@@ -438,7 +541,9 @@ class Writes:
         if batch.included:
             return None
         (_, reason), *_ = batch.rejected
-        outcome = refusal(OutcomeKind.REJECTED, pending, reason, register.voters, self._env.config.write_quorum)
+        outcome = refusal(
+            OutcomeKind.REJECTED, pending, reason, register.voters, self._env.config.write_quorum
+        )
         self._transactions.begin(name.key, ChangeKind.UPDATE, request, write.watch)
         self._transactions.end(request.txn, outcome)
         return outcome

@@ -1,4 +1,5 @@
-"""The folders and configuration that all bare repositories have in common. All functions do blocking I/O."""
+"""The folders and configuration that all bare repositories have in common.
+All functions do blocking I/O."""
 
 import os
 import shutil
@@ -24,7 +25,8 @@ _SETTINGS = b"""\
 \tallowAnySHA1InWant = false
 \tallowReachableSHA1InWant = true
 """
-"""``allowReachableSHA1InWant`` must come after ``allowAnySHA1InWant = false``, which would otherwise disable it."""
+"""``allowReachableSHA1InWant`` must come after ``allowAnySHA1InWant = false``, which would
+otherwise disable it."""
 
 
 def config_of(object_format: ObjectFormat) -> bytes:
@@ -32,22 +34,27 @@ def config_of(object_format: ObjectFormat) -> bytes:
 
 
 def is_complete(folder: Path, object_format: ObjectFormat) -> bool:
-    """Whether the pack folder exists and the config file has the expected size. The size depends on the object format."""
+    """Whether the pack folder exists and the config file has the expected size.
+    The size depends on the object format."""
     try:
-        return os.stat(f"{folder}/config").st_size == len(config_of(object_format)) and os.path.isdir(f"{folder}/objects/pack")
+        return os.stat(f"{folder}/config").st_size == len(
+            config_of(object_format)
+        ) and os.path.isdir(f"{folder}/objects/pack")
     except FileNotFoundError:
         return False
 
 
 def complete(folder: Path, object_format: ObjectFormat) -> None:
-    """Creates everything that git needs except HEAD and refs, which are written from the register."""
+    """Creates everything that git needs except HEAD and refs, which are written from the
+    register."""
     for part in ("objects/pack", "refs/heads"):
         (folder / part).mkdir(parents=True, exist_ok=True)
     rewrite_all(folder / "config", folder / "config.lock", config_of(object_format))
 
 
 def usable(folder: Path) -> bool:
-    """Whether the folder exists and its owner may read and write it. Uses the mode bits, so the check also works for root."""
+    """Whether the folder exists and its owner may read and write it.
+    Uses the mode bits, so the check also works for root."""
     try:
         mode = folder.lstat().st_mode
     except (FileNotFoundError, NotADirectoryError):
@@ -56,10 +63,18 @@ def usable(folder: Path) -> bool:
 
 
 def remove_obstacles(folder: Path) -> None:
-    """Removes symbolic links and entries of the wrong type (file instead of folder, or vice versa). Fixes folder modes."""
+    """Removes symbolic links and entries of the wrong type (file instead of folder, or vice versa).
+    Fixes folder modes."""
     folder.chmod(0o755)
-    below = [(name, True) for name in ("objects/pack", "objects/info", "refs/heads", "refs/tags", "refs/notes")]
-    files = [(f"{name}{suffix}", False) for name in ("HEAD", "config", "packed-refs") for suffix in ("", ".lock")]
+    below = [
+        (name, True)
+        for name in ("objects/pack", "objects/info", "refs/heads", "refs/tags", "refs/notes")
+    ]
+    files = [
+        (f"{name}{suffix}", False)
+        for name in ("HEAD", "config", "packed-refs")
+        for suffix in ("", ".lock")
+    ]
     for name, is_folder in (*files, ("refs", True), ("objects", True), *below):
         path = folder / name
         if path.is_symlink() or (path.exists() and path.is_dir() != is_folder):
@@ -76,7 +91,8 @@ def remove_foreign(folder: Path, touched: Touched) -> None:
 
 
 def touch_all(path: Path, touched: Touched) -> None:
-    """Marks all of the repository's files for syncing. Call it after ``complete``, which writes the configuration."""
+    """Marks all of the repository's files for syncing.
+    Call it after ``complete``, which writes the configuration."""
     touched.written.add(f"{path}/config")
     for folder, _, files in os.walk(path):
         touched.paths |= {folder, *(f"{folder}/{file}" for file in files)}

@@ -18,14 +18,17 @@ QUARANTINE = ".quarantine"
 STAGE = ".stage"
 TRASH = ".trash"
 HOME = ".git-home"
-"""These private folders cannot clash with an owner's folder, because owner names never begin with a dot."""
+"""These private folders cannot clash with an owner's folder, because owner names never begin with a
+dot."""
 
 REMEMBERED_MAX = 4096
-"""The maximum number of repositories with cached counters and names. Evicting an entry is as harmless as a restart."""
+"""The maximum number of repositories with cached counters and names.
+Evicting an entry is as harmless as a restart."""
 
 
 class Locations:
-    """Maps names to folders. A register's key is in lower case, but its folder keeps the name's original capitalization."""
+    """Maps names to folders.
+    A register's key is in lower case, but its folder keeps the name's original capitalization."""
 
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir
@@ -37,7 +40,8 @@ class Locations:
         return _path(self.data_dir, name)
 
     def find(self, name: str) -> Path | None:
-        """Returns the repository's folder if it exists. Refuses any symbolic link in the path, regardless of its target."""
+        """Returns the repository's folder if it exists.
+        Refuses any symbolic link in the path, regardless of its target."""
         path = self.path(name)
         whole = str(path)
         for part in (whole.rpartition("/")[0], whole):
@@ -46,7 +50,9 @@ class Locations:
             except FileNotFoundError:
                 return None
             if not stat.S_ISDIR(mode):
-                raise WrongKind(f"{name} is not a folder on this node's disk (it may be a symbolic link)")
+                raise WrongKind(
+                    f"{name} is not a folder on this node's disk (it may be a symbolic link)"
+                )
         return path
 
     def need(self, name: str) -> Path:
@@ -57,7 +63,8 @@ class Locations:
         return path
 
     def spelled(self, key: RepoId) -> str | None:
-        """Returns the on-disk spelling of the lower-case ``key``, or ``None`` if the repository does not exist."""
+        """Returns the on-disk spelling of the lower-case ``key``, or ``None`` if the repository
+        does not exist."""
         known = self.spelling.get(key, key)
         if self.find(known) is not None:
             return known
@@ -67,7 +74,8 @@ class Locations:
         return found
 
     def namesakes(self, key: RepoId) -> list[str]:
-        """Returns the on-disk names that equal ``key``, ignoring case. Scans the data directory and matching owner folders."""
+        """Returns the on-disk names that equal ``key``, ignoring case.
+        Scans the data directory and matching owner folders."""
         owner, _, repo = str(key).partition("/")
         return [
             f"{folder}/{repository.removesuffix('.git')}"
@@ -81,7 +89,8 @@ class Locations:
         return folder is not None and holds(pack_base(folder, pack), pack)
 
     def read_packs(self, name: str, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        """Reads the given small packs into memory, skipping any that the repository lacks. The receiver verifies them."""
+        """Reads the given small packs into memory, skipping any that the repository lacks.
+        The receiver verifies them."""
         folder = self.find(name)
         if folder is None:
             return ()
@@ -109,4 +118,8 @@ def _path(data_dir: Path, name: str) -> Path:
 def _namesakes(folder: Path, lower: str) -> list[str]:
     """Returns the subfolders of ``folder`` whose name equals ``lower``, ignoring case."""
     with os.scandir(folder) as entries:
-        return [entry.name for entry in entries if entry.name.lower() == lower and entry.is_dir(follow_symlinks=False)]
+        return [
+            entry.name
+            for entry in entries
+            if entry.name.lower() == lower and entry.is_dir(follow_symlinks=False)
+        ]

@@ -1,8 +1,9 @@
 """Limits the total memory of the git processes that serve pushes and fetches.
 
-The kernel limits each process (``process.py``). Limiting the total needs a cgroup, which a node may not be allowed to create.
-So a thread sums the usage of the running processes. If the total is too high, it kills the largest process, whose client is
-told to retry. Between two checks, the total can exceed the limit by as much as git allocates in that time.
+The kernel limits each process (``process.py``). Limiting the total needs a cgroup, which a node may
+not be allowed to create. So a thread sums the usage of the running processes. If the total is too
+high, it kills the largest process, whose client is told to retry. Between two checks, the total can
+exceed the limit by as much as git allocates in that time.
 """
 
 import os
@@ -36,7 +37,8 @@ class Watched(Protocol):
 
 
 class MemoryWatch:
-    """Kills the largest processes when total memory exceeds the limit. Thread-safe. Polls only while processes are running."""
+    """Kills the largest processes when total memory exceeds the limit. Thread-safe.
+    Polls only while processes are running."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
@@ -53,7 +55,11 @@ class MemoryWatch:
         while True:
             time.sleep(POLL_S)
             with self._lock:
-                running = {group: process for process in self._watched if (group := process.group) is not None}
+                running = {
+                    group: process
+                    for process in self._watched
+                    if (group := process.group) is not None
+                }
                 self._watched = list(running.values())
                 if not running:
                     return
@@ -62,13 +68,19 @@ class MemoryWatch:
             for group, size in held.most_common():
                 if together <= self._bytes_max:
                     break
-                log.warning("git ended for its memory", bytes=size, together=together, together_max=self._bytes_max)
+                log.warning(
+                    "git ended for its memory",
+                    bytes=size,
+                    together=together,
+                    together_max=self._bytes_max,
+                )
                 running[group].kill()
                 together -= size
 
 
 def _bytes_of(groups: Collection[int]) -> Counter[int]:
-    """Returns resident memory by process group. Mapped files are excluded, since the kernel can reclaim them."""
+    """Returns resident memory by process group.
+    Mapped files are excluded, since the kernel can reclaim them."""
     held: Counter[int] = Counter()
     try:
         pids = psutil.pids()
@@ -93,7 +105,8 @@ def machine_bytes() -> int:
 
 
 def _limit_files() -> Iterator[Path]:
-    """Yields the limits of this process's cgroup and of its ancestors, because the kernel enforces them all.
+    """Yields the limits of this process's cgroup and of its ancestors, because the kernel enforces
+    them all.
 
     A container may see its own cgroup at the root, whatever path the kernel reports."""
     own: dict[str, str] = {}
@@ -101,6 +114,7 @@ def _limit_files() -> Iterator[Path]:
         for line in os.fsdecode(OWN_CGROUPS.read_bytes()).split("\n"):
             controllers, _, path = line.partition(":")[2].partition(":")
             own |= dict.fromkeys(controllers.split(",") if path else (), path)
-    for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):  # cgroup v2 and v1
+    # Cgroup v2 and v1.
+    for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):
         group = Path(own.get(controller, "").lstrip("/"))
         yield from (CGROUPS / controller / each / name for each in (group, *group.parents))

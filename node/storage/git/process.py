@@ -1,15 +1,19 @@
-"""Starts git safely: a cleaned environment, hard limits, pipes with back-pressure, and no process left behind.
+"""Starts git safely: a cleaned environment, hard limits, pipes with back-pressure, and no process
+left behind.
 
-This file defines everything that a git process may see. It gets an empty home, and none of this node's ``GIT_*`` variables,
-system or user configuration, replace objects, grafts or shallow files. Its limits (memory, CPU, no core file) are set with
-``prlimit`` right after the spawn, before it gets input. ``preexec_fn`` would rule out vfork (2.5 ms per spawn instead of 1.7)
-and is unsafe with threads. The spawn runs in a worker thread, and the event loop owns the pipes.
+This file defines everything that a git process may see. It gets an empty home, and none of this
+node's ``GIT_*`` variables, system or user configuration, replace objects, grafts or shallow files.
+Its limits (memory, CPU, no core file) are set with ``prlimit`` right after the spawn, before it
+gets input. ``preexec_fn`` would rule out vfork (2.5 ms per spawn instead of 1.7) and is unsafe with
+threads. The spawn runs in a worker thread, and the event loop owns the pipes.
 
-The memory limit is ``RLIMIT_DATA``. It covers everything that a process allocates (including ``mmap`` since Linux 4.7), but not
-mapped files. git maps whole packs, whose pages the kernel can reclaim. ``memory.py`` limits the total.
+The memory limit is ``RLIMIT_DATA``. It covers everything that a process allocates (including
+``mmap`` since Linux 4.7), but not mapped files. git maps whole packs, whose pages the kernel can
+reclaim. ``memory.py`` limits the total.
 
-The code that starts a process also ends it. ``GitProcess`` is an async context manager: it terminates the whole process group
-(``upload-pack`` has a child), kills it after ``END_GRACE_S``, and reaps it, even if it is cancelled.
+The code that starts a process also ends it. ``GitProcess`` is an async context manager: it
+terminates the whole process group (``upload-pack`` has a child), kills it after ``END_GRACE_S``,
+and reaps it, even if it is cancelled.
 """
 
 import asyncio
@@ -46,13 +50,15 @@ EXIT_POLL_S = 0.002
 EXEC_WAIT_S = 5.0
 
 SLOWEST_BYTES_PER_S = 100_000
-"""For work on a whole repository, the CPU limit grows by one second per this many bytes of packs."""
+"""For work on a whole repository, the CPU limit grows by one second per this many bytes of
+packs."""
 
 REASON_LENGTH_MAX = 600
 _PATH = re.compile(r"(?:'|\")?/[^\s'\"]*/([^\s/'\"]+)(?:'|\")?")
 
 VERSION_MIN = (2, 31)
-"""Older versions ignore ``GIT_CONFIG_COUNT``, and with it every limit and safeguard that is passed as configuration."""
+"""Older versions ignore ``GIT_CONFIG_COUNT``, and with it every limit and safeguard that is passed
+as configuration."""
 
 
 def version_of(said: str) -> tuple[int, int] | None:
@@ -79,7 +85,8 @@ class GitLimits:
     """How long a prestarted process may stay idle before it is terminated."""
 
     def cpu_s_for(self, stored_bytes: int) -> int:
-        """Returns the CPU limit for work on this many bytes of packs. A fixed ``cpu_s_max`` would cap a repository's size."""
+        """Returns the CPU limit for work on this many bytes of packs.
+        A fixed ``cpu_s_max`` would cap a repository's size."""
         return self.cpu_s_max + stored_bytes // SLOWEST_BYTES_PER_S
 
 
@@ -87,7 +94,8 @@ def pack_bytes_in(objects: Path) -> int:
     """The size of the packs in an object directory. Blocking."""
     total = 0
     for pack in objects.glob("pack/*.pack"):
-        with suppress(OSError):  # an obsolete pack may vanish at any time; unreadable packs are left for git to report
+        # An obsolete pack may vanish at any time; unreadable packs are left for git to report.
+        with suppress(OSError):
             total += pack.stat().st_size
     return total
 
@@ -102,7 +110,8 @@ class Git:
         self.home = home
         """The HOME of every git process. It contains only the folders of ``empty_git_dir``."""
         self._running: dict[object, Path] = {}
-        """Maps each process that may read objects to its folder. Entries are added before the spawn, and removed at exit."""
+        """Maps each process that may read objects to its folder.
+        Entries are added before the spawn, and removed at exit."""
         self._binary = found
         self.limits = limits
         self.threads = threads
@@ -119,25 +128,30 @@ class Git:
             "GIT_NO_REPLACE_OBJECTS": "1",
             "GIT_TERMINAL_PROMPT": "0",
             "GIT_OPTIONAL_LOCKS": "0",
-            # Ignore a repository's ``shallow`` and ``info/grafts`` files: either would silently truncate the history.
+            # Ignore a repository's ``shallow`` and ``info/grafts`` files: either would silently
+            # truncate the history.
             "GIT_SHALLOW_FILE": "",
             "GIT_GRAFT_FILE": "",
         }
 
     def empty_git_dir(self, object_format: ObjectFormat) -> str:
-        """Returns the path of an empty git directory. It suits a process that needs objects but no refs."""
+        """Returns the path of an empty git directory.
+        It suits a process that needs objects but no refs."""
         return f"{self.home}/{object_format.value}"
 
     def environment(self, settings: Mapping[str, str], extra: Mapping[str, str]) -> dict[str, str]:
-        """The whole environment of a process. ``settings`` are git configuration that no file on disk can override."""
+        """The whole environment of a process.
+        ``settings`` are git configuration that no file on disk can override."""
         settings = {
-            # Trust the folder regardless of its owner: it may be a volume that is mounted into a container.
+            # Trust the folder regardless of its owner: it may be a volume that is mounted into a
+            # container.
             "safe.directory": "*",
-            # This program writes no commit graph, and git would trust the parents listed in an incorrect graph.
+            # This program writes no commit graph, and git would trust the parents listed in an
+            # incorrect graph.
             "core.commitGraph": "false",
             "pack.useBitmaps": "false",  # only processes that serve clients read bitmaps (K5)
-            # git streams files above this size, and does not try to deltify them. It loads such a file into memory only if the
-            # client sent the file as a delta.
+            # git streams files above this size, and does not try to deltify them. It loads such a
+            # file into memory only if the client sent the file as a delta.
             "core.bigFileThreshold": "16m",
             "pack.windowMemory": "64m",
             **settings,
@@ -157,8 +171,9 @@ class Git:
         nice: int = 0,
         stored_bytes: int = 0,
     ) -> "Spawned":
-        """Starts ``git args…``, or another program with git's limits. Runs in a worker thread. ``nice`` is added to the nice
-        value of this process. ``stored_bytes`` is the size of the stored packs that the process must read in full."""
+        """Starts ``git args…``, or another program with git's limits. Runs in a worker thread.
+        ``nice`` is added to the nice value of this process. ``stored_bytes`` is the size of the
+        stored packs that the process must read in full."""
         errors = tempfile.TemporaryFile()  # noqa: SIM115 - Spawned.end closes it
         self._running[errors] = folder
         try:
@@ -176,7 +191,9 @@ class Git:
             del self._running[errors]
             errors.close()
             raise
-        spawned = Spawned(process, errors, self.seconds["pre-receive" if binary else args[0]], self._running)
+        spawned = Spawned(
+            process, errors, self.seconds["pre-receive" if binary else args[0]], self._running
+        )
         try:
             _wait_until_owned(process.pid)
             self._limit(process.pid, stored_bytes)
@@ -188,12 +205,18 @@ class Git:
         return spawned
 
     def reading(self, repository: Path) -> set[object]:
-        """Returns the processes that may be reading the repository (K4). A process in ``home`` may read any repository."""
-        return {key for key, folder in self._running.copy().items() if folder in (repository, self.home)}
+        """Returns the processes that may be reading the repository (K4).
+        A process in ``home`` may read any repository."""
+        return {
+            key for key, folder in self._running.copy().items() if folder in (repository, self.home)
+        }
 
-    async def start(self, spawn: Callable[P, "Spawned"], *args: P.args, **kwargs: P.kwargs) -> "GitProcess":
-        """Calls the ``spawn`` callback in a thread, then connects the pipes to the loop. The callback must use ``Git.spawn``.
-        If the caller is cancelled or the start fails, no process is left behind."""
+    async def start(
+        self, spawn: Callable[P, "Spawned"], *args: P.args, **kwargs: P.kwargs
+    ) -> "GitProcess":
+        """Calls the ``spawn`` callback in a thread, then connects the pipes to the loop. The
+        callback must use ``Git.spawn``. If the caller is cancelled or the start fails, no process
+        is left behind."""
         spawning = asyncio.ensure_future(self.threads.run(spawn, *args, **kwargs))
         try:
             spawned = await asyncio.shield(spawning)
@@ -223,8 +246,9 @@ class Git:
 
 
 def _wait_until_owned(pid: int) -> None:
-    """A command that root runs as the service's user keeps root as its saved user ID. Its child drops that ID only at the end
-    of ``execve``, which may be after ``Popen`` has returned. Until then, Linux refuses ``prlimit``."""
+    """A command that root runs as the service's user keeps root as its saved user ID. Its child
+    drops that ID only at the end of ``execve``, which may be after ``Popen`` has returned. Until
+    then, Linux refuses ``prlimit``."""
     real, _, saved = os.getresuid()
     give_up_at = time.monotonic() + EXEC_WAIT_S
     while real != saved and time.monotonic() < give_up_at:
@@ -235,10 +259,15 @@ def _wait_until_owned(pid: int) -> None:
 
 
 class Spawned:
-    """A running process whose pipes are not yet attached to the event loop. Used only in worker threads."""
+    """A running process whose pipes are not yet attached to the event loop.
+    Used only in worker threads."""
 
     def __init__(
-        self, process: "subprocess.Popen[bytes]", errors: IO[bytes], seconds: Histogram, running: dict[object, Path]
+        self,
+        process: "subprocess.Popen[bytes]",
+        errors: IO[bytes],
+        seconds: Histogram,
+        running: dict[object, Path],
     ) -> None:
         self._running = running
         self.process = process
@@ -246,7 +275,8 @@ class Spawned:
         self.killed = False
         self._seconds = seconds
         self.began_at: float | None = time.monotonic()
-        """The start time, or ``None`` if the process is waiting for work or its run time has already been recorded."""
+        """The start time, or ``None`` if the process is waiting for work or its run time has
+        already been recorded."""
 
     @property
     def group(self) -> int | None:
@@ -254,11 +284,13 @@ class Spawned:
         return self.process.pid if self.process.returncode is None else None
 
     def reads_in(self, folder: Path) -> None:
-        """Tells ``Git.reading`` which folder the process reads. The default is the process's working directory."""
+        """Tells ``Git.reading`` which folder the process reads.
+        The default is the process's working directory."""
         self._running[self._errors] = folder
 
     def kill(self) -> None:
-        """Kills the process group. ``MemoryWatch`` calls this from its thread; the owner must still call ``end``."""
+        """Kills the process group.
+        ``MemoryWatch`` calls this from its thread; the owner must still call ``end``."""
         if (group := self.group) is not None:
             self.killed = True
             with suppress(ProcessLookupError):
@@ -267,8 +299,9 @@ class Spawned:
     def end(self, grace_s: float = END_GRACE_S) -> None:
         """Terminates the process and its children, reaps it and closes the pipes. Idempotent.
 
-        A child may survive SIGTERM even if it does not ignore it: a shell loses the signal between fork and exec. So the rest
-        of the group is killed before the process is reaped, while the group's id cannot be reused yet.
+        A child may survive SIGTERM even if it does not ignore it: a shell loses the signal between
+        fork and exec. So the rest of the group is killed before the process is reaped, while the
+        group's id cannot be reused yet.
         """
         process = self.process
         if process.returncode is None:
@@ -287,7 +320,8 @@ class Spawned:
                 pipe.close()
 
     def wait(self) -> tuple[int, str]:
-        """Returns the exit code and stderr. Call it when the process has closed its output and is about to exit.
+        """Returns the exit code and stderr. Call it when the process has closed its output and is
+        about to exit.
 
         Raises:
             ShortOfMemory: the process was terminated by ``kill``.
@@ -324,7 +358,9 @@ class GitProcess:
         assert spawned.process.stdin is not None
         assert spawned.process.stdout is not None
         reader = asyncio.StreamReader(limit=READ_BYTES)
-        out, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), spawned.process.stdout)
+        out, _ = await loop.connect_read_pipe(
+            lambda: asyncio.StreamReaderProtocol(reader), spawned.process.stdout
+        )
         # A write pipe's protocol only needs flow control, which this protocol class provides.
         protocol = asyncio.StreamReaderProtocol(asyncio.StreamReader())
         try:
@@ -332,10 +368,13 @@ class GitProcess:
         except BaseException:
             out.close()
             raise
-        return cls(spawned, threads, asyncio.StreamWriter(transport, protocol, None, loop), out, reader)
+        return cls(
+            spawned, threads, asyncio.StreamWriter(transport, protocol, None, loop), out, reader
+        )
 
     async def feed(self, chunk: bytes) -> bool:
-        """Writes the chunk and waits until the pipe has room. Returns false if git has stopped reading."""
+        """Writes the chunk and waits until the pipe has room.
+        Returns false if git has stopped reading."""
         if self._stdin.transport.is_closing():
             return False
         self._stdin.write(chunk)
@@ -364,9 +403,11 @@ class GitProcess:
         await self._threads.finish(self.spawned.end)
 
     def release(self) -> None:
-        """Detaches the pipes from the event loop, so that their descriptors may be closed elsewhere. Idempotent."""
+        """Detaches the pipes from the event loop, so that their descriptors may be closed
+        elsewhere. Idempotent."""
         transport = self._stdin.transport
-        # A closing transport without buffered data is already detached from the loop; aborting it again is an error.
+        # A closing transport without buffered data is already detached from the loop; aborting it
+        # again is an error.
         if not transport.is_closing() or transport.get_write_buffer_size():
             transport.abort()
         self._out.close()
@@ -375,7 +416,10 @@ class GitProcess:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        value: BaseException | None,
+        trace: TracebackType | None,
     ) -> None:
         await self.end()
 
@@ -383,14 +427,21 @@ class GitProcess:
 def error_line(errors: str) -> str:
     """Returns git's error messages as one line, with local paths removed."""
     lines = [line.removeprefix("remote: ") for line in errors.splitlines()]
-    wanted = [line.partition(": ")[2] for line in lines if line.startswith(("error: ", "fatal: "))] or lines[-1:]
-    return _PATH.sub(r"\1", "; ".join(dict.fromkeys(line.strip() for line in wanted)))[:REASON_LENGTH_MAX]
+    wanted = [
+        line.partition(": ")[2] for line in lines if line.startswith(("error: ", "fatal: "))
+    ] or lines[-1:]
+    return _PATH.sub(r"\1", "; ".join(dict.fromkeys(line.strip() for line in wanted)))[
+        :REASON_LENGTH_MAX
+    ]
 
 
 def _await_exit(pid: int, timeout_s: float) -> None:
     """Waits for the process to exit, without reaping it."""
     give_up_at = time.monotonic() + timeout_s
-    while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None and time.monotonic() < give_up_at:
+    while (
+        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None
+        and time.monotonic() < give_up_at
+    ):
         time.sleep(EXIT_POLL_S)
 
 
@@ -400,11 +451,17 @@ def find_git() -> tuple[str, str]:
     if binary is None:
         raise UnsupportedEnvironment("git is not installed")
     try:
-        said = subprocess.run([binary, "--version"], capture_output=True, text=True, timeout=10, check=True).stdout.strip()
+        said = subprocess.run(
+            [binary, "--version"], capture_output=True, text=True, timeout=10, check=True
+        ).stdout.strip()
     except (OSError, subprocess.SubprocessError) as error:
-        raise UnsupportedEnvironment(f"the git executable {binary} does not run: {error}") from error
+        raise UnsupportedEnvironment(
+            f"the git executable {binary} does not run: {error}"
+        ) from error
     version = version_of(said)
     if version is None or version < VERSION_MIN:
         wanted = ".".join(map(str, VERSION_MIN))
-        raise UnsupportedEnvironment(f"{binary} reports {said!r}; a node needs git {wanted} or newer (clients may be older)")
+        raise UnsupportedEnvironment(
+            f"{binary} reports {said!r}; a node needs git {wanted} or newer (clients may be older)"
+        )
     return binary, said.split()[2]

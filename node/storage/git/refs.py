@@ -1,13 +1,15 @@
 """The ref table of a bare repository on disk: a view of the register that stock git can read.
 
-The register in the journal is authoritative, so this module does not check old values, and repairs a half-written state by
-writing it again. The order of writes matters, because ``git upload-pack`` may read concurrently. The order is the same as in
-git (``files-backend.c``), which reads loose files before ``packed-refs``. So a deleted ref is removed from ``packed-refs``
-first, and the loose file of a packed ref is removed last. Temporary files end in ``.lock``, so git never mistakes them for
-refs, and they are removed at startup.
+The register in the journal is authoritative, so this module does not check old values, and repairs
+a half-written state by writing it again. The order of writes matters, because ``git upload-pack``
+may read concurrently. The order is the same as in git (``files-backend.c``), which reads loose
+files before ``packed-refs``. So a deleted ref is removed from ``packed-refs`` first, and the loose
+file of a packed ref is removed last. Temporary files end in ``.lock``, so git never mistakes them
+for refs, and they are removed at startup.
 
-A small batch is written as loose files. A large batch, or the deletion of a packed ref, rewrites ``packed-refs`` in full.
-Nothing is fsynced here: ``Touched`` collects every changed file and directory for ``sync``.
+A small batch is written as loose files. A large batch, or the deletion of a packed ref, rewrites
+``packed-refs`` in full. Nothing is fsynced here: ``Touched`` collects every changed file and
+directory for ``sync``.
 """
 
 import os
@@ -26,15 +28,17 @@ from node.protocol.model.refs import Ref, RefTable
 from node.storage.files import rewrite_all
 
 LOOSE_UPDATES_MAX = 16
-"""A batch with more updates than this rewrites ``packed-refs``, which writes one file instead of many."""
+"""A batch with more updates than this rewrites ``packed-refs``, which writes one file instead of
+many."""
 
 COMPONENT_BYTES_MAX = 250
-"""The maximum length of a ref name component. A longer component would not fit in a file name once ``.lock`` is added."""
+"""The maximum length of a ref name component.
+A longer component would not fit in a file name once ``.lock`` is added."""
 
 
 class Touched:
-    """Files and directories that changed since the last ``sync``. They are kept as strings, because creating and hashing a
-    ``Path`` costs more than writing a small file."""
+    """Files and directories that changed since the last ``sync``. They are kept as strings, because
+    creating and hashing a ``Path`` costs more than writing a small file."""
 
     def __init__(self) -> None:
         self.paths: set[str] = set()
@@ -42,7 +46,8 @@ class Touched:
         """Changed files that ``StatCache`` has not recorded yet."""
 
     def file(self, path: str | Path, *, written: bool = True) -> None:
-        """Marks a file and its directory for syncing. Pass ``written=False`` if the file did not have to be rewritten."""
+        """Marks a file and its directory for syncing.
+        Pass ``written=False`` if the file did not have to be rewritten."""
         path = str(path)
         self.paths |= {path, path.rpartition("/")[0]}
         if written:
@@ -60,19 +65,22 @@ def storable(ref: RefName) -> bool:
 
 
 def in_files(refs: RefTable, name: RefName) -> bool:
-    """Whether this ref is written to git's files. The tags of names and rights may be kept only in the journal (N7)."""
+    """Whether this ref is written to git's files.
+    The tags of names and rights may be kept only in the journal (N7)."""
     return refs.resident is refs or not stays_on_disk(name)
 
 
 class RefFiles:
-    """Writes ``refs/``, ``packed-refs`` and ``HEAD`` of the repository at ``folder``. Only one writer may run at a time."""
+    """Writes ``refs/``, ``packed-refs`` and ``HEAD`` of the repository at ``folder``.
+    Only one writer may run at a time."""
 
     def __init__(self, folder: Path, touched: Touched) -> None:
         self._folder = folder
         self._touched = touched
 
     def update(self, changed: Mapping[RefName, Ref | None], table: Mapping[RefName, Ref]) -> int:
-        """Writes the changed refs; a value of ``None`` deletes the ref. Returns the number of loose refs written."""
+        """Writes the changed refs; a value of ``None`` deletes the ref.
+        Returns the number of loose refs written."""
         deleted = [ref for ref, value in changed.items() if value is None]
         many = len(changed) > LOOSE_UPDATES_MAX or not all(map(storable, changed))
         if many or self._packed(deleted):
@@ -88,7 +96,8 @@ class RefFiles:
         return len(loose)
 
     def replace(self, table: Mapping[RefName, Ref]) -> None:
-        """Replaces all existing refs with ``table``. Afterwards all refs are packed, and none is loose."""
+        """Replaces all existing refs with ``table``.
+        Afterwards all refs are packed, and none is loose."""
         self._write_packed(table)
         for folder, folders, files in os.walk(self._folder / "refs", topdown=False):
             here = Path(folder)
@@ -101,7 +110,8 @@ class RefFiles:
         (self._folder / "refs" / "heads").mkdir(parents=True, exist_ok=True)
 
     def point_head(self, ref: RefName, *, anew: bool = False) -> None:
-        """Points HEAD at ``ref``. Skips the write if HEAD is correct, unless ``anew`` is true, as it must be in a replay."""
+        """Points HEAD at ``ref``.
+        Skips the write if HEAD is correct, unless ``anew`` is true, as it must be in a replay."""
         path = f"{self._folder}/HEAD"
         text = f"ref: {ref}\n".encode()
         if anew or not _says(path, text):
@@ -117,11 +127,18 @@ class RefFiles:
         return any(b" " + ref.encode() + b"\n" in packed for ref in refs)
 
     def _write_packed(self, table: Mapping[RefName, Ref]) -> None:
-        refs = {DulwichRef(ref.encode()): ObjectID(value.oid.encode()) for ref, value in table.items()}
-        peeled = {DulwichRef(ref.encode()): ObjectID(v.peeled.encode()) for ref, v in table.items() if v.peeled}
+        refs = {
+            DulwichRef(ref.encode()): ObjectID(value.oid.encode()) for ref, value in table.items()
+        }
+        peeled = {
+            DulwichRef(ref.encode()): ObjectID(v.peeled.encode())
+            for ref, v in table.items()
+            if v.peeled
+        }
         file = BytesIO()
         write_packed_refs(file, refs, peeled)
-        # The header promises git that every annotated tag has its peeled value, and that the refs are sorted bytewise.
+        # The header promises git that every annotated tag has its peeled value, and that the refs
+        # are sorted bytewise.
         text = file.getvalue().replace(b" peeled\n", b" peeled fully-peeled sorted \n", 1)
         self._write(f"{self._folder}/packed-refs", text)
 
@@ -132,7 +149,8 @@ class RefFiles:
         self._write(path, value.oid.encode() + b"\n")
 
     def _make_room(self, path: Path) -> None:
-        """Removes anything in the way of the ref at ``path`` (empty folders, stale files). The register is authoritative."""
+        """Removes anything in the way of the ref at ``path`` (empty folders, stale files).
+        The register is authoritative."""
         if path.is_dir():
             shutil.rmtree(path)
         missing = []

@@ -1,13 +1,15 @@
 """Writes bare Git repositories at ``DATA_DIR/{owner}/{repo}.git``, in Git's own format.
 
-Applying a change is idempotent and may be interrupted at any step (V6). Objects are written first, then refs, then HEAD. Each
-``.pack`` is written before its ``.idx``, because git ignores a pack that has no index. A new repository is built under a
-temporary name and renamed into place. A deleted repository is moved into ``.trash`` and removed later.
+Applying a change is idempotent and may be interrupted at any step (V6). Objects are written first,
+then refs, then HEAD. Each ``.pack`` is written before its ``.idx``, because git ignores a pack that
+has no index. A new repository is built under a temporary name and renamed into place. A deleted
+repository is moved into ``.trash`` and removed later.
 
-Applying does not fsync, since the journal is durable; ``sync`` flushes everything that has changed since the previous sync.
-After a crash or a failed ``sync``, the journal is replayed with ``apply`` and ``write_refs``. Both always write small packs,
-refs, HEAD and configuration to new files. This is because a power cut may preserve a rename but lose the data, and data that is
-readable after a failed fsync may not be on the disk, even if the next fsync succeeds.
+Applying does not fsync, since the journal is durable; ``sync`` flushes everything that has changed
+since the previous sync. After a crash or a failed ``sync``, the journal is replayed with ``apply``
+and ``write_refs``. Both always write small packs, refs, HEAD and configuration to new files. This
+is because a power cut may preserve a rename but lose the data, and data that is readable after a
+failed fsync may not be on the disk, even if the next fsync succeeds.
 
 Runs in worker threads, under the locks of ``write_tracker.py``, which also implements ``sync``.
 """
@@ -24,10 +26,24 @@ from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.storage.git.layout import complete, is_complete, remove_foreign, remove_obstacles, touch_all
+from node.storage.git.layout import (
+    complete,
+    is_complete,
+    remove_foreign,
+    remove_obstacles,
+    touch_all,
+)
 from node.storage.git.locations import QUARANTINE, REMEMBERED_MAX, TRASH, Locations
 from node.storage.git.packs.multi_pack_index import drop_index_naming
-from node.storage.git.packs.pack_files import Sources, add_pack, holds, link_staged, pack_base, read_pack, write_small
+from node.storage.git.packs.pack_files import (
+    Sources,
+    add_pack,
+    holds,
+    link_staged,
+    pack_base,
+    read_pack,
+    write_small,
+)
 from node.storage.git.packs.pack_indexes import PackIndexes
 from node.storage.git.refs import RefFiles, Touched, in_files
 from node.storage.git.write_tracker import WriteTracker
@@ -46,13 +62,15 @@ class Repositories:
         self.indexes = PackIndexes(self.locations, self.writes)
         self._loose = BoundedDict[str, int](REMEMBERED_MAX)
         self._shortened: set[str] = set()
-        """Contains the name of ``gitquorum/access`` if its ref files are known to omit the list of repositories (N7)."""
+        """Contains the name of ``gitquorum/access`` if its ref files are known to omit the list of
+        repositories (N7)."""
         self._packs = BoundedDict[str, int](REMEMBERED_MAX)
         self.newest_pack = BoundedDict[str, str](REMEMBERED_MAX)
         """The ``pack_base`` of the last applied pack, by repository."""
 
     def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
-        """Writes consecutive changes (V6). ``after`` is the resulting register. A deletion needs a call of its own."""
+        """Writes consecutive changes (V6). ``after`` is the resulting register.
+        A deletion needs a call of its own."""
         with self.writes.writing(after.name):
             if changes[0].kind is ChangeKind.DELETE:
                 self._remove(after.name)
@@ -74,7 +92,9 @@ class Repositories:
             names = (update.ref for request in requests for update in request.updates)
             changed = {name: refs.get(name) for name in names if in_files(after.refs, name)}
             may_hold_list = refs is not after.refs and after.name not in self._shortened
-            loose = self._loose[after.name] = self._loose.get(after.name, 0) + files.update(changed, refs)
+            loose = self._loose[after.name] = self._loose.get(after.name, 0) + files.update(
+                changed, refs
+            )
             if loose > LOOSE_REFS_MAX or may_hold_list:
                 self._replace_refs(files, after)
             files.point_head(after.head)
@@ -87,40 +107,49 @@ class Repositories:
             self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
 
     def clear(self, register: Register) -> None:
-        """Removes what is left of a deleted repository that had the same name. Keeps the packs that ``register`` lists."""
+        """Removes what is left of a deleted repository that had the same name.
+        Keeps the packs that ``register`` lists."""
         with self.writes.writing(register.name):
             name = self.locations.spelled(register.repository)
             if name is None:
                 return
             folder = self.locations.need(name)
             touched = self.writes.touched_of(name)
-            if name != register.name or not any(holds(pack_base(folder, it.pack), it.pack) for it in register.packs.values()):
+            if name != register.name or not any(
+                holds(pack_base(folder, it.pack), it.pack) for it in register.packs.values()
+            ):
                 self._remove(name)
                 self.writes.touched_of(register.name).entry(folder)
                 return
             packs = folder / "objects" / "pack"
             if any(path.stem not in register.packs for path in packs.glob("pack-*")):
                 # Remove the multi-pack index first, then the index of each pack.
-                for path in sorted(packs.iterdir(), key=lambda path: (path.suffix == ".pack", path.name)):
+                for path in sorted(
+                    packs.iterdir(), key=lambda path: (path.suffix == ".pack", path.name)
+                ):
                     if path.stem not in register.packs:
                         path.unlink()
                         touched.entry(path)
 
     def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Writes packs before their changes are applied, so that git sees them (F2). They are synced only after ``apply``."""
+        """Writes packs before their changes are applied, so that git sees them (F2).
+        They are synced only after ``apply``."""
         with self.writes.writing(name):
             folder = self.locations.need(name)
             for pack, inline in packs:
                 base = pack_base(folder, pack)
                 if holds(base, pack):
-                    continue  # an earlier change wrote the pack; a rewrite could replace a synced file with an unsynced file
+                    # An earlier change wrote the pack; a rewrite could replace a synced file with
+                    # an unsynced file.
+                    continue
                 write_small(base, inline)
                 self.writes.touched_of(name).written |= {f"{base}.pack", f"{base}.idx"}
                 self.writes.early.setdefault(name, set()).add(pack.sha256)
                 self.newest_pack[name] = base
 
     def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Rewrites those ``packs`` whose files are incomplete. After a power cut, a file may exist without its content (F4)."""
+        """Rewrites those ``packs`` whose files are incomplete.
+        After a power cut, a file may exist without its content (F4)."""
         with self.writes.writing(name):
             if (folder := self.locations.find(name)) is None:
                 return
@@ -159,8 +188,9 @@ class Repositories:
         (self._shortened.discard if refs.resident is refs else self._shortened.add)(register.name)
 
     def rewrite(self, register: Register) -> None:
-        """Like ``write_refs``, but also replaces paths that disk damage has turned into the wrong file type. It does not
-        rewrite packs, because syncing hundreds of packs would take longer than the rest of the repair."""
+        """Like ``write_refs``, but also replaces paths that disk damage has turned into the wrong
+        file type. It does not rewrite packs, because syncing hundreds of packs would take longer
+        than the rest of the repair."""
         if not register.exists:
             self.write_refs(register)
             return
@@ -183,7 +213,9 @@ class Repositories:
             for suffix in (".pack", ".idx"):
                 self.writes.touched_of(name).file(base + suffix)
 
-    def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]], stage: Path) -> None:
+    def restore_small(
+        self, name: str, packs: Sequence[tuple[PackRef, InlinePack]], stage: Path
+    ) -> None:
         """Like ``restore_pack``, for packs in memory."""
         with self.writes.writing(name):
             folder = self.locations.need(name)
@@ -192,7 +224,8 @@ class Repositories:
                 add_pack(folder, pack, sources, self.writes.touched_of(name))
 
     def _ensure(self, register: Register) -> Path:
-        """Returns the repository's folder. Creates the folder if it is missing, and restores parts lost in a power cut."""
+        """Returns the repository's folder.
+        Creates the folder if it is missing, and restores parts lost in a power cut."""
         name = register.name
         found = self.locations.find(name)
         touched = self.writes.touched_of(name)
@@ -231,13 +264,15 @@ class Repositories:
         self.writes.removed(name)
 
     def trash(self, name: str) -> None:
-        """Removes a repository's folder, whatever its state. Used when the journal shows that the repository does not exist."""
+        """Removes a repository's folder, whatever its state.
+        Used when the journal shows that the repository does not exist."""
         with self.writes.writing(name):
             self._remove(name)
 
     @contextmanager
     def alone(self, name: str) -> Iterator[Path | None]:
-        """Takes the repository's write lock, and yields the repository's folder, or ``None`` if there is none."""
+        """Takes the repository's write lock, and yields the repository's folder, or ``None`` if
+        there is none."""
         with self.writes.lock(name):
             self.locations.spelling.setdefault(RepositoryName.parse(name).key, name)
             yield self.locations.find(name)
@@ -257,7 +292,8 @@ class Repositories:
         return count
 
     def added_enough_packs(self, name: str, many: int) -> bool:
-        """Returns whether at least the given number of packs were added since this method last returned true."""
+        """Returns whether at least the given number of packs were added since this method last
+        returned true."""
         with self.writes.lock(name):
             came = self._packs.get(name, 0) >= many
             if came:

@@ -1,16 +1,20 @@
-"""Caches the stat result of each repository file, as of the last time that this program wrote or verified it.
+"""Caches the stat result of each repository file, as of the last time that this program wrote or
+verified it.
 
-git does not report a missing file until it needs it, and does not verify the data that it copies out of a pack.
-So before a git process starts for a repository, the stat of each of its files is compared with the cache. If another program
-wrote, emptied, removed or replaced a file, or made it unreadable, this is detected before the first byte of an answer is sent.
-Such a file is only suspect, not necessarily damaged: the caller checks it, and calls ``trust`` if it is correct.
+git does not report a missing file until it needs it, and does not verify the data that it copies
+out of a pack. So before a git process starts for a repository, the stat of each of its files is
+compared with the cache. If another program wrote, emptied, removed or replaced a file, or made it
+unreadable, this is detected before the first byte of an answer is sent. Such a file is only
+suspect, not necessarily damaged: the caller checks it, and calls ``trust`` if it is correct.
 
-Bit rot below the file system is not detected, nor are changes by a program that restores the mtime. The ctime is ignored,
-because it also changes when a staged hard link to the file is removed. Additional files are not detected either, since git
-finds objects only through names that are cached here or listed in a pack's index.
+Bit rot below the file system is not detected, nor are changes by a program that restores the mtime.
+The ctime is ignored, because it also changes when a staged hard link to the file is removed.
+Additional files are not detected either, since git finds objects only through names that are cached
+here or listed in a pack's index.
 
-The cache is in memory and bounded. Packs that were evicted, or written before this process began, are judged by their mtime:
-this program rounds it to whole seconds, whereas any other writer leaves it with nanosecond precision.
+The cache is in memory and bounded. Packs that were evicted, or written before this process began,
+are judged by their mtime: this program rounds it to whole seconds, whereas any other writer leaves
+it with nanosecond precision.
 """
 
 import os
@@ -24,17 +28,20 @@ from pathlib import Path
 from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
 
 FILES_MAX = 50_000
-"""The maximum number of cached files in total (about 10 MB). The least recently checked repository is evicted first."""
+"""The maximum number of cached files in total (about 10 MB).
+The least recently checked repository is evicted first."""
 
 GONE = 0
 UNKNOWN = -1
 """This value never equals a real signature."""
 PACKS = (".pack", ".idx")
 FOREIGN = ("shallow", "info/grafts", "commondir", "objects/info/alternates")
-"""Files that this program never writes. They make git read a truncated history, or another repository's refs and objects.
-For example, running ``git fetch --depth`` in the folder creates ``shallow``."""
+"""Files that this program never writes. They make git read a truncated history, or another
+repository's refs and objects. For example, running ``git fetch --depth`` in the folder creates
+``shallow``."""
 ALWAYS = ("HEAD", "config", "packed-refs", INDEX_OVER_PACKS, *FOREIGN)
-"""These files are always checked, even if this program never wrote them, because git reads them whenever they exist."""
+"""These files are always checked, even if this program never wrote them, because git reads them
+whenever they exist."""
 
 
 FOLDERS = (".", "objects/pack", "refs")
@@ -42,8 +49,9 @@ FOLDERS = (".", "objects/pack", "refs")
 
 
 def signature(path: str | Path) -> int:
-    """Returns a value that changes with the file, or ``GONE`` if the file is unreadable. For a folder, only the mode is used,
-    because its timestamps change whenever a file is added or removed."""
+    """Returns a value that changes with the file, or ``GONE`` if the file is unreadable. For a
+    folder, only the mode is used, because its timestamps change whenever a file is added or
+    removed."""
     try:
         found = os.lstat(path)
     except OSError:
@@ -54,16 +62,19 @@ def signature(path: str | Path) -> int:
 
 
 def _sealed(path: str) -> int:
-    """Marks a pack as verified by rounding its mtime to whole seconds, and returns the file's signature."""
+    """Marks a pack as verified by rounding its mtime to whole seconds, and returns the file's
+    signature."""
     if path.endswith(PACKS):
-        with suppress(OSError):  # the file is gone or cannot be changed, so it is checked again later
+        # The file is gone or cannot be changed, so it is checked again later.
+        with suppress(OSError):
             at_s = int(os.lstat(path).st_mtime)
             os.utime(path, (at_s, at_s), follow_symlinks=False)
     return signature(path)
 
 
 def _pack_signature(path: str) -> int:
-    """Returns the file's signature, or ``UNKNOWN`` if another program was the last to write the file."""
+    """Returns the file's signature, or ``UNKNOWN`` if another program was the last to write the
+    file."""
     seen = signature(path)
     try:
         return seen if seen == GONE or os.lstat(path).st_mtime_ns % 10**9 == 0 else UNKNOWN
@@ -92,7 +103,8 @@ class StatCache:
         self._files = 0
 
     def suspicion(self, name: str, folder: Path) -> Suspicion:
-        """Returns the files that differ from the cache. The result is reliable only while the caller blocks all writers."""
+        """Returns the files that differ from the cache.
+        The result is reliable only while the caller blocks all writers."""
         with self._lock:
             stat_entry = self._known.get(name)
             if stat_entry is None:
@@ -102,12 +114,19 @@ class StatCache:
             files = list((dict.fromkeys(ALWAYS, GONE) | stat_entry.files).items())
             written = stat_entry.written
         base = f"{folder}{os.sep}"
-        touched = {file: now for file, known in files if (now := signature(base + file)) != known and file != written}
+        touched = {
+            file: now
+            for file, known in files
+            if (now := signature(base + file)) != known and file != written
+        }
         return Suspicion(not stat_entry.proved, touched, len(files))
 
     def trust(self, name: str, folder: Path, suspicion: Suspicion) -> None:
-        """Marks the suspect files as trusted if they are unchanged since their check. The caller must block other writers."""
-        unchanged = (file for file, then in suspicion.files.items() if signature(f"{folder}/{file}") == then)
+        """Marks the suspect files as trusted if they are unchanged since their check.
+        The caller must block other writers."""
+        unchanged = (
+            file for file, then in suspicion.files.items() if signature(f"{folder}/{file}") == then
+        )
         now = {file: _sealed(f"{folder}/{file}") for file in unchanged}
         with self._lock:
             if (stat_entry := self._known.get(name)) is not None:
@@ -115,16 +134,20 @@ class StatCache:
                 self._note(stat_entry, now)
 
     def wrote(self, name: str, folder: Path, paths: Iterable[str]) -> None:
-        """Records files that this program has just written or removed. The caller still holds the repository's lock."""
+        """Records files that this program has just written or removed.
+        The caller still holds the repository's lock."""
         base = f"{folder}/"
-        now = {path[len(base) :] or ".": _sealed(path) for path in paths if f"{path}/".startswith(base)}
+        now = {
+            path[len(base) :] or ".": _sealed(path) for path in paths if f"{path}/".startswith(base)
+        }
         with self._lock:
             if (stat_entry := self._known.get(name)) is not None:
                 self._note(stat_entry, now)
                 stat_entry.written = "" if stat_entry.written in now else stat_entry.written
 
     def writes(self, name: str, file: str) -> None:
-        """Suspends the checks of a file while git writes it. The checks resume when ``wrote`` is called."""
+        """Suspends the checks of a file while git writes it.
+        The checks resume when ``wrote`` is called."""
         with self._lock:
             if (stat_entry := self._known.get(name)) is not None:
                 stat_entry.written = file
@@ -134,7 +157,8 @@ class StatCache:
             self._files -= len(self._known.pop(name, _StatEntry({})).files)
 
     def _note(self, stat_entry: _StatEntry, now: dict[str, int]) -> None:
-        """Stores signatures. If the cache is full, evicts the least recently checked repositories, but keeps at least one."""
+        """Stores signatures. If the cache is full, evicts the least recently checked repositories,
+        but keeps at least one."""
         self._files -= len(stat_entry.files)
         for file, seen in now.items():
             if seen == GONE:

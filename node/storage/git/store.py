@@ -1,4 +1,5 @@
-"""Implements ``ports.ObjectStore`` on this node's disk, as a thin layer over repositories, quarantine and stage.
+"""Implements ``ports.ObjectStore`` on this node's disk, as a thin layer over repositories,
+quarantine and stage.
 
     DATA_DIR/{owner}/{repo}.git     bare repositories that stock git reads     repositories.py, refs.py, multi_pack_index.py
     DATA_DIR/.quarantine/{txn}/     packs being received and validated         quarantine.py, pack_validator.py, index_pack.py
@@ -7,7 +8,8 @@
     DATA_DIR/.trash/                deleted repositories, until they are removed
     DATA_DIR/.git-home/             the empty home and git directory of index-pack
 
-This layer makes no decisions: only the journal records what is committed. All file I/O runs in threads.
+This layer makes no decisions: only the journal records what is committed. All file I/O runs in
+threads.
 """
 
 import os
@@ -48,7 +50,8 @@ from node.storage.threads import Threads
 
 THREADS_SPARE = 8
 SYNC_THREADS = 8
-"""Repositories are synced in threads of their own, so that a slow disk leaves the others free for pushes and fetches."""
+"""Repositories are synced in threads of their own, so that a slow disk leaves the others free for
+pushes and fetches."""
 FREE_S = 1.0
 
 
@@ -70,12 +73,20 @@ class DiskObjects:
         self._git = Git(self._data_dir / HOME, limits, self._threads)
         self._repositories = Repositories(self._data_dir)
         self._stage = DiskStage(self._data_dir / STAGE, self._threads, self._spare_bytes)
-        self._shared = IntakeTurns(self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes)
-        self.repacker = DiskRepacker(self._data_dir / QUARANTINE, self._git, self._repositories, self._stage)
-        self.files = DiskFiles(self._data_dir, self._data_dir / RESCUED / "large-files", self._spare_bytes)
+        self._shared = IntakeTurns(
+            self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes
+        )
+        self.repacker = DiskRepacker(
+            self._data_dir / QUARANTINE, self._git, self._repositories, self._stage
+        )
+        self.files = DiskFiles(
+            self._data_dir, self._data_dir / RESCUED / "large-files", self._spare_bytes
+        )
         self._obsolete_packs = DiskObsoletePacks(self._git, self._repositories, self._stage)
         self.obsolete_packs = (
-            self._obsolete_packs if (version_of(f"git version {self._git.version}") or ()) >= GIT_VERSION_MIN else None
+            self._obsolete_packs
+            if (version_of(f"git version {self._git.version}") or ()) >= GIT_VERSION_MIN
+            else None
         )
         self.reader = DiskReader(self._git, self._repositories, self._stage)
         self.checker = DiskChecker(self._git, self._repositories, self._obsolete_packs)
@@ -120,35 +131,59 @@ class DiskObjects:
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> ReceivedObjects:
         path = self.path(str(repository))
-        intake = Intake(self._shared, path, object_format, txn, shallow, write_out, source_bytes, inline_bytes_max)
+        intake = Intake(
+            self._shared,
+            path,
+            object_format,
+            txn,
+            shallow,
+            write_out,
+            source_bytes,
+            inline_bytes_max,
+        )
         return await intake.receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
-        """Returns the packs that this node lacks. The other packs stay reserved until the change is applied or discarded."""
+        """Returns the packs that this node lacks.
+        The other packs stay reserved until the change is applied or discarded."""
         large = [pack for pack in change.packs if self._stage.small.get(pack.sha256) is None]
-        # Reserve the packs before looking for them, so that a pack cannot be marked for removal after it was found.
+        # Reserve the packs before looking for them, so that a pack cannot be marked for removal
+        # after it was found.
         self._stage.hold(change, change.packs)
         absent = await self._threads.run(self._absent, change, large) if large else ()
-        self._stage.release_absent(change, absent)  # not run on errors: an earlier vote may need the reserved packs
+        # Not run on errors: an earlier vote may need the reserved packs.
+        self._stage.release_absent(change, absent)
         return absent
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
-        # The register's key is the repository's name in lower case; its folder may be spelled with capitals.
+        # The register's key is the repository's name in lower case; its folder may be spelled with
+        # capitals.
         name = self._repositories.locations.spelled(change.repository)
-        leaving = self._stage.leaving  # read this before the disk check, or a concurrent removal could go unnoticed (K4)
+        # Read this before the disk check, or a concurrent removal could go unnoticed (K4).
+        leaving = self._stage.leaving
         going = leaving.names if leaving and leaving.repository == name else frozenset()
         unstaged = (pack for pack in packs if not self._stage.has(pack))
         return tuple(
-            pack for pack in unstaged if not name or pack.name in going or not self._repositories.locations.has_pack(name, pack)
+            pack
+            for pack in unstaged
+            if not name
+            or pack.name in going
+            or not self._repositories.locations.has_pack(name, pack)
         )
 
-    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
+    async def stage_inline(
+        self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False
+    ) -> None:
         await self._stage.add_small(list(packs), own=own)
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        return tuple([inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None])
+        return tuple(
+            [inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None]
+        )
 
-    def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
+    def at_hand(
+        self, change: Change, along: Sequence[InlinePack] = ()
+    ) -> tuple[InlinePack, ...] | None:
         packs = change.packs
         if along:
             if [inline.sha256 for inline in along] != [pack.sha256 for pack in packs]:
@@ -161,7 +196,9 @@ class DiskObjects:
         self._stage.hold(change, packs)
         return held
 
-    async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+    async def stage_downloaded(
+        self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]
+    ) -> None:
         await self._stage.download(pack, read)
 
     async def stage_linked(self, name: str, pack: PackRef) -> bool:
@@ -173,21 +210,31 @@ class DiskObjects:
 
     # ------------------------------------------------------------ repositories
 
-    async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
+    async def apply(
+        self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]
+    ) -> None:
         named = [pack for change in changes for pack in change.packs]
         small = {inline.sha256: inline for inline in (*self.inline(named), *packs)}
-        for request in [request for change in changes for request in change.requests if request.parent]:
+        for request in [
+            request for change in changes for request in change.requests if request.parent
+        ]:
             for pack in await self._threads.run(list, filter(self._stage.has, request.packs)):
                 small.pop(pack.sha256, None)  # a fork hard-links even its small packs
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
-        self._stage.release_up_to(after.repository, after.position.version)  # includes packs reserved for a promise
+        # Includes packs reserved for a promise.
+        self._stage.release_up_to(after.repository, after.position.version)
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
 
-    async def write_objects(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
-        sources = Sources({inline.sha256: inline for inline in (*self.inline(needs.packs), *packs)}, self._stage.folder)
+    async def write_objects(
+        self, register: Register, needs: Needs, packs: Sequence[InlinePack]
+    ) -> None:
+        sources = Sources(
+            {inline.sha256: inline for inline in (*self.inline(needs.packs), *packs)},
+            self._stage.folder,
+        )
         await self._threads.finish(self._repositories.write_objects, register, needs.packs, sources)
         self._stage.release(needs)
 
@@ -195,7 +242,9 @@ class DiskObjects:
         await self._threads.finish(self._repositories.clear, register)
         self._threads.submit(self._repositories.empty_trash)
 
-    async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+    async def write_small_packs(
+        self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]
+    ) -> None:
         await self._threads.finish(self._repositories.write_small_packs, name, packs)
 
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
@@ -210,14 +259,16 @@ class DiskObjects:
         if self._repositories.added_enough_packs(name, NEW_PACKS):
             # A failure to start git does not fail the sync. It only leaves the repository slower.
             with suppress(StorageError):
-                return await self._threads.finish(self._repositories.indexes.index_packs, self._git, name)
+                return await self._threads.finish(
+                    self._repositories.indexes.index_packs, self._git, name
+                )
         return ""
 
     # ------------------------------------------------------------ the data directory
 
     def free_bytes(self) -> int:
-        """Returns the cached free space, normally at most a second old, and refreshes it in a worker thread. Every prepare
-        calls this, and the disk may be slow to respond."""
+        """Returns the cached free space, normally at most a second old, and refreshes it in a
+        worker thread. Every prepare calls this, and the disk may be slow to respond."""
         now = time.monotonic()
         if now - self._free_at > FREE_S and not self._closed:
             self._free_at = now
@@ -233,9 +284,9 @@ class DiskObjects:
             self._make_folders()
 
     def _make_folders(self) -> None:
-        """Creates this program's private folders. It also runs after startup, because the node may have started while another
-        program was still deleting the data directory. It never creates the data directory itself, since another program may
-        be about to restore that directory."""
+        """Creates this program's private folders. It also runs after startup, because the node may
+        have started while another program was still deleting the data directory. It never creates
+        the data directory itself, since another program may be about to restore that directory."""
         for folder in (QUARANTINE, STAGE, TRASH):
             (self._data_dir / folder).mkdir(exist_ok=True)
         make_home(self._data_dir / HOME)
@@ -247,7 +298,8 @@ class DiskObjects:
         return DiskSpool(self._data_dir / QUARANTINE, self._threads)
 
     async def close(self) -> None:
-        """Stops downloads, prestarted processes and threads. Work that is already running in a thread is allowed to finish."""
+        """Stops downloads, prestarted processes and threads.
+        Work that is already running in a thread is allowed to finish."""
         self._closed = True
         await self._stage.close()
         await self._shared.validator.close()

@@ -1,6 +1,8 @@
-"""Serializes a repository's writers, and records the written files in order to sync them and to detect outside changes.
+"""Serializes a repository's writers, and records the written files in order to sync them and to
+detect outside changes.
 
-Runs in worker threads. Locks are striped by name: each repository has exactly one lock, which it may share with others.
+Runs in worker threads. Locks are striped by name: each repository has exactly one lock, which it
+may share with others.
 """
 
 import threading
@@ -19,7 +21,8 @@ from node.storage.git.stat_cache import StatCache
 LOCKS = 64
 
 SYNCS_MAX, SYNCS_EACH = 32, 8
-"""The maximum number of sync threads, and the files per thread. Syncing 2,000 files took 0.46 s on 8 threads, 0.24 s on 32."""
+"""The maximum number of sync threads, and the files per thread.
+Syncing 2,000 files took 0.46 s on 8 threads, 0.24 s on 32."""
 
 
 class WriteTracker:
@@ -32,11 +35,13 @@ class WriteTracker:
         self._touched: dict[str, Touched] = {}
         self.stat_cache = StatCache()
         self.early: dict[str, set[Digest]] = {}
-        """Packs that ``Repositories.write_small_packs`` has already written, so that ``apply`` can skip them."""
+        """Packs that ``Repositories.write_small_packs`` has already written, so that ``apply`` can
+        skip them."""
 
     @contextmanager
     def writing(self, name: str) -> Iterator[None]:
-        """Admits one writer at a time, and afterwards records the written files in the stat cache."""
+        """Admits one writer at a time, and afterwards records the written files in the stat
+        cache."""
         with self.lock(name):
             try:
                 yield
@@ -50,7 +55,8 @@ class WriteTracker:
 
     @contextmanager
     def removing(self, name: str) -> Iterator[set[str]]:
-        """Blocks other writers (K4). The caller adds removed paths to the yielded set, so that they do not count as damage."""
+        """Blocks other writers (K4).
+        The caller adds removed paths to the yielded set, so that they do not count as damage."""
         with self.writing(name):
             yield self.touched_of(name).written
 
@@ -61,28 +67,33 @@ class WriteTracker:
         return self._touched.setdefault(name, Touched())
 
     def removed(self, name: str) -> None:
-        """Records that the repository's folder is gone, so only its parent folder still needs a sync."""
+        """Records that the repository's folder is gone, so only its parent folder still needs a
+        sync."""
         self.early.pop(name, None)
         self.stat_cache.forget(name)
         touched = self._touched[name] = Touched()
         touched.entry(self._locations.path(name))
 
     def sync(self, name: str) -> None:
-        """Syncs everything that has changed since the last call. Calls are serialized because repairs also sync, and a call
-        that finds nothing left to sync must not return while another call is still syncing."""
+        """Syncs everything that has changed since the last call. Calls are serialized because
+        repairs also sync, and a call that finds nothing left to sync must not return while another
+        call is still syncing."""
         with self._syncs[stripe(name)]:
             with self.lock(name):
                 touched = self._touched.pop(name, Touched())
             try:
-                _fsync_all(sorted(touched.paths, key=len, reverse=True))  # files before their folders
+                # Files before their folders.
+                _fsync_all(sorted(touched.paths, key=len, reverse=True))
             except OSError:
                 with self.lock(name):
                     self.touched_of(name).paths |= touched.paths
-                    self.early.pop(name, None)  # a repair may have added these packs to the sync that failed
+                    # A repair may have added these packs to the sync that failed.
+                    self.early.pop(name, None)
                 raise
 
     def suspicion(self, name: str) -> Suspicion:
-        """See ``StatCache.suspicion``. Checks without the lock first, so that it normally does not wait."""
+        """See ``StatCache.suspicion``.
+        Checks without the lock first, so that it normally does not wait."""
         try:
             folder = self._locations.find(name) or self._locations.path(name)
         except WrongKind:

@@ -1,4 +1,5 @@
-"""Encodes structured values as JSON text for the journal's columns. Decoding treats an invalid value as damage."""
+"""Encodes structured values as JSON text for the journal's columns.
+Decoding treats an invalid value as damage."""
 
 from collections.abc import Mapping
 from dataclasses import asdict
@@ -22,7 +23,8 @@ T = TypeVar("T")
 
 
 class VoterExtras(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The register fields added by level 2. They share the ``voters`` column, so row layout and checksums stay valid."""
+    """The register fields added by level 2. They share the ``voters`` column, so row layout and
+    checksums stay valid."""
 
     labeled: int = 0
     departed_at: Position | None = None
@@ -32,7 +34,8 @@ class VoterExtras(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def to_text(value: Accepted | Certificate | Change | TransactionRecord | VoterSet) -> str:
-    """Raises ``StorageError`` for text that is not valid Unicode (a lone surrogate); nothing was written."""
+    """Raises ``StorageError`` for text that is not valid Unicode (a lone surrogate); nothing was
+    written."""
     try:
         return _ENCODER.encode(value).decode()
     except (UnicodeEncodeError, TypeError) as error:
@@ -69,17 +72,22 @@ def voters_to_text(voters: VoterSet, extras: VoterExtras) -> str:
 
 
 _KEPT_AS = {"boot_id": "nonce", "writes_at_boot": "began"}
-"""Fields of a ``JournalEpoch`` that are stored under other names. The stored names are part of the journal's format."""
+"""Fields of a ``JournalEpoch`` that are stored under other names.
+The stored names are part of the journal's format."""
 _READ_AS = {kept: name for name, kept in _KEPT_AS.items()}
 
 
 def epoch_to_text(epoch: JournalEpoch) -> str:
-    return msgspec.json.encode({_KEPT_AS.get(name, name): value for name, value in asdict(epoch).items()}).decode()
+    return msgspec.json.encode(
+        {_KEPT_AS.get(name, name): value for name, value in asdict(epoch).items()}
+    ).decode()
 
 
 def epoch_from_text(text: str) -> JournalEpoch:
     kept = msgspec.json.decode(text, type=dict[str, Any])
-    return msgspec.convert({_READ_AS.get(name, name): value for name, value in kept.items()}, JournalEpoch)
+    return msgspec.convert(
+        {_READ_AS.get(name, name): value for name, value in kept.items()}, JournalEpoch
+    )
 
 
 def _decode(decoder: "msgspec.json.Decoder[T]", text: str) -> T:

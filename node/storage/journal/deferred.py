@@ -1,10 +1,13 @@
-"""Queues "notes": synced versions, late certificates and transaction records. These writes need no fsync of their own.
+"""Queues "notes": synced versions, late certificates and transaction records. These writes need no
+fsync of their own.
 
-Losing a note breaks no promise. After a crash, replay recovers the synced versions, and peers supply the certificates.
-Transaction records are only informational. So notes simply join the next transaction. Until then this process reads them from
-the queue, so it always sees its own notes. A newer note replaces an older note with the same key.
+Losing a note breaks no promise. After a crash, replay recovers the synced versions, and peers
+supply the certificates. Transaction records are only informational. So notes simply join the next
+transaction. Until then this process reads them from the queue, so it always sees its own notes. A
+newer note replaces an older note with the same key.
 
-Contract: the event loop adds and reads notes. The writer calls ``drain``, then ``written`` or ``put_back``.
+Contract: the event loop adds and reads notes. The writer calls ``drain``, then ``written`` or
+``put_back``.
 """
 
 from dataclasses import dataclass, field
@@ -56,9 +59,12 @@ class Deferred:
             self._waiting.transactions[record.txn] = record
 
     def synced(self, repository: RepoId) -> int:
-        """Returns the highest synced version that is queued for the repository, or 0 if none is queued."""
+        """Returns the highest synced version that is queued for the repository, or 0 if none is
+        queued."""
         with self._lock:
-            return max(self._writing.synced.get(repository, 0), self._waiting.synced.get(repository, 0))
+            return max(
+                self._writing.synced.get(repository, 0), self._waiting.synced.get(repository, 0)
+            )
 
     def transaction(self, txn: TxnId) -> TransactionRecord | None:
         with self._lock:
@@ -76,7 +82,8 @@ class Deferred:
             self._writing = Notes()
 
     def put_back(self) -> None:
-        """Requeues the drained notes after a failed write. Notes that were added in the meantime take precedence."""
+        """Requeues the drained notes after a failed write.
+        Notes that were added in the meantime take precedence."""
         with self._lock:
             newer, self._waiting, self._writing = self._waiting, self._writing, Notes()
             for repository, version in newer.synced.items():
@@ -87,7 +94,10 @@ class Deferred:
 
     def _check_room(self, grows: bool) -> None:
         if grows and len(self._waiting) >= self._waiting_max:
-            raise DiskRefused(f"journal overloaded: {self._waiting_max} deferred writes are queued; try again later")
+            raise DiskRefused(
+                f"journal overloaded: {self._waiting_max} deferred writes are queued; "
+                "try again later"
+            )
 
     def __repr__(self) -> str:
         return f"<Deferred {len(self._waiting)} waiting, {len(self._writing)} being written>"

@@ -1,29 +1,37 @@
-"""Group commit: one thread writes, and all writes that are queued at the same time share one transaction and one fsync.
+"""Group commit: one thread writes, and all writes that are queued at the same time share one
+transaction and one fsync.
 
-This module handles connections, savepoints and failures. It treats a write as an opaque function of the connection. New writes
-accumulate while a transaction is being synced. So the more writers there are, the fewer fsyncs each of them costs.
+This module handles connections, savepoints and failures. It treats a write as an opaque function of
+the connection. New writes accumulate while a transaction is being synced. So the more writers there
+are, the fewer fsyncs each of them costs.
 
-    one write fails              all are rerun, each in a savepoint; the failed write raises, and the others succeed
-    the disk is full             the transaction is rolled back, and its callers get ``DiskRefused``; later writes are attempted
-    an I/O error or damage       callers get ``StorageError``: their writes *may or may not* be on the disk. Every later
-                                 write is refused, since fsync reports a lost write only once and then marks the page clean
-                                 (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020)
-    the files are gone           treated as an I/O error even if the commit succeeded, as the data is lost (``path_guard.py``,
-                                 ``wal_guard.py``)
+    one write fails              all are rerun, each in a savepoint; the failed write raises, and
+                                 the others succeed
+    the disk is full             the transaction is rolled back, and its callers get
+                                 ``DiskRefused``; later writes are attempted
+    an I/O error or damage       callers get ``StorageError``: their writes *may or may not* be on
+                                 the disk. Every later write is refused, since fsync reports a lost
+                                 write only once and then marks the page clean (Rebello et al., "Can
+                                 Applications Recover from fsync Failures?", USENIX ATC 2020)
+    the files are gone           treated as an I/O error even if the commit succeeded, as the data
+                                 is lost (``path_guard.py``, ``wal_guard.py``)
 
-Every call into SQLite releases the interpreter lock, and a busy event loop may keep it for a whole switch interval. So a write
-has few statements (no savepoints unless one fails), and the process that opens a journal should set a short interval
-(``sys.setswitchinterval(0.0001)``). With Python's default of 5 ms and an event loop that never slept, one push took 41 s.
+Every call into SQLite releases the interpreter lock, and a busy event loop may keep it for a whole
+switch interval. So a write has few statements (no savepoints unless one fails), and the process
+that opens a journal should set a short interval (``sys.setswitchinterval(0.0001)``). With Python's
+default of 5 ms and an event loop that never slept, one push took 41 s.
 
-``alone`` is for statements that SQLite runs only outside of transactions (VACUUM). Such a job runs after all earlier writes and
-before all later ones. It is interrupted if it takes too long or the node stops, and does not begin while the node is
-stopping. Any error in the job blocks all further writes, as an I/O error does.
+``alone`` is for statements that SQLite runs only outside of transactions (VACUUM). Such a job runs
+after all earlier writes and before all later ones. It is interrupted if it takes too long or the
+node stops, and does not begin while the node is stopping. Any error in the job blocks all further
+writes, as an I/O error does.
 
-A write submitted with ``later`` does not wake the thread (J1). It joins the next transaction, in queue order. If the disk is
-full, the write stays first in the queue, so nothing is written before it (J2).
+A write submitted with ``later`` does not wake the thread (J1). It joins the next transaction, in
+queue order. If the disk is full, the write stays first in the queue, so nothing is written before
+it (J2).
 
-A cancelled caller stops waiting, but its write is still performed. Callers are woken once per transaction, by one
-``call_soon_threadsafe``, not once per write.
+A cancelled caller stops waiting, but its write is still performed. Callers are woken once per
+transaction, by one ``call_soon_threadsafe``, not once per write.
 """
 
 import asyncio
@@ -47,14 +55,17 @@ Work = Callable[[sqlite3.Connection], T]
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 1.5
-"""How long a low-priority write (a note, a commit or bookkeeping) waits to join a transaction before it gets its own."""
+"""How long a low-priority write (a note, a commit or bookkeeping) waits to join a transaction
+before it gets its own."""
 LINGER_SYNCS, LINGER_S_MAX = 10, 3.0
-"""On a slow disk, it waits as long as this many syncs, up to a limit. So a vote seldom has to wait for its sync."""
+"""On a slow disk, it waits as long as this many syncs, up to a limit.
+So a vote seldom has to wait for its sync."""
 RETRY_S = 1.0
 """After a failed transaction, low-priority writes wait at least this long."""
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
-"""An ``alone`` job checks whether it should stop each time SQLite has run this many VM instructions."""
+"""An ``alone`` job checks whether it should stop each time SQLite has run this many VM
+instructions."""
 NEWEST_WEIGHT = 0.5
 """The weight of the newest sync in the smoothed sync time."""
 
@@ -76,7 +87,8 @@ class GroupCommit:
     """The writer thread and its queue. ``close`` ends both."""
 
     commits: int
-    """The number of transactions that wrote something. Each cost one fsync, not counting checkpoints."""
+    """The number of transactions that wrote something.
+    Each cost one fsync, not counting checkpoints."""
 
     def __init__(
         self,
@@ -92,10 +104,11 @@ class GroupCommit:
         waiting_bytes_max: int = WAITING_BYTES_MAX,
         linger_s: float = LINGER_S,
     ) -> None:
-        """``keep`` writes the queued notes inside a transaction. ``committed`` runs in the writer thread once a transaction is
-        durable, and may still make it fail. ``closing`` does a final write, unless the journal has failed. ``moved`` returns a
-        reason if written data was lost, otherwise "". ``copy_back`` runs after the callers are notified, and is told whether
-        the journal is idle."""
+        """``keep`` writes the queued notes inside a transaction. ``committed`` runs in the writer
+        thread once a transaction is durable, and may still make it fail. ``closing`` does a final
+        write, unless the journal has failed. ``moved`` returns a reason if written data was lost,
+        otherwise "". ``copy_back`` runs after the callers are notified, and is told whether the
+        journal is idle."""
         self.commits = 0
         self.sync_seconds = Histogram()
         self._smoothed_sync_s = 0.0
@@ -125,7 +138,8 @@ class GroupCommit:
 
     @property
     def busy_s(self) -> float:
-        """The age of the running transaction, including its checkpoint. It is 0 while the thread is idle."""
+        """The age of the running transaction, including its checkpoint.
+        It is 0 while the thread is idle."""
         since = self._busy_since
         return 0.0 if since is None else time.monotonic() - since
 
@@ -135,34 +149,53 @@ class GroupCommit:
 
     @property
     def write_delay_s(self) -> float:
-        """The smoothed time of recent syncs, or the age of the running transaction if that is longer."""
+        """The smoothed time of recent syncs, or the age of the running transaction if that is
+        longer."""
         return max(self._smoothed_sync_s, self.busy_s)
 
-    def submit(self, work: Work[T], size_bytes: int = 0, *, later: bool = False) -> "asyncio.Future[T]":
-        """Queues a write. The future completes when the write is durable or fails. ``later`` writes bypass the queue limit.
+    def submit(
+        self, work: Work[T], size_bytes: int = 0, *, later: bool = False
+    ) -> "asyncio.Future[T]":
+        """Queues a write. The future completes when the write is durable or fails. ``later`` writes
+        bypass the queue limit.
 
         Raises:
             DiskRefused: the queue is full, or the journal has failed before; nothing was written.
         """
         return self._queue(
-            _Write(work, 0 if later else size_bytes, asyncio.Future(), alone=False, later=later, urgent=not later)
+            _Write(
+                work,
+                0 if later else size_bytes,
+                asyncio.Future(),
+                alone=False,
+                later=later,
+                urgent=not later,
+            )
         )
 
     def submit_unhurried(self, work: Work[T]) -> "asyncio.Future[T]":
         """Like ``submit``, but for bookkeeping that can wait to share the sync of another write."""
-        return self._queue(_Write(work, 0, asyncio.Future(), alone=False, later=False, urgent=False))
+        return self._queue(
+            _Write(work, 0, asyncio.Future(), alone=False, later=False, urgent=False)
+        )
 
     def alone(self, work: Work[T]) -> "asyncio.Future[T]":
-        """Like ``submit``, but ``work`` runs outside any transaction and may begin its own. Errors are fatal to the journal."""
+        """Like ``submit``, but ``work`` runs outside any transaction and may begin its own.
+        Errors are fatal to the journal."""
         return self._queue(_Write(work, 0, asyncio.Future(), alone=True, later=False))
 
     def _queue(self, write: _Write) -> "asyncio.Future[Any]":
         with self._lock:
             self.check_open()
             if not write.later:
-                if len(self._writes) >= self._waiting_max or self._waiting_bytes + write.size_bytes > self._waiting_bytes_max:
+                if (
+                    len(self._writes) >= self._waiting_max
+                    or self._waiting_bytes + write.size_bytes > self._waiting_bytes_max
+                ):
                     most = f"at most {self._waiting_max}, with {self._waiting_bytes_max} bytes"
-                    raise DiskRefused(f"journal overloaded: too many writes are queued ({most}); try again later")
+                    raise DiskRefused(
+                        f"journal overloaded: too many writes are queued ({most}); try again later"
+                    )
                 self._waiting_bytes += write.size_bytes
             if write.urgent:
                 self._hurry()
@@ -177,14 +210,17 @@ class GroupCommit:
 
     def fail(self, reason: str) -> None:
         """Refuses all further writes, including those that are already queued."""
-        self.failure = self.failure or f"no more writes are accepted until the node is restarted: {reason}"
+        self.failure = (
+            self.failure or f"no more writes are accepted until the node is restarted: {reason}"
+        )
 
     def lose(self, reason: str) -> None:
         """Like ``fail``, but for permanent loss: the written data can never be read again."""
         self.gone = self.failure = reason
 
     def finish(self) -> None:
-        """Flushes the queue, ends the thread, and checks the files a last time. Blocking and idempotent."""
+        """Flushes the queue, ends the thread, and checks the files a last time.
+        Blocking and idempotent."""
         with self._lock:
             self._closing = True
             self._hurry()
@@ -193,7 +229,8 @@ class GroupCommit:
             self.lose(reason)
 
     def write_last(self) -> None:
-        """Calls ``finish``, then runs the ``closing`` callback. Afterwards, the ``failure`` attribute no longer changes."""
+        """Calls ``finish``, then runs the ``closing`` callback.
+        Afterwards, the ``failure`` attribute no longer changes."""
         self.finish()
         try:
             if not self.failure and not self._closed:
@@ -226,7 +263,8 @@ class GroupCommit:
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
-        """Waits until a write is due or the timeout expires. Returns the next queued writes, or a single ``alone`` job."""
+        """Waits until a write is due or the timeout expires.
+        Returns the next queued writes, or a single ``alone`` job."""
         while True:
             try:
                 self._wake.get(not self._closing, self._patience_s)
@@ -235,7 +273,9 @@ class GroupCommit:
                 woken = False
             if woken or self._writes or self._closing or self._deferred:
                 break
-        self._patience_s = max(self._linger_s, min(LINGER_SYNCS * self._smoothed_sync_s, LINGER_S_MAX))
+        self._patience_s = max(
+            self._linger_s, min(LINGER_SYNCS * self._smoothed_sync_s, LINGER_S_MAX)
+        )
         writes: list[_Write] = []
         with self._lock:
             self._due = self._due and not woken
@@ -247,7 +287,8 @@ class GroupCommit:
         return writes
 
     def _transaction(self, writes: Sequence[_Write]) -> None:
-        """Commits the writes in one transaction, skipping any write that fails. Exceptions are passed to the callers."""
+        """Commits the writes in one transaction, skipping any write that fails.
+        Exceptions are passed to the callers."""
         if self.failure:
             problem = DiskRefused(self.failure)
             self._notify([(write, None, problem) for write in writes])
@@ -270,12 +311,15 @@ class GroupCommit:
             self._tidy(idle=not (self._due or any(write.urgent for write in writes)))
 
     def _alone(self, write: _Write) -> None:
-        if self._closing:  # do not start: the job would durably record its start, and then be interrupted at once
+        # Do not start: the job would durably record its start, and then be interrupted at once.
+        if self._closing:
             self._notify([(write, None, StorageError("the journal is closed"))])
             return
         connection = self._connection
         end_at = time.monotonic() + ALONE_S_MAX
-        connection.set_progress_handler(lambda: self._closing or time.monotonic() > end_at, PROGRESS_OPS)
+        connection.set_progress_handler(
+            lambda: self._closing or time.monotonic() > end_at, PROGRESS_OPS
+        )
         try:
             try:
                 value = write.work(connection)
@@ -291,7 +335,8 @@ class GroupCommit:
             self._tidy(idle=True)
 
     def _tidy(self, *, idle: bool) -> None:
-        """Checkpoints the log if needed. The writes are already durable, so on a full disk the log simply keeps growing."""
+        """Checkpoints the log if needed.
+        The writes are already durable, so on a full disk the log simply keeps growing."""
         try:
             self._copy_back(self._connection, idle)
         except sqlite3.Error as error:
@@ -300,14 +345,17 @@ class GroupCommit:
             self._fail((), _problem(error), fatal=True)
 
     def _write(self, writes: Sequence[_Write], notes: Notes) -> list[Result]:
-        """Runs the writes without savepoints. If a write fails, which is rare, reruns each write in its own savepoint."""
+        """Runs the writes without savepoints.
+        If a write fails, which is rare, reruns each write in its own savepoint."""
         connection = self._connection
         changes = connection.total_changes
         connection.execute("BEGIN IMMEDIATE")
         try:
             results: list[Result] = [(write, write.work(connection), None) for write in writes]
         except Exception as error:
-            if isinstance(error, sqlite3.Error) and (is_systemic(error) or not connection.in_transaction):
+            if isinstance(error, sqlite3.Error) and (
+                is_systemic(error) or not connection.in_transaction
+            ):
                 raise
             connection.execute("ROLLBACK")
             changes = connection.total_changes
@@ -327,7 +375,8 @@ class GroupCommit:
         return results
 
     def _check_files(self) -> None:
-        """Raises ``StorageError`` if the transaction was written to a file that will never be read again."""
+        """Raises ``StorageError`` if the transaction was written to a file that will never be read
+        again."""
         reason = self._moved()
         if reason:
             self.lose(reason)
@@ -353,10 +402,14 @@ class GroupCommit:
         return write, None, error
 
     def _fail(self, writes: Sequence[_Write], problem: StorageError, *, fatal: bool) -> None:
-        if fatal and (reason := self.gone or self._moved()):  # an unmounted disk can cause any error
+        # An unmounted disk can cause any error.
+        if fatal and (reason := self.gone or self._moved()):
             self.lose(reason)
         elif fatal:
-            self.failure = f"the journal has failed and accepts no more writes until the node is restarted: {problem}"
+            self.failure = (
+                "the journal has failed and accepts no more writes until the node is restarted: "
+                f"{problem}"
+            )
         try:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
@@ -369,8 +422,9 @@ class GroupCommit:
         self._notify([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
-        """Moves the failed ``later`` writes to the front of the queue (J2). Returns the jobs that must fail: the other failed
-        writes and, if any write is requeued, the ``alone`` jobs that were next in the queue."""
+        """Moves the failed ``later`` writes to the front of the queue (J2). Returns the jobs that
+        must fail: the other failed writes and, if any write is requeued, the ``alone`` jobs that
+        were next in the queue."""
         staying = [write for write in failed if write.later]
         refused = [write for write in failed if not write.later]
         with self._lock:

@@ -66,15 +66,22 @@ def _rows(db: sqlite3.Connection, places: Iterable[tuple[str, int]]) -> Iterator
 
 
 def _unpack(db: sqlite3.Connection) -> None:
-    """Creates the ``changes`` view over plain and compressed history (K7) if needed. SQLite backs it with a temporary file."""
+    """Creates the ``changes`` view over plain and compressed history (K7) if needed.
+    SQLite backs it with a temporary file."""
     if db.execute("SELECT 1 FROM sqlite_temp_schema WHERE name = 'changes'").fetchone():
         return
     db.execute("BEGIN")
     db.execute(f"CREATE TEMP TABLE unpacked ({_COLUMNS})")
-    rows = ((row.sequence, row.repository, row.version, row.change, row.certificate) for row in all_packed(db))
+    rows = (
+        (row.sequence, row.repository, row.version, row.change, row.certificate)
+        for row in all_packed(db)
+    )
     db.executemany("INSERT INTO unpacked VALUES (?, ?, ?, ?, ?)", rows)
     db.execute("CREATE INDEX temp.unpacked_by_version ON unpacked (repository, version, sequence)")
-    db.execute(f"CREATE TEMP VIEW changes AS SELECT {_COLUMNS} FROM history UNION ALL SELECT {_COLUMNS} FROM unpacked")
+    db.execute(
+        f"CREATE TEMP VIEW changes AS SELECT {_COLUMNS} FROM history UNION ALL SELECT "
+        f"{_COLUMNS} FROM unpacked"
+    )
     db.execute("COMMIT")
 
 
@@ -82,7 +89,8 @@ _COLUMNS = "sequence, repository, version, change, certificate"
 _ORDER = """
     SELECT repository, version FROM changes GROUP BY repository, version
     ORDER BY MAX(MAX(sequence)) OVER (PARTITION BY repository ORDER BY version), repository, version"""
-"""Sorting by sequence alone would not do: a change that was downloaded late can have a lower sequence than its base."""
+"""Sorting by sequence alone would not do: a change that was downloaded late can have a lower
+sequence than its base."""
 _VERSIONS = "SELECT DISTINCT repository, version FROM changes WHERE repository = ? ORDER BY version"
 _ONE = "SELECT change, certificate FROM changes WHERE repository = ? AND version = ?"
 _GAPS = """

@@ -1,6 +1,8 @@
-"""The journal stores acceptor records, committed history and the node's identity. It is authoritative; refs on disk are a view.
+"""The journal stores acceptor records, committed history and the node's identity. It is
+authoritative; refs on disk are a view.
 
-This module is the entry point. It passes the port's queries and writes to the reader and writer threads.
+This module is the entry point. It passes the port's queries and writes to the reader and writer
+threads.
 
     schema.py          the file, its tables and its owner          writes.py       how a write changes the rows
     group_commit.py    the writer thread, with shared fsyncs       reads.py        all queries
@@ -8,9 +10,10 @@ This module is the entry point. It passes the port's queries and writes to the r
     tables/            the rows of each table, with checksums      startup/        checks and recovery at startup
     integrity/         scrub and repair while the node runs        ../lock.py      one process per data directory
 
-``write`` and ``set_aside`` are durable when they return. Marks and transaction records are visible to this process at once, and
-become durable after ``LINGER_S`` or with the next write. Late certificates become visible when they are durable. A
-query waits for the queued commits (J3). This module does not decide when a voter may answer; see ``node/protocol/RULES.md``.
+``write`` and ``set_aside`` are durable when they return. Marks and transaction records are visible
+to this process at once, and become durable after ``LINGER_S`` or with the next write. Late
+certificates become visible when they are durable. A query waits for the queued commits (J3). This
+module does not decide when a voter may answer; see ``node/protocol/RULES.md``.
 """
 
 import asyncio
@@ -26,7 +29,13 @@ from weakref import WeakValueDictionary
 from node.access.records import ACCESS_REPOSITORY
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Histogram
-from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOfResources, StorageError
+from node.ports.errors import (
+    DamagedPart,
+    JournalDamaged,
+    MembersChanged,
+    OutOfResources,
+    StorageError,
+)
 from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.consensus.set_aside import SetAside
@@ -64,7 +73,14 @@ from node.storage.journal.tables.stored_list import StoredList, Totals, write_to
 from node.storage.journal.tables.tree import SqliteTree
 from node.storage.journal.tables.unrestored import Unrestored
 from node.storage.journal.tables.values import read_refs
-from node.storage.journal.writes import ACCEPTED_MAX, OpWrite, Remembered, keep_notes, set_aside, trim_transactions
+from node.storage.journal.writes import (
+    ACCEPTED_MAX,
+    OpWrite,
+    Remembered,
+    keep_notes,
+    set_aside,
+    trim_transactions,
+)
 from node.storage.lock import DataDirectoryLock
 
 T = TypeVar("T")
@@ -72,13 +88,15 @@ T = TypeVar("T")
 TRANSACTIONS_MAX = 100_000
 
 DAMAGES_MAX = 1000
-"""The maximum number of damaged rows to remember. After repairing them, the scrub finds any further damage."""
+"""The maximum number of damaged rows to remember.
+After repairing them, the scrub finds any further damage."""
 
 _UNWATCHED = nullcontext()
 
 
 class SqliteJournal:
-    """Implements ``ports.Journal`` on SQLite. Call ``open`` and ``close`` once per process and data directory."""
+    """Implements ``ports.Journal`` on SQLite.
+    Call ``open`` and ``close`` once per process and data directory."""
 
     def __init__(
         self,
@@ -94,14 +112,18 @@ class SqliteJournal:
     ) -> None:
         self._identity = identity
         self._lock = lock
-        left = Unrestored(unrestored.count(connection), lambda *query: self._list.read(*query), self.fail)
+        left = Unrestored(
+            unrestored.count(connection), lambda *query: self._list.read(*query), self.fail
+        )
         self.epochs = SqliteEpochs(identity.journal, connection, left)
         self.levels = SqliteLevels(connection)
         self.files_removed = count_removals(connection)
         self._sequence = reads.sequence(connection)
         self._transactions_max = transactions_max
-        self._kept = transactions_max  # counts records written since the last trim; starts high to force an early trim
-        self._grown = False  # whether the current transaction may have extended the history; writer thread only
+        # Counts records written since the last trim; starts high to force an early trim.
+        self._kept = transactions_max
+        # Whether the current transaction may have extended the history; writer thread only.
+        self._grown = False
         self._closed = False
         self._damages: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         self._deferred = Deferred(waiting_max)
@@ -125,7 +147,12 @@ class SqliteJournal:
             linger_s=linger_s,
         )
         self.levels.begin(self._writer.submit)
-        self.epochs.begin(self._writer.submit, self._writer.submit_unhurried, self._query_history, self._list.dropping)
+        self.epochs.begin(
+            self._writer.submit,
+            self._writer.submit_unhurried,
+            self._query_history,
+            self._list.dropping,
+        )
 
         self._integrity = SqliteIntegrity(
             self._file, self._writer.submit, self._alone, self._wal_guard.erase, untouched=untouched
@@ -146,13 +173,15 @@ class SqliteJournal:
         linger_s: float = LINGER_S,
         transactions_max: int = TRANSACTIONS_MAX,
     ) -> "SqliteJournal":
-        """Locks the data directory, and checks or creates the journal. Blocking: call it in a thread. Pass a reason in ``lost``
-        if a write by this process is known to be missing. The node must then rejoin, whatever the files contain.
+        """Locks the data directory, and checks or creates the journal. Blocking: call it in a
+        thread. Pass a reason in ``lost`` if a write by this process is known to be missing. The
+        node must then rejoin, whatever the files contain.
 
         Raises:
             DataDirectoryInUse: another process uses it.
-            JournalRefused: it belongs to another node or cluster, or has an unknown format. A damaged journal is moved aside
-                instead, and the node has to rejoin (``recovery.py``).
+            JournalRefused: it belongs to another node or cluster, or has an unknown format. A
+                damaged journal is moved aside instead, and the node has to rejoin
+                (``recovery.py``).
             MembersChanged: the voters of its repositories differ from ``members``.
             StorageError: the disk or SQLite cannot be used.
         """
@@ -179,7 +208,9 @@ class SqliteJournal:
                 raise
             except (OSError, sqlite3.Error) as error:
                 abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
-                raise StorageError(f"the journal disappeared while it was being opened: {error}") from error
+                raise StorageError(
+                    f"the journal disappeared while it was being opened: {error}"
+                ) from error
         except MemoryError as error:
             lock.release()
             raise OutOfResources(NO_MEMORY) from error
@@ -203,7 +234,8 @@ class SqliteJournal:
 
     @property
     def commits(self) -> int:
-        """Transactions written since the journal was opened. Each cost one fsync, not counting checkpoints."""
+        """Transactions written since the journal was opened.
+        Each cost one fsync, not counting checkpoints."""
         return self._writer.commits
 
     @property
@@ -231,9 +263,12 @@ class SqliteJournal:
 
     async def check_gone(self) -> None:
         if self._writer.has_queued and not self.failed:
-            return  # the transaction of the queued writes checks the files, and hurrying it would cost a sync
+            # The transaction of the queued writes checks the files, and hurrying it would cost a
+            # sync.
+            return
         with suppress(StorageError):  # the writer records the failure
-            await self._writer.submit(lambda db: None)  # the writer checks the files after every transaction, even an empty one
+            # The writer checks the files after every transaction, even an empty one.
+            await self._writer.submit(lambda db: None)
             return
         reason = await asyncio.to_thread(self.path_guard.moved)
         if reason and not self._closed:
@@ -241,8 +276,9 @@ class SqliteJournal:
 
     @property
     def lost(self) -> str:
-        """The reason why the journal's files may lack a write by this process, or "" if there is none. A closed journal cannot
-        check its files, so it counts as lost if they were ever missing."""
+        """The reason why the journal's files may lack a write by this process, or "" if there is
+        none. A closed journal cannot check its files, so it counts as lost if they were ever
+        missing."""
         if self._closed:
             return self.gone
         return self._moved()
@@ -265,7 +301,11 @@ class SqliteJournal:
         def work(db: sqlite3.Connection) -> tuple[WriteVerdict, AcceptorRecord]:
             self._grown = self._grown or isinstance(op, CommitOp | SnapshotOp)
             try:
-                with self._list.writing(db, op) if op.repository == ACCESS_REPOSITORY.key else _UNWATCHED:
+                with (
+                    self._list.writing(db, op)
+                    if op.repository == ACCESS_REPOSITORY.key
+                    else _UNWATCHED
+                ):
                     answer = request.perform(db, self._accepted)
             except JournalDamaged as error:
                 self._damaged(error)
@@ -290,9 +330,15 @@ class SqliteJournal:
     async def receive_list(self) -> ReceivedList:
         return await asyncio.to_thread(ReceivedList, self._file.parent)
 
-    def _list_stored(self, received: ReceivedList, written: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]") -> None:
-        """Runs before the replica is told that the snapshot was written. So the rows still match the snapshot's list."""
-        if not (written.cancelled() or written.exception()) and written.result()[0] is WriteVerdict.DONE:
+    def _list_stored(
+        self, received: ReceivedList, written: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]"
+    ) -> None:
+        """Runs before the replica is told that the snapshot was written.
+        So the rows still match the snapshot's list."""
+        if (
+            not (written.cancelled() or written.exception())
+            and written.result()[0] is WriteVerdict.DONE
+        ):
             received.stored_as = self._list.now
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
@@ -333,14 +379,18 @@ class SqliteJournal:
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
         if self._waits(repository):
-            await self.flush()  # without a flush, the replica would miss its queued commit and never apply it (J3)
-        # Read the queued synced version before the query. In the reverse order, a concurrent flush could hide it.
+            # Without a flush, the replica would miss its queued commit and never apply it (J3).
+            await self.flush()
+        # Read the queued synced version before the query. In the reverse order, a concurrent flush
+        # could hide it.
         noted = self._deferred.synced(repository)
         if repository == ACCESS_REPOSITORY.key:
             loaded = await self._load_access(members)
         else:
             loaded = await self._query(lambda db: reads.load(db, repository, members))
-        return replace(loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version)))
+        return replace(
+            loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version))
+        )
 
     async def _load_access(self, members: VoterSet) -> Loaded:
         """Loads ``gitquorum/access``, and leaves a long list of repositories on disk (N7)."""
@@ -353,7 +403,8 @@ class SqliteJournal:
 
         loaded = await self._query(lambda db: reads.load(db, ACCESS_REPOSITORY.key, members, refs))
         if computed:
-            with suppress(StorageError):  # if this fails or the totals are outdated, the next load recomputes them
+            # If this fails or the totals are outdated, the next load recomputes them.
+            with suppress(StorageError):
                 await self._writer.submit(lambda db: write_totals(db, computed[0]))
         return loaded
 
@@ -364,7 +415,9 @@ class SqliteJournal:
         return await self._query_history(reads.in_doubt)
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-        return await self._query_history(lambda db: reads.history(db, repository, since, limit), repository)
+        return await self._query_history(
+            lambda db: reads.history(db, repository, since, limit), repository
+        )
 
     async def skipped(self, repository: RepoId) -> range:
         return await self._query(lambda db: skipped.skipped(db, repository))
@@ -376,10 +429,14 @@ class SqliteJournal:
         with self._noticed():
             await self._writer.submit(lambda db: skipped.fill(db, repository, entries))
 
-    async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
+    async def find(
+        self, txn: TxnId, *, retries: bool = False
+    ) -> tuple[RepoId, HistoryEntry] | None:
         return await self._query_history(lambda db: reads.find(db, txn, retries=retries))
 
-    async def find_key(self, repository: RepoId, key: str, *, flush: bool = True) -> HistoryEntry | None:
+    async def find_key(
+        self, repository: RepoId, key: str, *, flush: bool = True
+    ) -> HistoryEntry | None:
         def question(db: sqlite3.Connection) -> HistoryEntry | None:
             return reads.find_key(db, repository, key)
 
@@ -389,7 +446,9 @@ class SqliteJournal:
         return await self._query_history(lambda db: reads.repositories(db, after, limit))
 
     async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
-        return await self._query_history(lambda db: {each: reads.size_bytes(db, each) for each in repositories})
+        return await self._query_history(
+            lambda db: {each: reads.size_bytes(db, each) for each in repositories}
+        )
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         return await self._query_history(lambda db: reads.latest(db, before, limit))
@@ -403,8 +462,12 @@ class SqliteJournal:
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         return await self._query_history(lambda db: reads.summaries(db, since, limit))
 
-    async def changed(self, since: int, limit: int, *, flush: bool = True) -> tuple[int, Sequence[Held]]:
-        return await (self._query_history if flush else self._query)(lambda db: reads.changed(db, since, limit))
+    async def changed(
+        self, since: int, limit: int, *, flush: bool = True
+    ) -> tuple[int, Sequence[Held]]:
+        return await (self._query_history if flush else self._query)(
+            lambda db: reads.changed(db, since, limit)
+        )
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
         return await self._query_history(lambda db: reads.held(db, after, limit))
@@ -419,7 +482,9 @@ class SqliteJournal:
         return await self._query(reads.packs_in_use)
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None:
-        return self._deferred.transaction(txn) or await self._query(lambda db: reads.transaction(db, txn))
+        return self._deferred.transaction(txn) or await self._query(
+            lambda db: reads.transaction(db, txn)
+        )
 
     @property
     def integrity(self) -> SqliteIntegrity:
@@ -443,8 +508,9 @@ class SqliteJournal:
         self._integrity.close()
         self._writer.write_last()
         if self.failed:
-            # Close a reader last. A writer that closes last checkpoints and deletes the file at the log's path. That file may
-            # be another journal's log. Even this journal's own log must stay, because the stamp is still set.
+            # Close a reader last. A writer that closes last checkpoints and deletes the file at the
+            # log's path. That file may be another journal's log. Even this journal's own log must
+            # stay, because the stamp is still set.
             self._writer.close()
             self._reads.close()
             self._list.close()
@@ -462,12 +528,16 @@ class SqliteJournal:
         for damage in keep_notes(db, notes):
             self._damaged(damage)
         self._kept += len(notes.transactions)
-        if self._kept > self._transactions_max // 100:  # counting all records takes half a millisecond
+        # Counting all records takes half a millisecond.
+        if self._kept > self._transactions_max // 100:
             trim_transactions(db, self._transactions_max)
             self._kept = 0
 
-    async def _query_history(self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None) -> T:
-        """Waits for queued commits to finish, then runs the query (J3). With ``repository``, only its commits matter."""
+    async def _query_history(
+        self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None
+    ) -> T:
+        """Waits for queued commits to finish, then runs the query (J3).
+        With ``repository``, only its commits matter."""
         if self._waits(repository):
             with suppress(StorageError):
                 await self.flush()
@@ -504,7 +574,8 @@ class SqliteJournal:
             self.epochs.forgot = False
 
     def _alone(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
-        """Runs ``work`` outside a transaction. Then rereads the last sequence number, because ``work`` may drop commits."""
+        """Runs ``work`` outside a transaction.
+        Then rereads the last sequence number, because ``work`` may drop commits."""
 
         def then(db: sqlite3.Connection) -> T:
             value = work(db)

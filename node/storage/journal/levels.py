@@ -1,10 +1,13 @@
-"""Defines the journal formats after the base format, and their cluster levels. Implements ``ports.LevelStore`` on SQLite.
+"""Defines the journal formats after the base format, and their cluster levels. Implements
+``ports.LevelStore`` on SQLite.
 
-Every journal is created in the base format, which programs of level 1 can open. Preparing a node for a level applies the steps
-of that level and writes the new format number, in one transaction. Older programs refuse that number.
+Every journal is created in the base format, which programs of level 1 can open. Preparing a node
+for a level applies the steps of that level and writes the new format number, in one transaction.
+Older programs refuse that number.
 
-To add a table or an index, append a step (U3); never edit a step. A step may be added to a level that is not released yet.
-Journals that are already prepared for that level apply the step when they are opened.
+To add a table or an index, append a step (U3); never edit a step. A step may be added to a level
+that is not released yet. Journals that are already prepared for that level apply the step when they
+are opened.
 """
 
 import sqlite3
@@ -28,15 +31,31 @@ FORMATS = {
     10: FormatChange(LOWEST),
     11: FormatChange(
         2,
-        ("CREATE TABLE level (one INTEGER PRIMARY KEY CHECK (one = 1), active INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT",),
+        (
+            (
+                "CREATE TABLE level (one INTEGER PRIMARY KEY CHECK (one = 1), "
+                "active INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT"
+            ),
+        ),
     ),
-    12: FormatChange(2, ("CREATE TABLE unrestored (repository TEXT PRIMARY KEY, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID",)),
+    12: FormatChange(
+        2,
+        (
+            (
+                "CREATE TABLE unrestored (repository TEXT PRIMARY KEY, "
+                "sum INTEGER NOT NULL) STRICT, WITHOUT ROWID"
+            ),
+        ),
+    ),
     13: FormatChange(3),
     14: FormatChange(
         3,
         (
-            "CREATE TABLE list_totals (one INTEGER PRIMARY KEY CHECK (one = 1), count INTEGER NOT NULL,"
-            " checksum INTEGER NOT NULL, total TEXT NOT NULL, sum INTEGER NOT NULL) STRICT",
+            (
+                "CREATE TABLE list_totals (one INTEGER PRIMARY KEY CHECK (one = 1), count INTEGER "
+                "NOT NULL, checksum INTEGER NOT NULL, total TEXT NOT NULL, "
+                "sum INTEGER NOT NULL) STRICT"
+            ),
         ),
     ),
     15: FormatChange(4),
@@ -92,16 +111,23 @@ def _write(db: sqlite3.Connection, levels: Levels) -> None:
 
 
 def _prepare(db: sqlite3.Connection, level: int) -> None:
-    old, *owner, checksum = db.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
+    old, *owner, checksum = db.execute(
+        "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
+    ).fetchone()
     if checksum != row_sum("identity", old, *owner):
-        raise JournalDamaged(None, DamagedPart.DATABASE, "the node identity does not match its checksum")
+        raise JournalDamaged(
+            None, DamagedPart.DATABASE, "the node identity does not match its checksum"
+        )
     new = _last_format(level)
     if new > old:
         apply_steps(db, old, new)
-        db.execute("UPDATE identity SET schema = ?, sum = ?", (new, row_sum("identity", new, *owner)))
+        db.execute(
+            "UPDATE identity SET schema = ?, sum = ?", (new, row_sum("identity", new, *owner))
+        )
 
 
 def active_level(db: sqlite3.Connection) -> int:
-    """Reads the active level. If its row is damaged, returns the lowest level; the node then relearns the level from peers."""
+    """Reads the active level.
+    If its row is damaged, returns the lowest level; the node then relearns the level from peers."""
     active, checksum = db.execute("SELECT active, sum FROM level").fetchone() or (LOWEST, None)
     return int(active) if checksum == row_sum("level", active) else LOWEST

@@ -1,6 +1,7 @@
 """All queries of the journal. Each is a function of a read-only connection, and sees one snapshot.
 
-They run on a few threads of their own (``ReadPool``), so neither the event loop nor the writer waits for them.
+They run on a few threads of their own (``ReadPool``), so neither the event loop nor the writer
+waits for them.
 """
 
 import asyncio
@@ -12,7 +13,14 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import TypeVar
 
-from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, JournalRefused, StorageError
+from node.ports.errors import (
+    DamagedPart,
+    DiskRefused,
+    HistorySkipped,
+    JournalDamaged,
+    JournalRefused,
+    StorageError,
+)
 from node.ports.journal import Changed, Committed, Held, Loaded, TransactionRecord
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
@@ -22,7 +30,13 @@ from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import NO_PACKS, ListedPack, Register
 from node.protocol.model.table import Table
 from node.protocol.queries import LOCKS_PAGE_MAX, LockQuery
-from node.storage.journal.codec import read_certificate, read_change, read_extras, read_transaction, read_voters
+from node.storage.journal.codec import (
+    read_certificate,
+    read_change,
+    read_extras,
+    read_transaction,
+    read_voters,
+)
 from node.storage.journal.errors import storage_error
 from node.storage.journal.schema import connect_reader
 from node.storage.journal.tables import versions
@@ -45,14 +59,16 @@ T = TypeVar("T")
 ReadRefs = Callable[[sqlite3.Connection, RegisterRow], RefTable]
 
 HISTORY_PAGE_BYTES = 2 * 1024**2
-"""Once a history page exceeds this size, it ends at the next certified change. So it fits a message and is verifiable (R2)."""
+"""Once a history page exceeds this size, it ends at the next certified change.
+So it fits a message and is verifiable (R2)."""
 
 READERS = 2
 READS_MAX = 10_000
 
 
 class ReadPool:
-    """Reader threads with a bounded queue. Each opens its connection at the start, because the file may be replaced later."""
+    """Reader threads with a bounded queue.
+    Each opens its connection at the start, because the file may be replaced later."""
 
     def __init__(self, path: Path, *, readers: int = READERS, reads_max: int = READS_MAX) -> None:
         """Raises ``sqlite3.Error``."""
@@ -69,10 +85,14 @@ class ReadPool:
         if self._closed:
             raise StorageError("the journal is closed")
         if self._reads >= self._reads_max:
-            raise DiskRefused(f"journal overloaded: {self._reads_max} reads are queued; try again later")
+            raise DiskRefused(
+                f"journal overloaded: {self._reads_max} reads are queued; try again later"
+            )
         self._reads += 1
         try:
-            return await asyncio.get_running_loop().run_in_executor(self._threads, self._query, question)
+            return await asyncio.get_running_loop().run_in_executor(
+                self._threads, self._query, question
+            )
         finally:
             self._reads -= 1
 
@@ -98,7 +118,8 @@ class ReadPool:
 
 
 def held_reader(path: Path) -> sqlite3.Connection:
-    """Connects and runs one read, so that the connection acquires its file lock. It keeps the lock until it is closed."""
+    """Connects and runs one read, so that the connection acquires its file lock.
+    It keeps the lock until it is closed."""
     connection = connect_reader(path)
     try:
         connection.execute("SELECT 1 FROM identity").fetchone()
@@ -108,20 +129,29 @@ def held_reader(path: Path) -> sqlite3.Connection:
     return connection
 
 
-def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet, refs: ReadRefs = read_refs) -> Loaded:
-    """Loads a repository and verifies the rows that it reads. A repository with damaged rows is not loaded."""
+def load(
+    db: sqlite3.Connection, repository: RepoId, members: VoterSet, refs: ReadRefs = read_refs
+) -> Loaded:
+    """Loads a repository and verifies the rows that it reads.
+    A repository with damaged rows is not loaded."""
     row, accepted = read_row(db, repository)
     record = record_of(row, accepted)
     if row is not None and (moved := departure(row)):
         return Loaded(record, Register(repository, moved.voters), row.set_aside, departure=moved)
     if row is None or record.committed == ORIGIN:
-        return Loaded(record, Register(repository, members), *((row.set_aside, row.synced) if row else ()))
-    register = register_of(row, refs(db, row), read_packs(db, row), read_files(db, row), read_locks(db, row))
+        return Loaded(
+            record, Register(repository, members), *((row.set_aside, row.synced) if row else ())
+        )
+    register = register_of(
+        row, refs(db, row), read_packs(db, row), read_files(db, row), read_locks(db, row)
+    )
     return Loaded(record, register, row.set_aside, row.synced)
 
 
 def unsynced(db: sqlite3.Connection) -> list[tuple[RepoId, int]]:
-    rows = db.execute("SELECT repository, synced FROM registers WHERE version > synced ORDER BY repository")
+    rows = db.execute(
+        "SELECT repository, synced FROM registers WHERE version > synced ORDER BY repository"
+    )
     return [(RepoId(repository), synced) for repository, synced in rows]
 
 
@@ -130,8 +160,11 @@ def in_doubt(db: sqlite3.Connection) -> list[RepoId]:
     return [RepoId(repository) for (repository,) in rows]
 
 
-def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-    """Returns a page of history that ends before any skipped version. Raises ``HistorySkipped`` if it would start at one."""
+def history(
+    db: sqlite3.Connection, repository: RepoId, since: int, limit: int
+) -> tuple[HistoryEntry, ...]:
+    """Returns a page of history that ends before any skipped version.
+    Raises ``HistorySkipped`` if it would start at one."""
     entries: list[HistoryEntry] = []
     size = 0
     since = min(max(since, 0), versions.HIGHEST)
@@ -146,67 +179,91 @@ def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) 
     wanted = since + len(entries) + 1
     if len(entries) < limit and db.execute(_HAS_LATER, (repository, wanted)).fetchone():
         if wanted not in skipped(db, repository):
-            raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", wanted)
+            raise JournalDamaged(
+                repository, DamagedPart.HISTORY, "a committed change is missing", wanted
+            )
         if not entries:
             raise HistorySkipped(repository, wanted)
     return tuple(entries)
 
 
-def find(db: sqlite3.Connection, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
+def find(
+    db: sqlite3.Connection, txn: TxnId, *, retries: bool = False
+) -> tuple[RepoId, HistoryEntry] | None:
     if retries:  # "/" follows "." in ASCII, so this range is a prefix search
-        retry = db.execute("SELECT txn FROM history_txns WHERE txn > ? AND txn < ?", (f"{txn}.", f"{txn}/")).fetchone()
+        retry = db.execute(
+            "SELECT txn FROM history_txns WHERE txn > ? AND txn < ?", (f"{txn}.", f"{txn}/")
+        ).fetchone()
         txn = retry[0] if retry else txn
-    place = db.execute("SELECT repository, version FROM history_txns WHERE txn = ?", (txn,)).fetchone()
+    place = db.execute(
+        "SELECT repository, version FROM history_txns WHERE txn = ?", (txn,)
+    ).fetchone()
     if place is None:
         return None
     entry = _indexed(db, *place)
     if txn not in entry.change.txns:
-        raise JournalDamaged(entry.change.repository, DamagedPart.INDEX, f"the index entry of transaction {txn} is wrong")
+        raise JournalDamaged(
+            entry.change.repository,
+            DamagedPart.INDEX,
+            f"the index entry of transaction {txn} is wrong",
+        )
     return entry.change.repository, entry
 
 
 def find_key(db: sqlite3.Connection, repository: RepoId, key: str) -> HistoryEntry | None:
-    place = db.execute("SELECT version FROM history_keys WHERE repository = ? AND key = ?", (repository, key)).fetchone()
+    place = db.execute(
+        "SELECT version FROM history_keys WHERE repository = ? AND key = ?", (repository, key)
+    ).fetchone()
     if place is None:
         return None
     entry = _indexed(db, repository, *place)
     if all(request.key != key for request in entry.change.requests):
-        raise JournalDamaged(repository, DamagedPart.INDEX, "the index entry of an idempotency key is wrong")
+        raise JournalDamaged(
+            repository, DamagedPart.INDEX, "the index entry of an idempotency key is wrong"
+        )
     return entry
 
 
 def repositories(db: sqlite3.Connection, after: str, limit: int) -> list[Register]:
-    """Lists the undamaged repositories. Damage is reported only when a repository is requested by name."""
+    """Lists the undamaged repositories.
+    Damage is reported only when a repository is requested by name."""
     rows = db.execute(_READ_REPOSITORIES, (after, limit)).fetchall()
     found = ((RegisterRow(*columns), value_sum) for *columns, value_sum in rows)
     return [register_of(row) for row, value_sum in found if row.value_sum == value_sum]
 
 
 def size_bytes(db: sqlite3.Connection, repository: RepoId) -> int:
-    """Returns the size of packs and large files. Used only for quotas, so no checksum is verified."""
+    """Returns the size of packs and large files.
+    Used only for quotas, so no checksum is verified."""
     packs = "SELECT total(size_bytes + index_size_bytes) FROM packs WHERE repository = ?"
     files = "SELECT total(size_bytes) FROM files WHERE repository = ?"
     return sum(int(db.execute(query, (repository,)).fetchone()[0]) for query in (packs, files))
 
 
 def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Changed]:
-    """Lists recently changed repositories for display, without verifying checksums. Omits names that do not match their key."""
-    rows = map(Changed._make, db.execute(_READ_LATEST, (2**62 if before is None else before, limit)))
+    """Lists recently changed repositories for display, without verifying checksums.
+    Omits names that do not match their key."""
+    rows = map(
+        Changed._make, db.execute(_READ_LATEST, (2**62 if before is None else before, limit))
+    )
     return [row for row in rows if row.name.lower() == row.repository]
 
 
 def held_locks(db: sqlite3.Connection, query: LockQuery) -> list[tuple[RepoId, Lock]]:
-    """Lists locks for display, without verifying checksums. There is no index by holder, so this may read all locks."""
+    """Lists locks for display, without verifying checksums.
+    There is no index by holder, so this may read all locks."""
     rows = db.execute(
-        "SELECT repository, id, name, holder, at_ms FROM locks WHERE (repository, name) > (?, ?) "
-        f"AND holder IN ({', '.join('?' * len(query.holders))}) ORDER BY repository, name LIMIT {LOCKS_PAGE_MAX}",
+        "SELECT repository, id, name, holder, at_ms FROM locks WHERE (repository, name) > (?, "
+        f"?) AND holder IN ({', '.join('?' * len(query.holders))}) ORDER BY repository, "
+        f"name LIMIT {LOCKS_PAGE_MAX}",
         (*query.after, *query.holders),
     )
     return [(repository, Lock(*rest)) for repository, *rest in rows]
 
 
 def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
-    """Lists recent changes for display, without verifying checksums. A damaged name is replaced by its key."""
+    """Lists recent changes for display, without verifying checksums.
+    A damaged name is replaced by its key."""
     return list(map(Committed._make, db.execute(_READ_RECENT, (limit,))))
 
 
@@ -215,8 +272,11 @@ def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list
     return reached, [Summary(each.repository, each.position) for each in page]
 
 
-def changed(db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True) -> tuple[int, list[Held]]:
-    """Returns the page's last sequence number and its changed repositories. An empty page has the journal's latest number."""
+def changed(
+    db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True
+) -> tuple[int, list[Held]]:
+    """Returns the page's last sequence number and its changed repositories.
+    An empty page has the journal's latest number."""
     rows = db.execute(_READ_CHANGED, (since, 0 if departures else 1, limit)).fetchall()
     return rows[-1][0] if rows else sequence(db), [_held(*row[1:]) for row in rows]
 
@@ -226,12 +286,17 @@ def held(db: sqlite3.Connection, after: str, limit: int) -> list[Held]:
 
 
 def without_history(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[RepoId]:
-    query = f"SELECT repository FROM registers WHERE repository {AMONG} AND (version > 0 OR voters IS NOT NULL)"
+    query = (
+        f"SELECT repository FROM registers WHERE repository {AMONG} AND (version > 0 OR "
+        "voters IS NOT NULL)"
+    )
     known = {repository for (repository,) in db.execute(query, among(repositories))}
     return [each for each in repositories if each not in known]
 
 
-def _held(repository: RepoId, version: int, digest: Digest, voters: str | None, present: int) -> Held:
+def _held(
+    repository: RepoId, version: int, digest: Digest, voters: str | None, present: int
+) -> Held:
     try:
         known = read_voters(voters) if voters else None
     except JournalRefused:
@@ -245,7 +310,9 @@ def sequence(db: sqlite3.Connection) -> int:
 
 
 def inline_pack(db: sqlite3.Connection, sha256: Digest) -> InlinePack | None:
-    row = db.execute("SELECT pack, pack_index, sum FROM inline_packs WHERE sha256 = ?", (sha256,)).fetchone()
+    row = db.execute(
+        "SELECT pack, pack_index, sum FROM inline_packs WHERE sha256 = ?", (sha256,)
+    ).fetchone()
     if row is None:
         return None
     pack, index, kept_sum = row
@@ -263,8 +330,11 @@ def packs_in_use(db: sqlite3.Connection) -> set[str]:
 
 
 def transaction(db: sqlite3.Connection, txn: TxnId) -> TransactionRecord | None:
-    """Returns the record, or ``None`` if it is missing or damaged. Records are informational; history stores the outcome."""
-    row = db.execute("SELECT settled, submitted_at_ms, record, sum FROM transactions WHERE txn = ?", (txn,)).fetchone()
+    """Returns the record, or ``None`` if it is missing or damaged.
+    Records are informational; history stores the outcome."""
+    row = db.execute(
+        "SELECT settled, submitted_at_ms, record, sum FROM transactions WHERE txn = ?", (txn,)
+    ).fetchone()
     if row is None or transaction_sum(txn, *row[:3]) != row[3]:
         return None
     return read_transaction(row[2])
@@ -277,7 +347,8 @@ def register_of(
     files: FileTable = NO_FILES,
     locks: Table[str, Lock] = NO_LOCKS,
 ) -> Register:
-    """Builds a repository's register. The row must list voters, which is true once the repository has been created."""
+    """Builds a repository's register.
+    The row must list voters, which is true once the repository has been created."""
     position = Position(row.version, Digest(row.digest))
     assert row.voters is not None
     extras = read_extras(row.voters)
@@ -301,10 +372,13 @@ def register_of(
 
 
 def _indexed(db: sqlite3.Connection, repository: RepoId, version: int) -> HistoryEntry:
-    """Reads the change that an index entry points to. If the change is missing, that is damage, not an uncommitted change."""
+    """Reads the change that an index entry points to.
+    If the change is missing, that is damage, not an uncommitted change."""
     row = versions.at(db, repository, version)
     if row is None:
-        raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", version)
+        raise JournalDamaged(
+            repository, DamagedPart.HISTORY, "a committed change is missing", version
+        )
     return _entry(row)
 
 
@@ -325,5 +399,7 @@ _READ_RECENT = """
     SELECT h.repository, IIF(lower(r.name) = h.repository, r.name, h.repository), h.version, h.committed_at_ms
     FROM history h CROSS JOIN registers r USING (repository) ORDER BY h.sequence DESC LIMIT ?"""
 _HELD = "repository, version, digest, voters, present FROM registers"
-_READ_CHANGED = f"SELECT sequence, {_HELD} WHERE sequence > ? AND version >= ? ORDER BY sequence LIMIT ?"
+_READ_CHANGED = (
+    f"SELECT sequence, {_HELD} WHERE sequence > ? AND version >= ? ORDER BY sequence LIMIT ?"
+)
 _READ_HELD = f"SELECT {_HELD} WHERE repository > ? ORDER BY repository LIMIT ?"

@@ -1,8 +1,9 @@
 """Creates and opens the journal's file, and checks its tables, its owner and its integrity.
 
-``DATA_DIR/.journal/journal.sqlite``: WAL, ``synchronous=FULL``, so a commit is one append to the log and one fsync. SQLite
-syncs the folder when it creates the log, but not when it creates the database; this module does that. The ``sqlite3`` shell can
-read the file: columns are plain text, structured values are JSON.
+``DATA_DIR/.journal/journal.sqlite``: WAL, ``synchronous=FULL``, so a commit is one append to the
+log and one fsync. SQLite syncs the folder when it creates the log, but not when it creates the
+database; this module does that. The ``sqlite3`` shell can read the file: columns are plain text,
+structured values are JSON.
 
 References: https://www.sqlite.org/wal.html, https://www.sqlite.org/pragma.html#pragma_synchronous
 """
@@ -14,7 +15,13 @@ from functools import cache, partial
 from pathlib import Path
 from uuid import uuid4
 
-from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused, StorageError, UnsupportedEnvironment
+from node.ports.errors import (
+    DamagedPart,
+    JournalDamaged,
+    JournalRefused,
+    StorageError,
+    UnsupportedEnvironment,
+)
 from node.ports.journal import Identity
 from node.protocol.model.ids import NodeId
 from node.storage.files import fsync
@@ -140,18 +147,23 @@ CREATE TABLE tree_leaves (
 """
 
 
-def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = False) -> tuple[sqlite3.Connection, Identity]:
-    """Checks the journal, or creates it if it is missing, and returns the writer's connection. The caller must hold the data
-    directory's lock. If ``untouched`` is true (``clean_shutdown.py``), the page check is skipped.
+def open_database(
+    data_dir: Path, node: NodeId, cluster: str, untouched: bool = False
+) -> tuple[sqlite3.Connection, Identity]:
+    """Checks the journal, or creates it if it is missing, and returns the writer's connection. The
+    caller must hold the data directory's lock. If ``untouched`` is true (``clean_shutdown.py``),
+    the page check is skipped.
 
     Raises:
-        JournalRefused: the journal belongs to another node or cluster, has an unknown format, or is damaged.
+        JournalRefused: the journal belongs to another node or cluster, has an unknown format, or is
+            damaged.
         StorageError: the journal cannot be opened or created (``DiskRefused``: the disk is full).
     """
     folder = data_dir / FOLDER_NAME
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
-        fsync(folder / FILE_NAME)  # after a kill during a checkpoint, the stamp may not be on disk yet
+        # After a kill during a checkpoint, the stamp may not be on disk yet.
+        fsync(folder / FILE_NAME)
         stamp = file_check.stamp_of(folder / FILE_NAME)
         connection = connect(folder / FILE_NAME)
     except OSError as error:
@@ -171,7 +183,9 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
     except sqlite3.Error as error:
         file_check.abandon(connection, folder / FILE_NAME)
         if primary_code(error) in DAMAGE:
-            raise JournalDamaged(None, DamagedPart.DATABASE, f"{folder / FILE_NAME}: {error}") from error
+            raise JournalDamaged(
+                None, DamagedPart.DATABASE, f"{folder / FILE_NAME}: {error}"
+            ) from error
         raise storage_error(error) from error
     except OSError as error:
         file_check.abandon(connection, folder / FILE_NAME)
@@ -186,41 +200,54 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
 
 
 def check_sqlite() -> None:
-    """Raises ``UnsupportedEnvironment`` if this SQLite build is unsuitable and might report an intact journal as malformed."""
+    """Raises ``UnsupportedEnvironment`` if this SQLite build is unsuitable and might report an
+    intact journal as malformed."""
     found = sqlite3.sqlite_version
     if sqlite3.sqlite_version_info < SQLITE_MIN:
-        raise UnsupportedEnvironment(f"a node needs SQLite {SQLITE_MIN[0]}.{SQLITE_MIN[1]} or newer, but Python uses {found}")
+        raise UnsupportedEnvironment(
+            f"a node needs SQLite {SQLITE_MIN[0]}.{SQLITE_MIN[1]} or newer, but Python uses {found}"
+        )
     if not sqlite3.threadsafety:
-        raise UnsupportedEnvironment(f"a node needs thread support, but SQLite {found} was built without it")
+        raise UnsupportedEnvironment(
+            f"a node needs thread support, but SQLite {found} was built without it"
+        )
     try:
         with closing(sqlite3.connect(":memory:")) as connection:
             connection.executescript(TABLES)
     except sqlite3.Error as error:
-        raise UnsupportedEnvironment(f"SQLite {found} cannot create the journal's tables: {error}") from error
+        raise UnsupportedEnvironment(
+            f"SQLite {found} cannot create the journal's tables: {error}"
+        ) from error
     except MemoryError as error:
         raise UnsupportedEnvironment(NO_MEMORY) from error
 
 
 def _no_text() -> JournalDamaged:
-    """Returns the error for a corrupt schema. SQLite's own message quotes the corrupt bytes, so Python cannot decode it."""
+    """Returns the error for a corrupt schema.
+    SQLite's own message quotes the corrupt bytes, so Python cannot decode it."""
     return JournalDamaged(None, DamagedPart.DATABASE, "its tables do not match the expected schema")
 
 
 _text = partial(str, encoding="utf-8", errors="surrogateescape")
-"""Decodes text even if a flipped bit has made it invalid UTF-8, so that the row's checksum can locate the damage."""
+"""Decodes text even if a flipped bit has made it invalid UTF-8, so that the row's checksum can
+locate the damage."""
 
 
 def connect(path: Path) -> sqlite3.Connection:
     """Opens the connection for the writer thread, which begins and ends transactions explicitly."""
-    connection = sqlite3.connect(path, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False)
+    connection = sqlite3.connect(
+        path, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False
+    )
     connection.text_factory = _text
     try:
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA wal_autocheckpoint = 0")  # see wal_guard.py
         connection.execute(f"PRAGMA journal_size_limit = {file_check.LOG_BYTES_KEPT}")
-        connection.execute("PRAGMA secure_delete = ON")  # deleted packs may contain objects that must be erased (K3)
+        # Deleted packs may contain objects that must be erased (K3).
+        connection.execute("PRAGMA secure_delete = ON")
     except BaseException:
-        file_check.abandon(connection, path)  # close it now: the file may be moved aside and replaced
+        # Close it now: the file may be moved aside and replaced.
+        file_check.abandon(connection, path)
         raise
     return connection
 
@@ -228,7 +255,9 @@ def connect(path: Path) -> sqlite3.Connection:
 def connect_reader(path: Path) -> sqlite3.Connection:
     """Opens a read-only connection for one thread. It sees only complete transactions."""
     uri = f"{path.absolute().as_uri()}?mode=ro"
-    connection = sqlite3.connect(uri, uri=True, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False)
+    connection = sqlite3.connect(
+        uri, uri=True, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False
+    )
     connection.text_factory = _text
     return connection
 
@@ -244,9 +273,15 @@ def sync_directory(path: Path) -> None:
 
 def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched: bool) -> Identity:
     (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
-    tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")}
+    tables = {
+        name
+        for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")
+    }
     if mode != "wal":
-        raise JournalRefused(f"the journal's file system does not support write-ahead logging (journal mode {mode!r})")
+        raise JournalRefused(
+            "the journal's file system does not support write-ahead logging "
+            f"(journal mode {mode!r})"
+        )
     if not untouched and (damage := check_pages(connection, "quick_check")):
         raise JournalDamaged(None, DamagedPart.DATABASE, damage)
     if not tables:
@@ -255,7 +290,9 @@ def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched:
         raise JournalRefused("this file is not a gitquorum journal")
     identity = _identity(connection, node, cluster)
     if not has_its_tables(connection):
-        raise JournalDamaged(None, DamagedPart.DATABASE, "its tables do not match the expected schema")
+        raise JournalDamaged(
+            None, DamagedPart.DATABASE, "its tables do not match the expected schema"
+        )
     return identity
 
 
@@ -264,12 +301,15 @@ def has_its_tables(connection: sqlite3.Connection) -> bool:
 
 
 def _schema(connection: sqlite3.Connection) -> list[tuple[object, ...]]:
-    return connection.execute("SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY type, name").fetchall()
+    return connection.execute(
+        "SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY type, name"
+    ).fetchall()
 
 
 @cache
 def _expected(number: int = SCHEMA) -> list[tuple[object, ...]]:
-    """Returns the expected schema for this format. The check matters because one corrupt letter could rename a column."""
+    """Returns the expected schema for this format.
+    The check matters because one corrupt letter could rename a column."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         _make_tables(connection)
         apply_steps(connection, SCHEMA, number)
@@ -283,11 +323,14 @@ def _make_tables(connection: sqlite3.Connection) -> None:
 
 
 def _create(connection: sqlite3.Connection, node: NodeId, cluster: str) -> None:
-    """Creates the tables atomically. A crash leaves an empty file, and the next start tries again."""
+    """Creates the tables atomically.
+    A crash leaves an empty file, and the next start tries again."""
     connection.execute("BEGIN IMMEDIATE")
     _make_tables(connection)
     row = (SCHEMA, str(node), cluster, str(uuid4()), 1)
-    connection.execute("INSERT INTO identity VALUES (1, ?, ?, ?, ?, ?, ?)", (*row, row_sum("identity", *row)))
+    connection.execute(
+        "INSERT INTO identity VALUES (1, ?, ?, ?, ?, ?, ?)", (*row, row_sum("identity", *row))
+    )
     connection.execute("COMMIT")
 
 
@@ -295,23 +338,36 @@ def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Ide
     (schema,) = connection.execute("SELECT schema FROM identity").fetchone() or (None,)
     if schema not in FORMATS and not _flipped(connection):
         raise JournalRefused(
-            f"the journal has format {schema}, but this program supports only up to {max(FORMATS)}; start a matching version"
+            f"the journal has format {schema}, "
+            f"but this program supports only up to {max(FORMATS)}; start a matching version"
         )
-    *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
+    *row, kept_sum = connection.execute(
+        "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
+    ).fetchone()
     if row_sum("identity", *row) != kept_sum:
-        raise JournalDamaged(None, DamagedPart.DATABASE, "the node identity does not match its checksum")
+        raise JournalDamaged(
+            None, DamagedPart.DATABASE, "the node identity does not match its checksum"
+        )
     _, owner, home, journal, incarnation = row
     if owner != node:
-        raise JournalRefused(f"the journal belongs to {owner}, not to {node}; check node_id and data_dir")
+        raise JournalRefused(
+            f"the journal belongs to {owner}, not to {node}; check node_id and data_dir"
+        )
     if home != cluster:
-        raise JournalRefused(f"the journal belongs to cluster {home!r}, not to {cluster!r}; check cluster and data_dir")
+        raise JournalRefused(
+            f"the journal belongs to cluster {home!r}, not to {cluster!r}; "
+            "check cluster and data_dir"
+        )
     return Identity(node, cluster, journal, incarnation)
 
 
 def _flipped(connection: sqlite3.Connection) -> bool:
-    """Whether an unexpected format number was caused by damage, rather than written by another program."""
+    """Whether an unexpected format number was caused by damage, rather than written by another
+    program."""
     try:
-        *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
+        *row, kept_sum = connection.execute(
+            "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
+        ).fetchone()
     except (sqlite3.Error, TypeError):
         return False  # the file has a format without these columns
     return any(row_sum("identity", number, *row[1:]) == kept_sum for number in FORMATS)

@@ -1,10 +1,13 @@
-"""Applies a write inside the writer's transaction, so that acceptor record, value, history and packs change atomically.
+"""Applies a write inside the writer's transaction, so that acceptor record, value, history and
+packs change atomically.
 
-``perform`` rereads and verifies the acceptor record (``rows.py``), runs the operation on it (``protocol.acceptor``), and
-stores the result with all related rows. Transactions begin and end in ``group_commit.py``. This module makes only one check:
-an old version's digest must match the history (V3). The acceptor record alone cannot show that.
+``perform`` rereads and verifies the acceptor record (``rows.py``), runs the operation on it
+(``protocol.acceptor``), and stores the result with all related rows. Transactions begin and end in
+``group_commit.py``. This module makes only one check: an old version's digest must match the
+history (V3). The acceptor record alone cannot show that.
 
-The journal keeps a small pack while an accepted or committed change that is newer than the synced version uses it.
+The journal keeps a small pack while an accepted or committed change that is newer than the synced
+version uses it.
 """
 
 import sqlite3
@@ -49,7 +52,8 @@ from node.storage.journal.tables.rows import (
 Answer = tuple[WriteVerdict, AcceptorRecord]
 
 Remembered = BoundedDict[str, Accepted]
-"""A cache of parsed accepted changes, keyed by their stored text. It saves parsing a change again in the next two writes."""
+"""A cache of parsed accepted changes, keyed by their stored text.
+It saves parsing a change again in the next two writes."""
 ACCEPTED_MAX = 128
 ACCEPTED_LENGTH_MAX = 16 * 1024
 
@@ -89,7 +93,8 @@ class OpWrite:
         return verdict, after
 
     def _known(self, db: sqlite3.Connection, position: Position) -> WriteVerdict:
-        """Handles a commit of an existing version. Reports a digest mismatch (V3), otherwise stores any new certificate."""
+        """Handles a commit of an existing version.
+        Reports a digest mismatch (V3), otherwise stores any new certificate."""
         row = versions.at(db, self.op.repository, position.version)
         if row is not None and row.digest != position.digest:
             row.check_change()
@@ -99,15 +104,23 @@ class OpWrite:
         return WriteVerdict.REPEATED
 
     def _commit(self, db: sqlite3.Connection, change: Change, row: RegisterRow) -> RegisterRow:
-        """Stores a committed change. ``row`` must already have the new position. Returns the row with the new value."""
+        """Stores a committed change. ``row`` must already have the new position.
+        Returns the row with the new value."""
         sequence = add_history(db, change, self.certificate, self.at_ms)
         _store_packs(db, change, "committed", self.packs)
         return values.store_change(db, row, change, sequence)
 
-    def _skip(self, db: sqlite3.Connection, op: SnapshotOp, since: int, row: RegisterRow) -> RegisterRow:
-        """Like ``_commit``, but stores a snapshot. The changes between version ``since`` and the snapshot are skipped (K9)."""
+    def _skip(
+        self, db: sqlite3.Connection, op: SnapshotOp, since: int, row: RegisterRow
+    ) -> RegisterRow:
+        """Like ``_commit``, but stores a snapshot.
+        The changes between version ``since`` and the snapshot are skipped (K9)."""
         sequence = add_history(db, op.change, self.certificate, self.at_ms)
-        newer = {each.pack.sha256: each.version for each in op.register.packs.values() if each.version > since}
+        newer = {
+            each.pack.sha256: each.version
+            for each in op.register.packs.values()
+            if each.version > since
+        }
         _store_uses(db, op.repository, "committed", newer, self.packs)
         if since + 1 < row.version:
             row = row.with_skipped(range(row.skipped.start or since + 1, row.version))
@@ -115,18 +128,33 @@ class OpWrite:
 
 
 def add_history(
-    db: sqlite3.Connection, change: Change, certificate: Certificate | None, at_ms: int, sequence: int | None = None
+    db: sqlite3.Connection,
+    change: Change,
+    certificate: Certificate | None,
+    at_ms: int,
+    sequence: int | None = None,
 ) -> int:
-    """Adds a history row and returns its sequence number, which defaults to the next unused number."""
+    """Adds a history row and returns its sequence number, which defaults to the next unused
+    number."""
     repository = change.repository
     position = change.position
-    if certificate is not None and (certificate.repository, certificate.position) != (repository, position):
-        raise StorageError("the commit's certificate belongs to another change; nothing was written")
+    if certificate is not None and (certificate.repository, certificate.position) != (
+        repository,
+        position,
+    ):
+        raise StorageError(
+            "the commit's certificate belongs to another change; nothing was written"
+        )
     version = position.version
     text = to_text(change)
     proof = to_text(certificate) if certificate else None
-    sums = history_sum(repository, version, position.digest, text, at_ms), certificate_sum(repository, version, proof)
-    sequence = db.execute(_ADD_HISTORY, (sequence, repository, version, position.digest, text, proof, at_ms, *sums)).lastrowid
+    sums = (
+        history_sum(repository, version, position.digest, text, at_ms),
+        certificate_sum(repository, version, proof),
+    )
+    sequence = db.execute(
+        _ADD_HISTORY, (sequence, repository, version, position.digest, text, proof, at_ms, *sums)
+    ).lastrowid
     for request in change.requests:
         db.execute(_ADD_TXN, (request.txn, repository, version))
         if request.key is not None:
@@ -136,11 +164,18 @@ def add_history(
 
 
 def check_step(before: AcceptorRecord, after: AcceptorRecord) -> None:
-    """Checks the invariants between consecutive records, on every write. Each record validates its own fields separately."""
+    """Checks the invariants between consecutive records, on every write.
+    Each record validates its own fields separately."""
     if after.promised < before.promised or after.accepted_ballot < before.accepted_ballot:
-        raise StorageError(f"invariant: a promised or accepted ballot would decrease ({before} → {after}); nothing was written")
+        raise StorageError(
+            f"invariant: a promised or accepted ballot would decrease ({before} → {after}); "
+            "nothing was written"
+        )
     if after.committed.version < before.committed.version:
-        raise StorageError(f"invariant: the committed version would decrease ({before} → {after}); nothing was written")
+        raise StorageError(
+            f"invariant: the committed version would decrease ({before} → {after}); "
+            "nothing was written"
+        )
 
 
 def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> None:
@@ -152,19 +187,23 @@ def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> No
 
 
 def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
-    """Adds the certificate to its history row, if the row has none yet. Does nothing if their digests differ."""
+    """Adds the certificate to its history row, if the row has none yet.
+    Does nothing if their digests differ."""
     position = certificate.position
     text = to_text(certificate)
     old = versions.packed_at(db, certificate.repository, position.version)
     if old is not None and (old.digest, old.certificate) == (position.digest, None):
         versions.thaw(db, certificate.repository, position.version)
     total = certificate_sum(certificate.repository, position.version, text)
-    db.execute(_ADD_CERTIFICATE, (text, total, certificate.repository, position.version, position.digest))
+    db.execute(
+        _ADD_CERTIFICATE, (text, total, certificate.repository, position.version, position.digest)
+    )
 
 
 def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
-    """Writes all queued notes. A synced version never decreases, and never exceeds the committed version. If a note's row is
-    damaged, only that note is skipped. Returns the damage that was found."""
+    """Writes all queued notes. A synced version never decreases, and never exceeds the committed
+    version. If a note's row is damaged, only that note is skipped. Returns the damage that was
+    found."""
     damaged: list[JournalDamaged] = []
     for repository, version in notes.synced.items():
         try:
@@ -184,14 +223,16 @@ def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
 
 
 def trim_transactions(db: sqlite3.Connection, transactions_max: int) -> None:
-    """Deletes the records that exceed the limit. Settled records are deleted first, and older ones before newer ones."""
+    """Deletes the records that exceed the limit.
+    Settled records are deleted first, and older ones before newer ones."""
     (count,) = db.execute("SELECT COUNT(*) FROM transactions").fetchone()
     if count > transactions_max:
         db.execute(_TRIM_TRANSACTIONS, (count - transactions_max,))
 
 
 def _moved(row: RegisterRow, record: AcceptorRecord) -> RegisterRow:
-    """Returns the row with its acceptor record replaced. The accepted change is stored in a separate row."""
+    """Returns the row with its acceptor record replaced.
+    The accepted change is stored in a separate row."""
     ballot = record.promised
     committed = record.committed
     return row._replace(
@@ -221,7 +262,9 @@ def _store_accepted(
     db.execute("INSERT OR REPLACE INTO accepted VALUES (?, ?, ?)", (repository, text, total))
     let_go = _packs_of(before)
     if let_go:
-        db.execute("DELETE FROM pack_uses WHERE repository = ? AND role = 'accepted'", (repository,))
+        db.execute(
+            "DELETE FROM pack_uses WHERE repository = ? AND role = 'accepted'", (repository,)
+        )
     if after.accepted.change is not None and after.accepted.base.version >= row.synced:
         _store_packs(db, after.accepted.change, "accepted", packs)
     _drop_unused(db, let_go)
@@ -233,21 +276,36 @@ def _packs_of(record: AcceptorRecord) -> set[str]:
     return {pack.sha256 for pack in change.packs} if change else set()
 
 
-def _store_packs(db: sqlite3.Connection, change: Change, role: str, packs: Sequence[InlinePack]) -> None:
-    _store_uses(db, change.repository, role, {pack.sha256: change.base.version + 1 for pack in change.packs}, packs)
+def _store_packs(
+    db: sqlite3.Connection, change: Change, role: str, packs: Sequence[InlinePack]
+) -> None:
+    _store_uses(
+        db,
+        change.repository,
+        role,
+        {pack.sha256: change.base.version + 1 for pack in change.packs},
+        packs,
+    )
 
 
 def _store_uses(
-    db: sqlite3.Connection, repository: RepoId, role: str, named: Mapping[Digest, int], packs: Sequence[InlinePack]
+    db: sqlite3.Connection,
+    repository: RepoId,
+    role: str,
+    named: Mapping[Digest, int],
+    packs: Sequence[InlinePack],
 ) -> None:
-    """``named`` maps each pack to the version that needs it. Stores this mapping, and any of these packs found in ``packs``."""
+    """``named`` maps each pack to the version that needs it.
+    Stores this mapping, and any of these packs found in ``packs``."""
     for sha256, version in named.items():
         use = (sha256, repository, role, version)
         db.execute("INSERT OR IGNORE INTO pack_uses VALUES (?, ?, ?, ?, ?)", (*use, use_sum(*use)))
     for pack in packs:
         if pack.sha256 in named:
             row = (pack.sha256, pack.pack, pack.index)
-            db.execute("INSERT OR IGNORE INTO inline_packs VALUES (?, ?, ?, ?)", (*row, pack_sum(*row)))
+            db.execute(
+                "INSERT OR IGNORE INTO inline_packs VALUES (?, ?, ?, ?)", (*row, pack_sum(*row))
+            )
 
 
 def _drop_unused(db: sqlite3.Connection, candidates: Iterable[str]) -> None:

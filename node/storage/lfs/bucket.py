@@ -1,7 +1,7 @@
 """Stores large files through S3's HTTP API. botocore signs the requests, and aiohttp streams them.
 
-A file's key is ``PREFIX/SHA256/UPLOAD``. Each upload has a key of its own, so no upload overwrites a file, and no deletion
-removes a later upload of the same bytes.
+A file's key is ``PREFIX/SHA256/UPLOAD``. Each upload has a key of its own, so no upload overwrites
+a file, and no deletion removes a later upload of the same bytes.
 """
 
 import asyncio
@@ -51,22 +51,28 @@ class S3Bucket:
         self.problem = "it has not been checked yet"
         self.verifies = False
         name, _, prefix = config.lfs_store.removeprefix("s3://").partition("/")
-        self._url = f"{config.lfs_endpoint or f'https://s3.{config.lfs_region}.amazonaws.com'}/{name}"
+        self._url = (
+            f"{config.lfs_endpoint or f'https://s3.{config.lfs_region}.amazonaws.com'}/{name}"
+        )
         self._prefix = f"{prefix}/" if prefix else ""
         self._credentials = BucketCredentials(config)
         self._region = config.lfs_region
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
-        """Probes the bucket. A healthy bucket is only read, because test writes would accumulate in a versioned bucket."""
+        """Probes the bucket. A healthy bucket is only read, because test writes would accumulate in
+        a versioned bucket."""
         if not self.problem:
             with suppress(BucketFailed):
                 return await self._read_probe()
         try:
             async with self._request("PUT", self._key(_PROBE), _PROBE, b"0"):
                 pass
-            async with self._request("PUT", self._key(_MISMATCH), _MISMATCH, b"1", expected=(200, 400)) as answer:
-                if answer.status == 400 and (code := await _code(answer)) in REFUSALS:  # says nothing about checksums
+            async with self._request(
+                "PUT", self._key(_MISMATCH), _MISMATCH, b"1", expected=(200, 400)
+            ) as answer:
+                # Says nothing about checksums.
+                if answer.status == 400 and (code := await _code(answer)) in REFUSALS:
                     raise self._refusal(answer, code)
                 self.verifies = answer.status == 400
             await self._read_probe()
@@ -80,7 +86,8 @@ class S3Bucket:
             pass
 
     async def put(self, file: LargeFile, pieces: AsyncIterator[bytes]) -> None:
-        """Uploads a file. It cannot retry, because the stream is not buffered. After a failure, git-lfs resends the file."""
+        """Uploads a file. It cannot retry, because the stream is not buffered.
+        After a failure, git-lfs resends the file."""
         if self.problem:
             await self.check()
         failures: list[Exception] = []
@@ -89,7 +96,8 @@ class S3Bucket:
             try:
                 async for piece in pieces:
                     yield piece
-            except Exception as error:  # otherwise aiohttp would report this error as a connection error
+            except Exception as error:
+                # Otherwise aiohttp would report this error as a connection error.
                 failures.append(error)
                 raise
 
@@ -100,14 +108,18 @@ class S3Bucket:
             if failures:
                 raise failures[0] from None
             if not isinstance(error, BucketUnavailable):
-                self.problem = str(error)  # cleared only when a check writes to the bucket successfully
+                # Cleared only when a check writes to the bucket successfully.
+                self.problem = str(error)
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """A server may ignore the range and send the whole file (RFC 9110, 14.2). The bytes before ``offset`` are dropped."""
+        """A server may ignore the range and send the whole file (RFC 9110, 14.2).
+        The bytes before ``offset`` are dropped."""
         if offset == file.size_bytes:
             return
-        async with self._request("GET", self._key(file), more={"Range": f"bytes={offset}-"}, expected=(200, 206)) as answer:
+        async with self._request(
+            "GET", self._key(file), more={"Range": f"bytes={offset}-"}, expected=(200, 206)
+        ) as answer:
             at = _first_byte(answer, offset)
             if answer.content_length != file.size_bytes - at:
                 raise BucketFailed("the file in the bucket has the wrong size")
@@ -118,9 +130,11 @@ class S3Bucket:
                 at += len(piece)
 
     async def has(self, file: LargeFile) -> bool:
-        """A 403 counts as a missing file, as S3 sends it if ``s3:ListBucket`` is denied. ``check`` detects bad credentials."""
+        """A 403 counts as a missing file, as S3 sends it if ``s3:ListBucket`` is denied.
+        ``check`` detects bad credentials."""
         async with self._request("HEAD", self._key(file), expected=(200, 400, 403, 404)) as answer:
-            if answer.status in (400, 403):  # an expired token gets 400, and the answer to HEAD has no error code
+            # An expired token gets 400, and the answer to HEAD has no error code.
+            if answer.status in (400, 403):
                 await self.check()
             if answer.status == 400:
                 raise self._refusal(answer, await _code(answer))
@@ -129,7 +143,9 @@ class S3Bucket:
     async def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
         query: dict[str, str] | None = {"list-type": "2", "prefix": self._prefix + prefix}
         while query:
-            async with self._request("GET", f"{self._url}?{urlencode(sorted(query.items()), quote_via=quote)}") as answer:
+            async with self._request(
+                "GET", f"{self._url}?{urlencode(sorted(query.items()), quote_via=quote)}"
+            ) as answer:
                 listing = await _text(answer)
             try:
                 files, following = self._page(listing, before_ms)
@@ -144,7 +160,11 @@ class S3Bucket:
         files = []
         for entry in page.iterfind("{*}Contents"):
             key = _KEY.fullmatch(entry.findtext("{*}Key", "").removeprefix(self._prefix))
-            if key and datetime.fromisoformat(entry.findtext("{*}LastModified", "")).timestamp() * 1000 < before_ms:
+            if (
+                key
+                and datetime.fromisoformat(entry.findtext("{*}LastModified", "")).timestamp() * 1000
+                < before_ms
+            ):
                 files.append(LargeFile(Digest(key[1]), int(entry.findtext("{*}Size", "")), key[2]))
         return files, page.findtext("{*}NextContinuationToken", "")
 
@@ -169,10 +189,13 @@ class S3Bucket:
         more: Mapping[str, str] | None = None,
         expected: tuple[int, ...] = (200,),
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Sends a request whose headers give the size and hash of ``file``. Retries transient failures, except for streams."""
+        """Sends a request whose headers give the size and hash of ``file``.
+        Retries transient failures, except for streams."""
         send = partial(self._send, method, url, file, body, more)
         try:
-            async with await (send() if isinstance(body, AsyncIterator) else _retried(send)) as answer:
+            async with await (
+                send() if isinstance(body, AsyncIterator) else _retried(send)
+            ) as answer:
                 if answer.status not in expected:
                     raise self._refusal(answer, await _code(answer))
                 yield answer
@@ -181,7 +204,9 @@ class S3Bucket:
         except aiohttp.ClientHttpProxyError as error:
             raise BucketUnavailable(f"the proxy in HTTPS_PROXY answers {error.status}") from error
         except (TimeoutError, aiohttp.ClientError) as error:
-            raise BucketUnavailable(f"the bucket does not answer: {type(error).__name__}") from error
+            raise BucketUnavailable(
+                f"the bucket does not answer: {type(error).__name__}"
+            ) from error
 
     async def _send(
         self,
@@ -194,15 +219,28 @@ class S3Bucket:
         headers = {"X-Amz-Content-SHA256": file.sha256 if file else _NOTHING, **(more or {})}
         if file:
             headers["X-Amz-Checksum-SHA256"] = b64encode(bytes.fromhex(file.sha256)).decode()
-        SigV4Auth(await self._credentials.current(), "s3", self._region).add_auth(request := AWSRequest(method, url, headers))
-        sent = {**request.headers, "Accept-Encoding": "identity", **({"Content-Length": str(file.size_bytes)} if file else {})}
+        SigV4Auth(await self._credentials.current(), "s3", self._region).add_auth(
+            request := AWSRequest(method, url, headers)
+        )
+        sent = {
+            **request.headers,
+            "Accept-Encoding": "identity",
+            **({"Content-Length": str(file.size_bytes)} if file else {}),
+        }
         if self._session is None:  # the session must be created inside the event loop that uses it
-            timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
-            connector = aiohttp.TCPConnector(limit=0)  # no limit is needed: ``connections_max`` caps the clients
-            self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
+            timeout = aiohttp.ClientTimeout(
+                connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S
+            )
+            # No limit is needed: ``connections_max`` caps the clients.
+            connector = aiohttp.TCPConnector(limit=0)
+            self._session = aiohttp.ClientSession(
+                connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()
+            )
         target = URL(url, encoded=True)
         proxy = proxy_options(url)
-        return await self._session.request(method, target, data=body, headers=sent, allow_redirects=False, **proxy)
+        return await self._session.request(
+            method, target, data=body, headers=sent, allow_redirects=False, **proxy
+        )
 
     def _refusal(self, answer: aiohttp.ClientResponse, code: str) -> BucketFailed:
         said = f"the bucket answers {answer.status} {code}"
@@ -231,7 +269,8 @@ async def _retried(send: Callable[[], Awaitable[aiohttp.ClientResponse]]) -> aio
 
 
 def _first_byte(answer: aiohttp.ClientResponse, offset: int) -> int:
-    """Returns the position in the file at which the body begins. Raises ``BucketFailed`` if that is after ``offset``."""
+    """Returns the position in the file at which the body begins.
+    Raises ``BucketFailed`` if that is after ``offset``."""
     if (stated := answer.headers.get("Content-Range")) is None:
         return offset if answer.status == 206 else 0
     found = re.match(r"bytes[ =]([0-9]{1,19})-", stated)

@@ -1,8 +1,9 @@
 """Provides the bucket's credentials: from the settings, or from a file that another program renews.
 
-The file is read for every request, so new credentials need no restart. It is either AWS's shared credentials file, or the JSON
-that ``aws configure export-credentials`` or ``aws sts assume-role`` prints. No other source is consulted, in particular no
-metadata service. The bucket decides whether credentials have expired, so this node's clock plays no part.
+The file is read for every request, so new credentials need no restart. It is either AWS's shared
+credentials file, or the JSON that ``aws configure export-credentials`` or ``aws sts assume-role``
+prints. No other source is consulted, in particular no metadata service. The bucket decides whether
+credentials have expired, so this node's clock plays no part.
 
 Messages reach clients and ``/health``. They contain neither the file's path nor any of its content.
 """
@@ -31,12 +32,14 @@ class BucketCredentials:
     def __init__(self, config: Config) -> None:
         self._file = config.lfs_credentials_file
         self._profile = config.lfs_credentials_profile
-        self._latest = Credentials(config.lfs_access_key, config.lfs_secret_key, config.lfs_session_token or None)
+        self._latest = Credentials(
+            config.lfs_access_key, config.lfs_secret_key, config.lfs_session_token or None
+        )
         self._file_problem = ""
 
     async def current(self) -> Credentials:
-        """Keeps the previous credentials while the file is unusable, as it may be during a rewrite. Raises ``BucketFailed``
-        if there are none."""
+        """Keeps the previous credentials while the file is unusable, as it may be during a rewrite.
+        Raises ``BucketFailed`` if there are none."""
         if self._file is not None:
             try:
                 self._latest = await asyncio.to_thread(_read, self._file, self._profile)
@@ -48,7 +51,8 @@ class BucketCredentials:
         return self._latest
 
     def advice(self, code: str) -> str:
-        """Explains one of the bucket's error codes. Returns an empty string if there is nothing to add."""
+        """Explains one of the bucket's error codes.
+        Returns an empty string if there is nothing to add."""
         if code not in REFUSALS or self._file_problem or not self._latest.token:
             return self._file_problem
         expired = f"the temporary credentials {'have' if code in _EXPIRED else 'may have'} expired"
@@ -64,14 +68,19 @@ class _Unusable(Exception):
 def _read(file: Path, profile: str) -> Credentials:
     try:
         text = read_text(file)
-        key, secret, token = _in_json(text) if text.lstrip().startswith("{") else _in_profile(text, profile)
+        key, secret, token = (
+            _in_json(text) if text.lstrip().startswith("{") else _in_profile(text, profile)
+        )
     except OSError as error:
         raise _Unusable(f"cannot be read: {error.strerror}") from None
-    except (InvalidFile, json.JSONDecodeError, RecursionError, configparser.Error):  # their messages may quote a secret
+    except (InvalidFile, json.JSONDecodeError, RecursionError, configparser.Error):
+        # Their messages may quote a secret.
         raise _Unusable("is neither an AWS credentials file nor JSON") from None
     if not (key and secret):
         raise _Unusable("lacks the access key or the secret key")
-    if not all(isinstance(each, str) for each in (key, secret, token or "")) or re.search("[^!-~]", key + (token or "")):
+    if not all(isinstance(each, str) for each in (key, secret, token or "")) or re.search(
+        "[^!-~]", key + (token or "")
+    ):
         raise _Unusable("has a key or token with invalid characters")
     return Credentials(key, secret, token or None)
 

@@ -5,7 +5,8 @@
     DATA_DIR/.lfs/arriving/           being written
     DATA_DIR/.lfs/journal             identifies the journal that records which files are needed
 
-Only the journal records which files belong to each repository. The event loop owns the in-memory state; threads do the I/O.
+Only the journal records which files belong to each repository. The event loop owns the in-memory
+state; threads do the I/O.
 """
 
 import os
@@ -35,7 +36,8 @@ _NAME = re.compile(rf"[0-9a-f]{{64}}(?:\{DAMAGED})?")
 
 
 class DiskFiles:
-    """Implements ``ports.FileStore``. The folder is created when the first file arrives. ``close`` stops the threads."""
+    """Implements ``ports.FileStore``. The folder is created when the first file arrives.
+    ``close`` stops the threads."""
 
     def __init__(self, data_dir: Path, rescued: Path, spare_bytes: Callable[[], int]) -> None:
         self._folder = data_dir / FOLDER
@@ -46,22 +48,35 @@ class DiskFiles:
         self._numbers = count()
         self._kept: Counter[str] = Counter()
         self._spared: set[str] | None = None
-        """The files that have been used since the current cleanup began. The cleanup must not remove them."""
+        """The files that have been used since the current cleanup began.
+        The cleanup must not remove them."""
         self._unnamed_at: dict[str, dict[str, float]] = {}
         """When each file was first found unreferenced, by prefix and name."""
         self._dying: Collection[str] = ()
-        """The files that are being removed. They count as absent even while they are still on disk."""
+        """The files that are being removed.
+        They count as absent even while they are still on disk."""
 
     def _path(self, name: str) -> Path:
         return self._folder / name[:2] / name
 
-    async def lacking(self, files: Collection[LargeFile], *, durably: bool = False) -> Sequence[LargeFile]:
+    async def lacking(
+        self, files: Collection[LargeFile], *, durably: bool = False
+    ) -> Sequence[LargeFile]:
         return await self._threads.run(self._lacking, files, self._dying, durably) if files else ()
 
-    def _lacking(self, files: Collection[LargeFile], dying: Collection[str], durably: bool) -> list[LargeFile]:
-        lacking = [file for file in files if file.sha256 in dying or _size(self._path(file.sha256)) != file.size_bytes]
-        if durably and not lacking:  # a process may have died after renaming a file, but before syncing the folder
-            for folder in {folder for file in files for folder in self._path(file.sha256).parents[:3]}:
+    def _lacking(
+        self, files: Collection[LargeFile], dying: Collection[str], durably: bool
+    ) -> list[LargeFile]:
+        lacking = [
+            file
+            for file in files
+            if file.sha256 in dying or _size(self._path(file.sha256)) != file.size_bytes
+        ]
+        # A process may have died after renaming a file, but before syncing the folder.
+        if durably and not lacking:
+            for folder in {
+                folder for file in files for folder in self._path(file.sha256).parents[:3]
+            }:
                 fsync(folder)
         return lacking
 
@@ -80,7 +95,9 @@ class DiskFiles:
         if file.size_bytes > self._spare_bytes():
             raise DiskFull("disk full")
         part = self._folder / "arriving" / f"{self._run}-{next(self._numbers)}"
-        return DiskIncomingFile(file, part, self._path(file.sha256), self._threads, self._spare_bytes)
+        return DiskIncomingFile(
+            file, part, self._path(file.sha256), self._threads, self._spare_bytes
+        )
 
     def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
         return OutgoingFile(self._path(file.sha256), file, offset, self._threads).pieces()
@@ -97,14 +114,21 @@ class DiskFiles:
         return {name for name in _names(self._folder) if re.fullmatch("[0-9a-f]{2}", name)}
 
     async def remove_others(
-        self, prefix: str, named: Callable[[], Awaitable[Collection[str]]], older_s: float, *, rescue: bool
+        self,
+        prefix: str,
+        named: Callable[[], Awaitable[Collection[str]]],
+        older_s: float,
+        *,
+        rescue: bool,
     ) -> tuple[int, int]:
         self._spared = spared = set(self._kept)
         try:
             others = await self._threads.run(self._others, prefix, await named())
             now = time.monotonic()
             before = self._unnamed_at.get(prefix, {})
-            since = self._unnamed_at[prefix] = {name: before.get(name, now) for name in others - spared}
+            since = self._unnamed_at[prefix] = {
+                name: before.get(name, now) for name in others - spared
+            }
             self._dying = doomed = {name for name, at in since.items() if now - at >= older_s}
             if doomed:
                 await self._threads.finish(self._remove, doomed, rescue)
@@ -114,8 +138,14 @@ class DiskFiles:
         return len(doomed), len(others) - len(doomed)
 
     def _others(self, prefix: str, named: Collection[str]) -> set[str]:
-        names = {name for name in _names(self._folder / prefix) if _NAME.fullmatch(name) and name.startswith(prefix)}
-        mended = {name for name in names if name.endswith(DAMAGED) and name.removesuffix(DAMAGED) in names}
+        names = {
+            name
+            for name in _names(self._folder / prefix)
+            if _NAME.fullmatch(name) and name.startswith(prefix)
+        }
+        mended = {
+            name for name in names if name.endswith(DAMAGED) and name.removesuffix(DAMAGED) in names
+        }
         return mended.union(name for name in names if name.removesuffix(DAMAGED) not in named)
 
     def _remove(self, names: Collection[str], rescue: bool) -> None:
@@ -139,7 +169,8 @@ class DiskFiles:
     async def own(self, journal: str) -> None:
         def write() -> None:
             with suppress(FileNotFoundError):  # no file has arrived yet
-                (self._folder / "journal").write_text(journal)  # a partial write is safe: the id then does not match
+                # A partial write is safe: the id then does not match.
+                (self._folder / "journal").write_text(journal)
 
         await self._threads.finish(write)
 

@@ -1,4 +1,5 @@
-"""Writes an incoming large file to disk. Each transfer has its own temporary file, so transfers cannot corrupt each other."""
+"""Writes an incoming large file to disk.
+Each transfer has its own temporary file, so transfers cannot corrupt each other."""
 
 import asyncio
 import os
@@ -22,7 +23,14 @@ RELAYED_BYTES = 512 * 1024
 class DiskIncomingFile:
     """Implements ``ports.IncomingFile``. Only one task may write, but any task may read."""
 
-    def __init__(self, file: LargeFile, part: Path, target: Path, threads: Threads, spare_bytes: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        file: LargeFile,
+        part: Path,
+        target: Path,
+        threads: Threads,
+        spare_bytes: Callable[[], int],
+    ) -> None:
         self.size_bytes = 0
         self._file = file
         self._part = part
@@ -31,7 +39,8 @@ class DiskIncomingFile:
         self._spare_bytes = spare_bytes
         self._hash = sha256()
         self._descriptor: int | None = None
-        """Kept open after the first write, because ``fsync`` on a new descriptor may not report an earlier write error."""
+        """Kept open after the first write, because ``fsync`` on a new descriptor may not report an
+        earlier write error."""
 
     async def append(self, piece: bytes) -> None:
         if self._spare_bytes() <= 0:
@@ -46,18 +55,23 @@ class DiskIncomingFile:
         write_all(descriptor, piece)
         start_write_back(descriptor, self.size_bytes, self.size_bytes + len(piece))
         self._hash.update(piece)
-        if (self.size_bytes + len(piece)) // SYNC_BYTES > self.size_bytes // SYNC_BYTES:  # keeps the final sync short (L2)
+        # Keeps the final sync short (L2).
+        if (self.size_bytes + len(piece)) // SYNC_BYTES > self.size_bytes // SYNC_BYTES:
             os.fsync(descriptor)
 
     def _opened(self) -> int:
         if self._descriptor is None:
-            for folder in (self._part.parent.parent, self._part.parent):  # never create the data directory itself
+            # Never create the data directory itself.
+            for folder in (self._part.parent.parent, self._part.parent):
                 folder.mkdir(exist_ok=True)
-            self._descriptor = os.open(self._part, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o444)
+            self._descriptor = os.open(
+                self._part, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o444
+            )
         return self._descriptor
 
     async def read(self, at: int) -> bytes:
-        """Bytes that were just written are normally in the page cache, and copying them costs less than using a thread."""
+        """Bytes that were just written are normally in the page cache, and copying them costs less
+        than using a thread."""
         size = min(RELAYED_BYTES, self.size_bytes - at)
         await asyncio.sleep(0)  # a reader that is far behind must not keep other tasks waiting
         if self._descriptor is not None and is_cached(self._descriptor, at, size):
@@ -82,7 +96,8 @@ class DiskIncomingFile:
         await self._threads.finish(self._finish)
 
     def _finish(self) -> None:
-        """Syncs the file and moves it into place, replacing any existing copy, which may be corrupt."""
+        """Syncs the file and moves it into place, replacing any existing copy, which may be
+        corrupt."""
         os.fsync(self._opened())
         self._target.parent.mkdir(exist_ok=True)
         new = not self._target.exists()
@@ -91,7 +106,9 @@ class DiskIncomingFile:
             for folder in self._target.parents[:3]:
                 fsync(folder)
         except OSError:
-            if new:  # remove the file: a later fsync would report success even though the data is not durable
+            # Remove the file: a later fsync would report success even though the data is not
+            # durable.
+            if new:
                 self._target.unlink(missing_ok=True)
             raise
 

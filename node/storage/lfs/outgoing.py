@@ -1,7 +1,8 @@
 """Reads a stored large file. The content is verified only if the read starts at offset 0.
 
-A thread reads and hashes ahead of the caller, which brings the bytes into the page cache. The caller sends them from there.
-Hashing and sending therefore run at the same time, and the bytes between them take none of this process's memory.
+A thread reads and hashes ahead of the caller, which brings the bytes into the page cache. The
+caller sends them from there. Hashing and sending therefore run at the same time, and the bytes
+between them take none of this process's memory.
 """
 
 import errno
@@ -22,7 +23,8 @@ DAMAGED = ".damaged"
 STEP_BYTES = 4 * 1024**2
 """How much one call into a thread reads. The thread is at most two steps ahead of the caller."""
 STORED_BYTES = 512 * 1024
-"""The size of a ``Stored`` piece. It is small, so that the piece is still in the page cache when a slow client takes it."""
+"""The size of a ``Stored`` piece.
+It is small, so that the piece is still in the page cache when a slow client takes it."""
 
 _DAMAGE = "this node's copy of the file is damaged"
 
@@ -53,7 +55,8 @@ class OutgoingFile:
                     at += len(piece)
                     yield piece
         except FileRefused:
-            await self._threads.finish(self._set_aside)  # only now, because a caller that has left would not replace the file
+            # Only now, because a caller that has left would not replace the file.
+            await self._threads.finish(self._set_aside)
             raise
         finally:
             if ahead is not None:
@@ -70,7 +73,8 @@ class OutgoingFile:
     # ------------------------------------------------------------ in a thread
 
     def _step(self) -> bytes:
-        """Reads and hashes the next step. Returns its content if that is a single piece, as a small file is."""
+        """Reads and hashes the next step.
+        Returns its content if that is a single piece, as a small file is."""
         first = self._read_to
         end = min(self._read_to + STEP_BYTES, self._file.size_bytes)
         while self._read_to < end:
@@ -78,7 +82,11 @@ class OutgoingFile:
             self._read_to += len(piece)
             if self._hash is not None:
                 self._hash.update(piece)
-        if end == self._file.size_bytes and self._hash is not None and self._hash.hexdigest() != self._file.sha256:
+        if (
+            end == self._file.size_bytes
+            and self._hash is not None
+            and self._hash.hexdigest() != self._file.sha256
+        ):
             raise FileRefused(_DAMAGE)
         return piece if len(piece) == end - first else b""
 
@@ -90,12 +98,14 @@ class OutgoingFile:
         except OSError as error:
             if error.errno != errno.EIO:
                 raise
-            piece = b""  # an unreadable file counts as damaged, just like a file with the wrong content
+            # An unreadable file counts as damaged, just like a file with the wrong content.
+            piece = b""
         if not piece:
             raise FileRefused(_DAMAGE)
         return piece
 
     def _set_aside(self) -> None:
         assert self._opened is not None
-        if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):  # skip if a good copy has just arrived
+        # Skip if a good copy has just arrived.
+        if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):
             self._path.replace(f"{self._path}{DAMAGED}")

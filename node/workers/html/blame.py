@@ -15,7 +15,8 @@ from node.workers.html.highlighting import file_lines
 from node.workers.html.job import PageJob, PageResult
 
 RESERVE_S = 0.7
-"""Git is stopped this long before the deadline, to leave time for rendering. Lines not yet blamed then show no commit."""
+"""Git is stopped this long before the deadline, to leave time for rendering.
+Lines not yet blamed then show no commit."""
 
 _HEAD = re.compile(rf"({OID_PATTERN}) \d+ (\d+) (\d+)".encode())
 
@@ -37,7 +38,13 @@ def show(git: Git, job: PageJob) -> PageResult:
     if is_too_long(entry, content):
         raise TooMuch
     output, complete = git.limited_output(
-        "blame", "--incremental", "--no-textconv", commit, "--", job.path, for_s=git.left_s - RESERVE_S
+        "blame",
+        "--incremental",
+        "--no-textconv",
+        commit,
+        "--",
+        job.path,
+        for_s=git.left_s - RESERVE_S,
     )
     lines, hurried = file_lines(decode(content), entry.name, git.left_s - RESERVE_S)
     commits = _commits_by_line(git, output)
@@ -50,20 +57,26 @@ def show(git: Git, job: PageJob) -> PageResult:
     html = render("blame.html", job, runs=runs, command="" if complete else git.advice)
     title = visible(f"Blame of {job.path} at {job.rev}")
     facts = facts_of(entry, content, len(lines))
-    return PageResult(title, html, commit=commit, hurried=hurried or not complete, is_file=True, facts=facts)
+    return PageResult(
+        title, html, commit=commit, hurried=hurried or not complete, is_file=True, facts=facts
+    )
 
 
 def _git_line_numbers(content: bytes, count: int) -> list[int]:
-    """Maps displayed line numbers to git's line numbers. Git ends a line at every 0x0A byte, even inside a UTF-16 character."""
+    """Maps displayed line numbers to git's line numbers.
+    Git ends a line at every 0x0A byte, even inside a UTF-16 character."""
     charset = wide_charset(content)
     if not charset:
         return list(range(1, count + 1))
     lines = content.decode(charset, "replace").split("\n")
-    return list(accumulate((1 + line.encode(charset).count(b"\n") for line in lines), initial=1))[:count]
+    return list(accumulate((1 + line.encode(charset).count(b"\n") for line in lines), initial=1))[
+        :count
+    ]
 
 
 def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:
-    """Parses possibly truncated ``--incremental`` output. Each record ends with ``filename``; each commit is described once."""
+    """Parses possibly truncated ``--incremental`` output.
+    Each record ends with ``filename``; each commit is described once."""
     commits: dict[str, Commit] = {}
     lines: dict[int, str] = {}
     oid = ""
@@ -80,9 +93,12 @@ def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:
         else:
             if oid not in commits:
                 author, written, committed, summary = (
-                    decode(fields[key])[:200] for key in (b"author", b"author-time", b"committer-time", b"summary")
+                    decode(fields[key])[:200]
+                    for key in (b"author", b"author-time", b"committer-time", b"summary")
                 )
-                commits[oid] = Commit(oid, [], author, seconds(written), seconds(committed), summary)
+                commits[oid] = Commit(
+                    oid, [], author, seconds(written), seconds(committed), summary
+                )
             lines |= dict.fromkeys(numbers, oid)
     commits = {commit.oid: commit for commit in git.with_authors(list(commits.values()))}
     return {number: commits[oid] for number, oid in lines.items()}

@@ -15,9 +15,11 @@ from node.workers.identities import identity_in
 SHOWN = 50
 MESSAGE_BYTES_MAX = 64 * 1024
 LONG_SUBJECT = 200
-"""A subject of this length may have been truncated: git cuts at 400 columns, and a character can be two columns wide."""
+"""A subject of this length may have been truncated: git cuts at 400 columns, and a character can be
+two columns wide."""
 CONTAINS_S = 0.05
-"""How long git may search for the branches that contain a commit. The target for the whole page is 0.15 s."""
+"""How long git may search for the branches that contain a commit.
+The target for the whole page is 0.15 s."""
 CONTAINS_MAX = 5
 
 TAG_BYTES_MAX = 1024**2
@@ -25,7 +27,9 @@ NESTED_MAX = 4
 """The maximum number of tags to show from a chain of nested tags."""
 
 _HEADERS = re.compile(r"object ([0-9a-f]+)\ntype (\w+)\ntag (.*)")
-_SIGNATURE = re.compile(r"^-----BEGIN (?:PGP SIGNATURE|SSH SIGNATURE|SIGNED MESSAGE)-----$", re.MULTILINE)
+_SIGNATURE = re.compile(
+    r"^-----BEGIN (?:PGP SIGNATURE|SSH SIGNATURE|SIGNED MESSAGE)-----$", re.MULTILINE
+)
 
 
 def log(git: Git, job: PageJob) -> PageResult:
@@ -38,21 +42,38 @@ def log(git: Git, job: PageJob) -> PageResult:
     if job.path and plain and any(entry.is_file for entry in git.entries(commit, *where)):
         git.advise("log", "--follow", job.rev, *where)
         history = history_of(git, commit, job.path, skipped + SHOWN + 1)
-        found = git.commits("--no-walk=unsorted", *history.oids[skipped:]) if history.oids[skipped:] else []
+        found = (
+            git.commits("--no-walk=unsorted", *history.oids[skipped:])
+            if history.oids[skipped:]
+            else []
+        )
     else:
         found = git.commits(f"--skip={skipped}", f"-n{SHOWN + 1}", commit, *where) if plain else []
     if not found:
         raise Absent(
-            "There are no more commits." if job.page > 1 else f"No commit of {visible(job.rev)} contains {visible(job.path)}."
+            "There are no more commits."
+            if job.page > 1
+            else f"No commit of {visible(job.rev)} contains {visible(job.path)}."
         )
-    html = render("log.html", job, commits=found[:SHOWN], more=len(found) > SHOWN, history=history, command=git.advice)
+    html = render(
+        "log.html",
+        job,
+        commits=found[:SHOWN],
+        more=len(found) > SHOWN,
+        history=history,
+        command=git.advice,
+    )
     return PageResult(
-        visible(f"Commits of {job.path + ' at ' if job.path else ''}{job.rev}"), html, commit=commit, hurried=history.hurried
+        visible(f"Commits of {job.path + ' at ' if job.path else ''}{job.rev}"),
+        html,
+        commit=commit,
+        hurried=history.hurried,
     )
 
 
 def one(git: Git, job: PageJob) -> PageResult:
-    """Shows a commit, tree or file. For an annotated tag, shows the annotation first, like ``git show``."""
+    """Shows a commit, tree or file.
+    For an annotated tag, shows the annotation first, like ``git show``."""
     git.advise("show", job.rev)
     found = git.object(job.oid, job.rev)
     named = job.tag_oid or job.oid
@@ -63,37 +84,66 @@ def one(git: Git, job: PageJob) -> PageResult:
 
 
 def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
-    """Shows a commit, comparing a merge with its first parent. If the heading truncates the subject, the body repeats it."""
+    """Shows a commit, comparing a merge with its first parent.
+    If the heading truncates the subject, the body repeats it."""
     (commit,) = git.commits("-n1", oid)
     part = "%B" if len(commit.subject) >= LONG_SUBJECT else "%b"
-    body, whole = git.limited_output("log", "-n1", f"--format={part}", oid, bytes_max=MESSAGE_BYTES_MAX)
-    diff = diffs.between(git, job, next(iter(commit.parents), git.object_format.empty_tree), commit.oid)
-    words = ("for-each-ref", "--format=%(refname)", f"--contains={commit.oid}", "refs/heads", "refs/tags")
+    body, whole = git.limited_output(
+        "log", "-n1", f"--format={part}", oid, bytes_max=MESSAGE_BYTES_MAX
+    )
+    diff = diffs.between(
+        git, job, next(iter(commit.parents), git.object_format.empty_tree), commit.oid
+    )
+    words = (
+        "for-each-ref",
+        "--format=%(refname)",
+        f"--contains={commit.oid}",
+        "refs/heads",
+        "refs/tags",
+    )
     try:
-        refs, complete = git.limited_output(*words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S)
+        refs, complete = git.limited_output(
+            *words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S
+        )
     except TooMuch:  # one of the refs has a date that git cannot sort
         refs = b""
         complete = False
     having = _having(text_of(refs).split("\n")[:-1] if complete else [], git)
     html = render(
-        "commit.html", job, commit=commit, body=decode(body).strip(), whole=whole, diff=diff, having=having, new=commit.oid
+        "commit.html",
+        job,
+        commit=commit,
+        body=decode(body).strip(),
+        whole=whole,
+        diff=diff,
+        having=having,
+        new=commit.oid,
     )
-    return PageResult(visible(commit.subject[:100]), html, commit=commit.oid, hurried=diff.hurried or not complete)
+    return PageResult(
+        visible(commit.subject[:100]), html, commit=commit.oid, hurried=diff.hurried or not complete
+    )
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
-    """Picks from ``refs`` the oldest tag (the first release), and the default branch or, failing that, a few other branches."""
+    """Picks from ``refs`` the oldest tag (the first release), and the default branch or, failing
+    that, a few other branches."""
     head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
-    branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
+    branches = sorted(
+        (ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head
+    )
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]
-    return list(link_names(git, [*branches[: 1 if head in refs else CONTAINS_MAX], *tags[:1]]).values())
+    return list(
+        link_names(git, [*branches[: 1 if head in refs else CONTAINS_MAX], *tags[:1]]).values()
+    )
 
 
 def compare(git: Git, job: PageJob) -> PageResult:
     git.advise("diff", f"{job.base}...{job.rev}")
     base = git.commit_id(job.base_oid, job.base)
     topic = git.commit_id(job.oid, job.rev)
-    behind, ahead = map(int, git.output("rev-list", "--left-right", "--count", f"{base}...{topic}").split())
+    behind, ahead = map(
+        int, git.output("rev-list", "--left-right", "--count", f"{base}...{topic}").split()
+    )
     fork = git.output("merge-base", base, topic, may_find_nothing=True).decode().strip()
     commits = git.commits(f"-n{SHOWN}", topic, f"^{base}")
     diff = diffs.between(git, job, fork, topic) if fork and ahead else None
@@ -108,13 +158,27 @@ def compare(git: Git, job: PageJob) -> PageResult:
         )
     )
     html = render(
-        "compare.html", job, ahead=ahead, behind=behind, related=bool(fork), commits=commits, diff=diff, new=topic, merge=merge
+        "compare.html",
+        job,
+        ahead=ahead,
+        behind=behind,
+        related=bool(fork),
+        commits=commits,
+        diff=diff,
+        new=topic,
+        merge=merge,
     )
-    return PageResult(visible(f"{job.rev} compared with {job.base}"), html, commit=topic, hurried=bool(diff and diff.hurried))
+    return PageResult(
+        visible(f"{job.rev} compared with {job.base}"),
+        html,
+        commit=topic,
+        hurried=bool(diff and diff.hurried),
+    )
 
 
 def _annotations(git: Git, job: PageJob, oid: str) -> bytes:
-    """Renders the tag object ``oid`` and any nested tags, which are shown above the tagged object."""
+    """Renders the tag object ``oid`` and any nested tags, which are shown above the tagged
+    object."""
     html = b""
     for _ in range(NESTED_MAX):
         output, complete = git.limited_output("cat-file", "tag", oid, bytes_max=TAG_BYTES_MAX)

@@ -1,7 +1,8 @@
 """Finds the syntax of the lines of a diff.
 
-A hunk may begin inside a string or a comment, so each side of a file is tokenized from its first line. All files of a page
-share one time limit. Files that it does not reach, and files without a known language, stay plain.
+A hunk may begin inside a string or a comment, so each side of a file is tokenized from its first
+line. All files of a page share one time limit. Files that it does not reach, and files without a
+known language, stay plain.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,7 +12,13 @@ from typing import NamedTuple
 
 from node.workers.charsets import decode
 from node.workers.git import Git
-from node.workers.html.highlighting import COLOURED_LENGTH_MAX, OutOfTime, Tokens, in_time, line_tokens
+from node.workers.html.highlighting import (
+    COLOURED_LENGTH_MAX,
+    OutOfTime,
+    Tokens,
+    in_time,
+    line_tokens,
+)
 
 BLOBS_MAX = 200
 """At most this many versions of files are read. Their IDs must fit in a pipe's buffer."""
@@ -38,7 +45,9 @@ def tokenize(git: Git, sides: Sequence[Side]) -> tuple[Mapping[Side, Sequence[To
     with suppress(OutOfTime), in_time(git.left_s - RESERVE_S):
         for side in sides:
             if side.oid in blobs:
-                found[side] = line_tokens(decode(blobs[side.oid]), PurePosixPath(side.path).name, side.last_line)
+                found[side] = line_tokens(
+                    decode(blobs[side.oid]), PurePosixPath(side.path).name, side.last_line
+                )
         return found, False
     return found, True
 
@@ -46,7 +55,9 @@ def tokenize(git: Git, sides: Sequence[Side]) -> tuple[Mapping[Side, Sequence[To
 def _blobs(git: Git, oids: Sequence[str]) -> dict[str, bytes]:
     """Reads the blobs that are small enough to highlight, up to ``BYTES_MAX`` in all."""
     asked = "".join(f"{oid}\n" for oid in dict.fromkeys(oids)).encode()
-    heads, _ = git.limited_output("cat-file", "--batch-check=%(objectname) %(objectsize)", stdin=asked)
+    heads, _ = git.limited_output(
+        "cat-file", "--batch-check=%(objectname) %(objectsize)", stdin=asked
+    )
     wanted = []
     left = BYTES_MAX
     for oid, size in map(str.split, heads.decode().split("\n")[:-1]):
@@ -54,4 +65,8 @@ def _blobs(git: Git, oids: Sequence[str]) -> dict[str, bytes]:
             wanted.append(oid)
             left -= int(size)
     with git.reader() as reader:
-        return {oid: blob for oid, blob in zip(wanted, reader.contents(*wanted), strict=True) if blob is not None}
+        return {
+            oid: blob
+            for oid, blob in zip(wanted, reader.contents(*wanted), strict=True)
+            if blob is not None
+        }

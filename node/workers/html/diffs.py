@@ -22,7 +22,8 @@ from node.workers.jobs import IMAGES
 FOLDED_ABOVE = 400
 """A file with more changed lines than this is shown collapsed."""
 LINES_MAX, BYTES_MAX = 5000, 1024**2
-"""The size limits of a diff. Above them, the page lists only file names, and each file has its own page."""
+"""The size limits of a diff.
+Above them, the page lists only file names, and each file has its own page."""
 FILE_LINES_MAX = 12_000
 FILES_MAX = 1000
 WIDE_FILES_MAX = 20
@@ -32,7 +33,8 @@ _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
 
 
 class Row(NamedTuple):
-    """``sign`` is git's prefix: space, +, -, or @ for a note. ``old`` and ``new`` are line numbers, or 0 if absent."""
+    """``sign`` is git's prefix: space, +, -, or @ for a note.
+    ``old`` and ``new`` are line numbers, or 0 if absent."""
 
     sign: Literal[" ", "+", "-", "@"]
     old: int
@@ -44,13 +46,15 @@ class Row(NamedTuple):
 class File(ChangedFile):
     rows: list[Row] = field(default_factory=list)
     charsets: tuple[str, ...] = ()
-    """The encodings of the old and the new side, in that order. A side that is pure ASCII is omitted."""
+    """The encodings of the old and the new side, in that order.
+    A side that is pure ASCII is omitted."""
     syntax: Sequence[Tokens] = ()
     """The tokens of each row, if the file is highlighted."""
 
     @property
     def encoding(self) -> str:
-        """The encoding label, or "" for UTF-8. The label explains the diff of a re-encoded file, whose text looks unchanged."""
+        """The encoding label, or "" for UTF-8. The label explains the diff of a re-encoded file,
+        whose text looks unchanged."""
         return "" if set(self.charsets) <= {UTF_8} else " → ".join(dict.fromkeys(self.charsets))
 
     @property
@@ -66,8 +70,13 @@ class File(ChangedFile):
 
     @property
     def sides(self) -> tuple[Side | None, Side | None]:
-        """The old and the new side, each only if it is a regular file from which the diff shows a line."""
-        old = Side(self.old_oid, self.old_path, max((row.old for row in self.rows if row.sign == "-"), default=0))
+        """The old and the new side, each only if it is a regular file from which the diff shows a
+        line."""
+        old = Side(
+            self.old_oid,
+            self.old_path,
+            max((row.old for row in self.rows if row.sign == "-"), default=0),
+        )
         new = Side(self.oid, self.path, max((row.new for row in self.rows), default=0))
         return (
             old if old.last_line and self.old_mode.startswith("100") else None,
@@ -83,7 +92,8 @@ class File(ChangedFile):
 
 @dataclass(frozen=True, slots=True)
 class Diff:
-    """A diff. ``shown`` is a subset of ``files``. If ``rows`` is false, only the file names are available."""
+    """A diff. ``shown`` is a subset of ``files``.
+    If ``rows`` is false, only the file names are available."""
 
     files: list[File]
     shown: list[File]
@@ -102,18 +112,31 @@ class Diff:
 
 def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     """Raises ``TooMuch``, ``Absent``."""
-    words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *(("-w",) if job.ignore_spaces else ()), old, new)
+    words = (
+        "diff-tree",
+        "-r",
+        "-M",
+        "--no-ext-diff",
+        "--no-textconv",
+        *(("-w",) if job.ignore_spaces else ()),
+        old,
+        new,
+    )
     files = File.parse(git.output(*words, "-z", "--raw", "--numstat"))
     if job.file > len(files):
         raise Absent("The requested file is not in this diff.")
     shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
     lines = sum(file.added + file.removed for file in shown)
-    if (len(files) > FILES_MAX and not job.file) or lines > (FILE_LINES_MAX if job.file else LINES_MAX):
+    if (len(files) > FILES_MAX and not job.file) or lines > (
+        FILE_LINES_MAX if job.file else LINES_MAX
+    ):
         patch = b""
         complete = False
     else:
         paths = (shown[0].old_path, shown[0].path) if job.file else ()
-        patch, complete = git.limited_output(*words, "-p", "--full-index", "--", *paths, bytes_max=BYTES_MAX)
+        patch, complete = git.limited_output(
+            *words, "-p", "--full-index", "--", *paths, bytes_max=BYTES_MAX
+        )
         complete = complete and patch.count(b"\n") <= FILE_LINES_MAX + 1000
     if job.file and not complete:
         raise TooMuch
@@ -121,9 +144,17 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     for file in shown:  # if a file became a symlink, git shows a deletion followed by an addition
         file.rows = hunks.get((file.old_oid, file.oid)) or _both(hunks, file)
         _decode_rows(file)
-    binary = [file for file in shown if complete and file.binary and Path(file.path).suffix.lower() not in IMAGES]
+    binary = [
+        file
+        for file in shown
+        if complete and file.binary and Path(file.path).suffix.lower() not in IMAGES
+    ]
     for file in binary[:WIDE_FILES_MAX]:
-        if git.left_s > 1 and file.oid != file.old_oid and SUBMODULE not in (file.old_mode, file.mode):
+        if (
+            git.left_s > 1
+            and file.oid != file.old_oid
+            and SUBMODULE not in (file.old_mode, file.mode)
+        ):
             _compare_as_text(git, job, file, FILE_LINES_MAX - lines)
             lines += len(file.rows)
     return Diff(files, shown, complete, _highlight(git, shown))
@@ -135,7 +166,9 @@ def _highlight(git: Git, files: Sequence[File]) -> bool:
     found, hurried = tokenize(git, [side for file in ordered for side in file.sides if side])
     for file in files:
         old, new = (dict(enumerate(found.get(side, ()) if side else (), 1)) for side in file.sides)
-        file.syntax = [old.get(row.old, []) if row.sign == "-" else new.get(row.new, []) for row in file.rows]
+        file.syntax = [
+            old.get(row.old, []) if row.sign == "-" else new.get(row.new, []) for row in file.rows
+        ]
     return hurried
 
 
@@ -143,16 +176,22 @@ def _decode_rows(file: File) -> None:
     """Decodes the rows. The old and the new side may have different encodings."""
     raw = [(row, row.text.encode(errors="surrogateescape")) for row in file.rows]
     sides = [b"\n".join(text for row, text in raw if row.sign in signs) for signs in (" -", " +")]
-    old, new = charsets = [charset_of(b"\n" + side) for side in sides]  # a hunk does not begin with a byte order mark
+    # A hunk does not begin with a byte order mark.
+    old, new = charsets = [charset_of(b"\n" + side) for side in sides]
     file.charsets = tuple(
-        charset for charset, side in zip(charsets, sides, strict=True) if charset != UTF_8 or not side.isascii()
+        charset
+        for charset, side in zip(charsets, sides, strict=True)
+        if charset != UTF_8 or not side.isascii()
     )
     if {old, new} != {UTF_8}:
-        file.rows = [row._replace(text=decode(text, old if row.sign == "-" else new)) for row, text in raw]
+        file.rows = [
+            row._replace(text=decode(text, old if row.sign == "-" else new)) for row, text in raw
+        ]
 
 
 def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
-    """Diffs a UTF-16 file by converting it to UTF-8, since git treats UTF-16 as binary. Skips large and truly binary files."""
+    """Diffs a UTF-16 file by converting it to UTF-8, since git treats UTF-16 as binary.
+    Skips large and truly binary files."""
     oids = file.old_oid, file.oid
     if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if not is_zero(oid)):
         return
@@ -163,18 +202,35 @@ def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
         paths = Path(folder, "old"), Path(folder, "new")
         for path, side in zip(paths, sides, strict=True):
             path.write_bytes(decode(side).encode(errors="replace"))
-        words = ("diff", "--no-index", "--text", "--full-index", *(("-w",) if job.ignore_spaces else ()), *map(str, paths))
-        patch, complete = git.limited_output(*words, bytes_max=BYTES_MAX // 4, may_find_nothing=True)
+        words = (
+            "diff",
+            "--no-index",
+            "--text",
+            "--full-index",
+            *(("-w",) if job.ignore_spaces else ()),
+            *map(str, paths),
+        )
+        patch, complete = git.limited_output(
+            *words, bytes_max=BYTES_MAX // 4, may_find_nothing=True
+        )
     rows = [row for _, hunk in _hunks(text_of(patch)) for row in hunk]
     if complete and len(rows) <= rows_max:
-        file.rows, file.binary, file.charsets = rows, False, tuple(charset_of(side) for side in sides if side)
+        file.rows, file.binary, file.charsets = (
+            rows,
+            False,
+            tuple(charset_of(side) for side in sides if side),
+        )
         file.added, file.removed = (sum(row.sign == sign for row in rows) for sign in "+-")
 
 
 def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
     zero = ObjectFormat.of(file.oid).zero
     changes_kind = file.old_mode[:2] != file.mode[:2]
-    return hunks.get((file.old_oid, zero), []) + hunks.get((zero, file.oid), []) if changes_kind else []
+    return (
+        hunks.get((file.old_oid, zero), []) + hunks.get((zero, file.oid), [])
+        if changes_kind
+        else []
+    )
 
 
 def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:

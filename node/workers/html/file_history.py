@@ -1,8 +1,8 @@
 """Lists the commits of a file across renames.
 
-``git log --follow`` omits merges, and misses renames in commits skipped by ``--skip``. So this module lists the
-ordinary history of one name at a time. If a commit added that name by a rename, the list continues with the earlier name,
-starting at the parent of that commit.
+``git log --follow`` omits merges, and misses renames in commits skipped by ``--skip``. So this
+module lists the ordinary history of one name at a time. If a commit added that name by a rename,
+the list continues with the earlier name, starting at the parent of that commit.
 """
 
 from dataclasses import dataclass, field
@@ -11,7 +11,8 @@ from node.workers.charsets import text_of
 from node.workers.git import Git, TooMuch
 
 RESERVE_S = 1.0
-"""The search for earlier names stops this long before the page's deadline, to leave time for the remaining work."""
+"""The search for earlier names stops this long before the page's deadline, to leave time for the
+remaining work."""
 
 
 @dataclass(slots=True)
@@ -29,7 +30,9 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
     history = History()
     while (left := count - len(history.oids)) > 0:
         try:
-            oids, additions = _log(git, path, left, commit, reserve_s=RESERVE_S if history.oids else 0.0)
+            oids, additions = _log(
+                git, path, left, commit, reserve_s=RESERVE_S if history.oids else 0.0
+            )
         except TooMuch:
             if not history.oids:
                 raise
@@ -39,8 +42,11 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
             earlier = _earlier_path(git, history, parent, added, path)
             if earlier:
                 history.renames[added] = earlier, path
-                # Omit this path's older commits. They belong to another file, or to this file before an earlier rename.
-                history.oids += oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]
+                # Omit this path's older commits. They belong to another file, or to this file
+                # before an earlier rename.
+                history.oids += (
+                    oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]
+                )
                 commit = parent
                 path = earlier
                 break
@@ -50,9 +56,21 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
     return history
 
 
-def _log(git: Git, path: str, count: int, *revisions: str, reserve_s: float = 0.0) -> tuple[list[str], list[tuple[str, str]]]:
-    """Returns the commits of ``path``, and a (commit, parent) pair for each commit that created it. Git may quote the path."""
-    words = ("log", f"-n{count}", "--format=%H %P", "--name-status", "--no-renames", *revisions, "--", path)
+def _log(
+    git: Git, path: str, count: int, *revisions: str, reserve_s: float = 0.0
+) -> tuple[list[str], list[tuple[str, str]]]:
+    """Returns the commits of ``path``, and a (commit, parent) pair for each commit that created it.
+    Git may quote the path."""
+    words = (
+        "log",
+        f"-n{count}",
+        "--format=%H %P",
+        "--name-status",
+        "--no-renames",
+        *revisions,
+        "--",
+        path,
+    )
     output, complete = git.limited_output(*words, for_s=git.left_s - reserve_s)
     if not complete:
         raise TooMuch
@@ -73,4 +91,6 @@ def _earlier_path(git: Git, history: History, parent: str, commit: str, path: st
     output, complete = git.limited_output(*words, for_s=git.left_s - RESERVE_S)
     history.hurried |= not complete
     fields = text_of(output).split("\0")[:-1]
-    return next((old for old, new in zip(fields[1::3], fields[2::3], strict=False) if new == path), "")
+    return next(
+        (old for old, new in zip(fields[1::3], fields[2::3], strict=False) if new == path), ""
+    )

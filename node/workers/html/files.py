@@ -1,4 +1,5 @@
-"""Renders the page for a path: a file, or a folder with its entries' last commits and its README."""
+"""Renders the page for a path: a file, or a folder with its entries' last commits and its
+README."""
 
 import re
 from dataclasses import dataclass
@@ -6,7 +7,15 @@ from pathlib import PurePosixPath
 
 from markupsafe import Markup
 
-from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of, visible
+from node.workers.charsets import (
+    SNIFF_BYTES,
+    UTF_8,
+    charset_of,
+    decode,
+    is_binary,
+    text_of,
+    visible,
+)
 from node.workers.git import LINK, Entry, Git
 from node.workers.html import submodules
 from node.workers.html.formatting import counted, render, size
@@ -20,7 +29,9 @@ from node.workers.readme import find_readme
 TEXT_BYTES_MAX = 1024**2
 LINES_MAX = 15_000
 
-_LFS = re.compile(rb"version https://git-lfs\.github\.com/spec/v1\noid sha256:[0-9a-f]{64}\nsize (\d{1,15})\n")
+_LFS = re.compile(
+    rb"version https://git-lfs\.github\.com/spec/v1\noid sha256:[0-9a-f]{64}\nsize (\d{1,15})\n"
+)
 
 ENTRIES_MAX = 1000
 README_BYTES_MAX = 512 * 1024
@@ -40,7 +51,9 @@ class Shown:
 def show(git: Git, job: PageJob) -> PageResult:
     git.advise("show", f"{job.rev}:{job.path}")
     commit, entry = git.locate(job)
-    result = PageResult(visible(f"{job.path or 'Files'} at {job.rev}"), commit=commit, is_file=entry.is_file)
+    result = PageResult(
+        visible(f"{job.path or 'Files'} at {job.rev}"), commit=commit, is_file=entry.is_file
+    )
     if entry.is_folder:
         _folder(git, job, result)
     elif entry.is_file:
@@ -69,7 +82,10 @@ def _without_lines(git: Git, job: PageJob, entry: Entry, content: bytes) -> Show
     if large := _LFS.fullmatch(content):
         git.advise("lfs", "pull", f"--include={job.path}")
         return Shown(
-            instead=f"This file of {size(int(large[1]))} is stored by Git LFS. Download it with Raw, or run in a clone:",
+            instead=(
+                f"This file of {size(int(large[1]))} is stored by Git LFS. Download it with Raw, "
+                "or run in a clone:"
+            ),
             command=git.advice,
         )
     if PurePosixPath(entry.name).suffix.lower() in IMAGES and not job.source:
@@ -93,12 +109,18 @@ def is_too_long(entry: Entry, content: bytes) -> bool:
 
 
 def facts_of(entry: Entry, content: bytes, lines: int) -> str:
-    """Summarizes the file. Includes the encoding unless it is UTF-8, because the encoding may be a guess."""
-    return f"{counted(lines, 'line')}, {size(entry.size)}, {charset_of(content)}".removesuffix(f", {UTF_8}")
+    """Summarizes the file.
+    Includes the encoding unless it is UTF-8, because the encoding may be a guess."""
+    return f"{counted(lines, 'line')}, {size(entry.size)}, {charset_of(content)}".removesuffix(
+        f", {UTF_8}"
+    )
 
 
 def _folder(git: Git, job: PageJob, result: PageResult) -> None:
-    entries = sorted(git.entries(job.oid, *(("--", f"{job.path}/") if job.path else ())), key=lambda entry: entry.is_file)
+    entries = sorted(
+        git.entries(job.oid, *(("--", f"{job.path}/") if job.path else ())),
+        key=lambda entry: entry.is_file,
+    )
     shown = entries[:ENTRIES_MAX]
     readme = find_readme(git, job.oid, entries)
     prose = _render_readme(git, job, readme, result) if readme else None

@@ -1,6 +1,8 @@
-"""The template environment, and the formatting that all pages share: names, times, sizes and numbers.
+"""The template environment, and the formatting that all pages share: names, times, sizes and
+numbers.
 
-All template output is escaped and passed through ``visible``, so control and bidi characters cannot disguise any text.
+All template output is escaped and passed through ``visible``, so control and bidi characters cannot
+disguise any text.
 """
 
 import re
@@ -30,7 +32,8 @@ _RECENT = re.compile(rb"\x00(\d{1,12})\x00")
 
 
 def environment(*folders: Path) -> Environment:
-    """Creates an environment that loads templates from ``folders`` and from this package's template folder."""
+    """Creates an environment that loads templates from ``folders`` and from this package's template
+    folder."""
     made = Environment(
         loader=FileSystemLoader((*folders, TEMPLATES)),
         autoescape=True,
@@ -40,8 +43,20 @@ def environment(*folders: Path) -> Environment:
         lstrip_blocks=True,
         auto_reload=False,
     )
-    made.filters |= {"visible": visible, "name": name, "when": when, "size": size, "number": number, "counted": counted}
-    made.filters |= {"numbered": numbered, "exact": exact, "shell": shlex.quote, "short_name": short_name}
+    made.filters |= {
+        "visible": visible,
+        "name": name,
+        "when": when,
+        "size": size,
+        "number": number,
+        "counted": counted,
+    }
+    made.filters |= {
+        "numbered": numbered,
+        "exact": exact,
+        "shell": shlex.quote,
+        "short_name": short_name,
+    }
     made.filters["exact_time"] = exact_time
     made.tests["addressable"] = fits
     return made
@@ -52,33 +67,45 @@ def _printed(value: object) -> object:
 
 
 def exact(value: str) -> Markup:
-    """Escapes a hidden form value losslessly. C1 control characters stay raw, because HTML has no escapes for them."""
+    """Escapes a hidden form value losslessly.
+    C1 control characters stay raw, because HTML has no escapes for them."""
     return Markup(
-        INVISIBLE.sub(lambda found: found[0] if "\x80" <= found[0] <= "\x9f" else f"&#{ord(found[0])};", escape(value))
+        INVISIBLE.sub(
+            lambda found: found[0] if "\x80" <= found[0] <= "\x9f" else f"&#{ord(found[0])};",
+            escape(value),
+        )
     )
 
 
 def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
-    """Renders lines of code, each with a link to itself. A template would take ten times as long."""
+    """Renders lines of code, each with a link to itself.
+    A template would take ten times as long."""
     link = 'tabindex="-1" aria-hidden="true"></a>'
     rows = [
-        f'<span id="L{n}"><a href="#L{n}" data-n="{n}" {link}{escape(line)}\n</span>' for n, line in enumerate(lines, first)
+        f'<span id="L{n}"><a href="#L{n}" data-n="{n}" {link}{escape(line)}\n</span>'
+        for n, line in enumerate(lines, first)
     ]
     return Markup("".join(rows))
 
 
 def name(text: object) -> Markup:
     """Renders an untrusted name on one line."""
-    return Markup("<bdi>{}</bdi>").format(visible(str(text)).replace("\n", "\\n").replace("\t", "\\t"))
+    return Markup("<bdi>{}</bdi>").format(
+        visible(str(text)).replace("\n", "\\n").replace("\t", "\\t")
+    )
 
 
 def when(at_s: float) -> Markup:
-    """Renders a time. Recent times become placeholders, since pages are cached; ``with_times`` later fills in the age."""
+    """Renders a time. Recent times become placeholders, since pages are cached; ``with_times``
+    later fills in the age."""
     at_s = min(max(int(at_s), 0), TIME_MAX_S)
     at = datetime.fromtimestamp(at_s, UTC)
     now = datetime.now(UTC)
     words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)
-    return Markup(f'<time datetime="{at:%Y-%m-%dT%H:%M:%SZ}" title="{at.day} {at:%B %Y, %H:%M:%S} UTC">{words}</time>')
+    return Markup(
+        f'<time datetime="{at:%Y-%m-%dT%H:%M:%SZ}" title="{at.day} {at:%B %Y, %H:%M:%S} '
+        f'UTC">{words}</time>'
+    )
 
 
 def exact_time(at_s: float) -> Markup:
@@ -88,7 +115,11 @@ def exact_time(at_s: float) -> Markup:
 
 
 def with_times(html: bytes, now_s: float) -> bytes:
-    return _RECENT.sub(lambda found: ago(int(found[1]), now_s).encode(), html) if b"\0" in html else html
+    return (
+        _RECENT.sub(lambda found: ago(int(found[1]), now_s).encode(), html)
+        if b"\0" in html
+        else html
+    )
 
 
 def ago(at_s: int, now_s: float) -> str:
@@ -132,4 +163,9 @@ def links_of(job: PageJob) -> Links:
 
 
 def render(template: str, job: PageJob, **values: Any) -> bytes:
-    return templates().get_template(template).render(job=job, links=links_of(job), **values).encode("utf-8", "replace")
+    return (
+        templates()
+        .get_template(template)
+        .render(job=job, links=links_of(job), **values)
+        .encode("utf-8", "replace")
+    )

@@ -1,7 +1,7 @@
 """Highlights code as lines of HTML, with three colours: for keywords, strings and comments.
 
-Pygments may never finish on a hostile file. Python's regular expressions can be interrupted, so an alarm signal stops Pygments,
-and the file is shown without colours.
+Pygments may never finish on a hostile file. Python's regular expressions can be interrupted, so an
+alarm signal stops Pygments, and the file is shown without colours.
 """
 
 import re
@@ -21,7 +21,8 @@ from pygments.util import ClassNotFound
 from node.workers.charsets import visible
 
 _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
-"""The CPU and wall-clock time limits. The wall-clock limit is higher, because a busy machine slows even harmless files."""
+"""The CPU and wall-clock time limits.
+The wall-clock limit is higher, because a busy machine slows even harmless files."""
 
 COLOURED_LENGTH_MAX = 512 * 1024
 
@@ -45,12 +46,14 @@ _CLASSES = (
 
 
 class OutOfTime(BaseException):
-    """The time limit was reached. This is not an ``Exception``, so that libraries do not catch it."""
+    """The time limit was reached.
+    This is not an ``Exception``, so that libraries do not catch it."""
 
 
 @contextmanager
 def in_time(left_s: float) -> Iterator[None]:
-    """Raises ``OutOfTime`` in the block after at most ``left_s``. Works only in the main thread, and cannot be nested."""
+    """Raises ``OutOfTime`` in the block after at most ``left_s``.
+    Works only in the main thread, and cannot be nested."""
 
     def ring(*_: object) -> None:
         raise OutOfTime
@@ -78,7 +81,8 @@ def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]
 
 
 def line_tokens(text: str, name: str, count: int) -> list[Tokens]:
-    """Returns the tokens of a file's first ``count`` lines, or none if its language is unknown. The caller limits the time."""
+    """Returns the tokens of a file's first ``count`` lines, or none if its language is unknown.
+    The caller limits the time."""
     lines: list[Tokens] = [[]]
     with suppress(ClassNotFound, RecursionError):
         for _, kind, value in get_lexer_for_filename(name).get_tokens_unprocessed(_shown(text)):
@@ -96,7 +100,8 @@ def line_html(tokens: Tokens) -> Markup:
 
 
 def fenced(text: str, language: str, attributes: str) -> str:
-    """Highlights a document's code block. Returns an empty string for an unknown language. The caller limits the time."""
+    """Highlights a document's code block. Returns an empty string for an unknown language.
+    The caller limits the time."""
     try:
         return "\n".join(_lines(_tokens(text, get_lexer_by_name(language))))
     except ClassNotFound:
@@ -108,7 +113,8 @@ def _shown(text: str) -> str:
 
 
 def _tokens(text: str, lexer: Lexer) -> Iterable[tuple[str, str]]:
-    """Tokenizes the text. Discards the tokens if the lexer drops or adds any text, because the user must see the real file."""
+    """Tokenizes the text. Discards the tokens if the lexer drops or adds any text, because the user
+    must see the real file."""
     tokens = [(_class(kind), value) for _, kind, value in lexer.get_tokens_unprocessed(text)]
     return tokens if "".join(value for _, value in tokens) == text else [("", text)]
 
@@ -125,7 +131,13 @@ def _lines(tokens: Iterable[tuple[str, str]]) -> list[Markup]:
         text = "".join(map(itemgetter(1), run))
         if _SPECIAL.search(text):
             parts = str(escape(text)).split("\n")
-            html.append("\n".join([part and f'<span class="{name}">{part}</span>' for part in parts] if name else parts))
+            html.append(
+                "\n".join(
+                    [part and f'<span class="{name}">{part}</span>' for part in parts]
+                    if name
+                    else parts
+                )
+            )
         else:
             html.append(f'<span class="{name}">{text}</span>' if name and text else text)
     return [Markup(line) for line in "".join(html).removesuffix("\n").split("\n")]

@@ -28,7 +28,8 @@ class PageResult(Result):
     hurried: bool = False
     """Whether the page is incomplete because time ran out."""
     unfinished: bool = False
-    """Whether the page still lacks some last commits. If so, it is not cached, and the next request resumes the search."""
+    """Whether the page still lacks some last commits.
+    If so, it is not cached, and the next request resumes the search."""
 
 
 class PageJob(Job[PageResult], frozen=True, kw_only=True):
@@ -57,5 +58,8 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     """Show only the file with this number in the diff, counting from 1."""
 
     def too_large(self) -> PageResult:
-        html = f'<p class="empty">Too large to show here within {LIMITS}. Clone the repository to see it.</p>'.encode()
+        html = (
+            f'<p class="empty">Too large to show here within {LIMITS}. '
+            "Clone the repository to see it.</p>"
+        ).encode()
         return PageResult("Too large to show", html, 422, cache_s=PARTIAL_CACHE_S)

@@ -1,8 +1,10 @@
-"""Finds the last commit that changed each entry of a folder, in one history walk. The results match ``git log -1 -- PATH``.
+"""Finds the last commit that changed each entry of a folder, in one history walk. The results match
+``git log -1 -- PATH``.
 
-The walk follows each entry to the first parent commit in which the entry is identical. If no such parent exists, the current
-commit changed the entry. So the walk enters a merged branch only if that branch changed an entry. Each worker caches its
-progress, so the next request resumes a walk that ran out of time. After a push, the walk reads only the new commits.
+The walk follows each entry to the first parent commit in which the entry is identical. If no such
+parent exists, the current commit changed the entry. So the walk enters a merged branch only if that
+branch changed an entry. Each worker caches its progress, so the next request resumes a walk that
+ran out of time. After a push, the walk reads only the new commits.
 """
 
 import heapq
@@ -19,9 +21,12 @@ from node.workers.html.job import PageJob
 
 WALK_S = 3.5
 RESERVE_S = 0.6
-"""The history walk stops this long before the page's deadline, to leave time for the remaining work."""
+"""The history walk stops this long before the page's deadline, to leave time for the remaining
+work."""
 
-_ENTRIES = {each: re.compile(rb"[^\0]+\0.{%d}" % each.oid_bytes, re.DOTALL) for each in ObjectFormat}
+_ENTRIES = {
+    each: re.compile(rb"[^\0]+\0.{%d}" % each.oid_bytes, re.DOTALL) for each in ObjectFormat
+}
 _PARENT = re.compile(f"\nparent ({OID_PATTERN})".encode())
 _TIME = re.compile(rb"\ncommitter [^>\n]*> (\d{1,19})")
 
@@ -29,27 +34,36 @@ _FOLDER = b""
 """A placeholder entry for the folder itself. All other entries are raw bytes from a tree object."""
 
 _progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
-"""Caches the commit that the walk has reached for each folder entry. The key identifies the folder and the starting commit."""
+"""Caches the commit that the walk has reached for each folder entry.
+The key identifies the folder and the starting commit."""
 
 
 def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> dict[str, Commit]:
-    """Maps each entry's name ("" for the folder itself) to its last commit. Omits the remaining entries if time runs out."""
+    """Maps each entry's name ("" for the folder itself) to its last commit.
+    Omits the remaining entries if time runs out."""
     ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
     with git.reader() as reader:
         walk = _Walk(reader, job, start)
         entries = {
-            entry: name for entry in _ENTRIES[ObjectFormat.of(start)].findall(walk.tree) if (name := _name(entry)) in names
+            entry: name
+            for entry in _ENTRIES[ObjectFormat.of(start)].findall(walk.tree)
+            if (name := _name(entry)) in names
         }
         entries[_FOLDER] = ""
         oids = walk.run(list(entries), ends_at)
     if not job.path:  # the root folder always shows the tip commit, even an empty commit
         oids[_FOLDER] = start
-    commits = {commit.oid: commit for commit in git.commits("--no-walk", *set(oids.values()))} if oids else {}
+    commits = (
+        {commit.oid: commit for commit in git.commits("--no-walk", *set(oids.values()))}
+        if oids
+        else {}
+    )
     return {entries[entry]: commits[oid] for entry, oid in oids.items()}
 
 
 class _Walk:
-    """Walks the history newest first, so that searches along different branches meet again at their common ancestor."""
+    """Walks the history newest first, so that searches along different branches meet again at their
+    common ancestor."""
 
     def __init__(self, reader: ObjectReader, job: PageJob, start: str) -> None:
         self._reader = reader
@@ -67,11 +81,14 @@ class _Walk:
         while self._queue and time.monotonic() < ends_at:
             _, oid = heapq.heappop(self._queue)
             found |= dict.fromkeys(self._changed_by(oid, self._pending.pop(oid)), oid)
-        _progress[*self._key, self._start] = found | {entry: oid for oid, left in self._pending.items() for entry in left}
+        _progress[*self._key, self._start] = found | {
+            entry: oid for oid, left in self._pending.items() for entry in left
+        }
         return found
 
     def _changed_by(self, oid: str, entries: list[bytes]) -> list[bytes]:
-        """Returns the folder entries that commit ``oid`` changed. Queues the unchanged entries for older commits."""
+        """Returns the folder entries that commit ``oid`` changed.
+        Queues the unchanged entries for older commits."""
         _, parents, tree = self._load(oid)
         if known := _progress.get((*self._key, oid)):
             for entry in entries:
@@ -83,7 +100,9 @@ class _Walk:
                 break
             older = self._load(parent)[2]
             changed = set() if older == tree else _absent_from(older, entries, ObjectFormat.of(oid))
-            self._move([entry for entry in entries if entry not in changed] if changed else entries, parent)
+            self._move(
+                [entry for entry in entries if entry not in changed] if changed else entries, parent
+            )
             entries = list(changed)
         return entries
 
@@ -101,7 +120,11 @@ class _Walk:
             raise Unreadable(f"missing object {oid}")
         committed = _TIME.search(commit)
         parents = _PARENT.findall(commit.partition(b"\nauthor ")[0])
-        return int(committed[1]) if committed else 0, [parent.decode() for parent in parents], tree or b""
+        return (
+            int(committed[1]) if committed else 0,
+            [parent.decode() for parent in parents],
+            tree or b"",
+        )
 
 
 def _name(entry: bytes) -> str:
@@ -109,7 +132,8 @@ def _name(entry: bytes) -> str:
 
 
 def _absent_from(tree: bytes, entries: list[bytes], object_format: ObjectFormat) -> set[bytes]:
-    """Returns the entries that ``tree`` lacks. For up to 20 entries, a byte search is faster than parsing the tree."""
+    """Returns the entries that ``tree`` lacks.
+    For up to 20 entries, a byte search is faster than parsing the tree."""
     if len(entries) > 20:
         return set(entries).difference(_ENTRIES[object_format].findall(tree))
     return {entry for entry in entries if entry == _FOLDER or entry not in tree}

@@ -8,11 +8,13 @@ from node.workers.html.markup.formats import plain, rendered
 
 
 def show(git: Git, job: PageJob) -> PageResult:
-    """Shows the notes as plain text if the release's commit is missing, because relative links cannot be resolved then."""
+    """Shows the notes as plain text if the release's commit is missing, because relative links
+    cannot be resolved then."""
     try:
         git.commit_id(job.oid, job.rev)
         markup = rendered(git, job, "notes.md", job.text)
     except Absent:
         markup = None
     html = (plain(job.text) if markup is None else markup).encode()
-    return PageResult(html=html, cache_s=inf if len(job.text) < 2 * len(html) else 0)  # the cache limit ignores the input size
+    # The cache limit ignores the input size.
+    return PageResult(html=html, cache_s=inf if len(job.text) < 2 * len(html) else 0)

@@ -1,4 +1,5 @@
-"""Runs one ``PageJob`` in a worker. For a download, it only finds the object's ID, and the node then streams the object."""
+"""Runs one ``PageJob`` in a worker.
+For a download, it only finds the object's ID, and the node then streams the object."""
 
 from collections.abc import Callable, Mapping
 
@@ -12,13 +13,19 @@ from node.workers.jobs import LIMITS, PARTIAL_CACHE_S, RESULT_BYTES_MAX
 
 
 def run(git: Git, job: PageJob) -> PageResult:
-    """Renders the page. A 404 is not cached, because the missing item may be pushed a moment later."""
+    """Renders the page.
+    A 404 is not cached, because the missing item may be pushed a moment later."""
     try:
         result = PAGES[job.kind](git, job)
         if len(result.html) > RESULT_BYTES_MAX:
             raise TooMuch
     except Absent as absent:
-        return PageResult("Not found", render("instead.html", job, message=str(absent), command=""), 404, cache_s=0)
+        return PageResult(
+            "Not found",
+            render("instead.html", job, message=str(absent), command=""),
+            404,
+            cache_s=0,
+        )
     except (TooMuch, MemoryError):
         message = f"Too large to show here within {LIMITS}. In a clone, run:"
         html = render("instead.html", job, message=message, command=git.advice)
@@ -34,7 +41,9 @@ def blob(git: Git, job: PageJob) -> PageResult:
         raise Absent("The requested path is not a file.")
     head = git.blob(entry.oid, SAMPLE_BYTES)
     charset = "" if is_binary(head) else charset_of(sample(head))
-    return PageResult(oid=entry.oid, size_bytes=entry.size, charset=charset, large_file=file_named_by(head) or "")
+    return PageResult(
+        oid=entry.oid, size_bytes=entry.size, charset=charset, large_file=file_named_by(head) or ""
+    )
 
 
 def patch(git: Git, job: PageJob) -> PageResult:
@@ -42,7 +51,8 @@ def patch(git: Git, job: PageJob) -> PageResult:
     if len(commit.parents) > 1:
         raise Absent("A merge commit cannot be downloaded as a patch.")
     git.advise("format-patch", "-1", job.rev)
-    git.output("diff-tree", "-r", "--root", "--name-only", commit.oid)  # fails if nested trees expand to too many paths
+    # Fails if nested trees expand to too many paths.
+    git.output("diff-tree", "-r", "--root", "--name-only", commit.oid)
     return PageResult(oid=commit.oid)
 
 

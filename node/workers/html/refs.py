@@ -31,7 +31,8 @@ class Ref(NamedTuple):
     author: str
     subject: str
     kind: str
-    """The type of the object. For an annotated tag, the type of the tagged object follows, as in ``tagcommit``."""
+    """The type of the object.
+    For an annotated tag, the type of the tagged object follows, as in ``tagcommit``."""
     oid: str
 
     @property
@@ -46,17 +47,25 @@ class Ref(NamedTuple):
 def show(git: Git, job: PageJob) -> PageResult:
     """``job.rev`` is the full name of the default branch. ``job.query`` filters the names."""
     git.advise("for-each-ref", "--sort=-creatordate")
-    branches, tags = (_newest(git, job.page, _named(prefix, job.query)) for prefix in ("refs/heads", "refs/tags"))
+    branches, tags = (
+        _newest(git, job.page, _named(prefix, job.query)) for prefix in ("refs/heads", "refs/tags")
+    )
     more = max(len(branches), len(tags)) > SHOWN
     shown = sorted(branches[:SHOWN], key=lambda ref: ref.name != job.rev)
     names = link_names(git, [ref.name for ref in (*shown, *tags)] + ([job.rev] if job.oid else []))
-    return PageResult("Branches and tags", render("refs.html", job, branches=shown, tags=tags[:SHOWN], names=names, more=more))
+    return PageResult(
+        "Branches and tags",
+        render("refs.html", job, branches=shown, tags=tags[:SHOWN], names=names, more=more),
+    )
 
 
 def link_names(git: Git, refs: list[str]) -> dict[str, str]:
     """Returns an unambiguous name for each ref."""
     rivals = [
-        rival for ref in refs for rival in takewhile(ref.__ne__, candidates(short_name(ref))) if rival.startswith("refs/")
+        rival
+        for ref in refs
+        for rival in takewhile(ref.__ne__, candidates(short_name(ref)))
+        if rival.startswith("refs/")
     ]
     listed = git.output("for-each-ref", "--format=%(refname)", *rivals) if rivals else b""
     existing = {*refs, *text_of(listed).split("\n")}
@@ -79,7 +88,10 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
         output = git.output(*words, *named)
     fields = output.split(b"\0")
     width = len(_FIELDS)
-    rows = (map(decode, fields[at : at + width]) for at in range((page - 1) * SHOWN * width, len(fields) - width, width))
+    rows = (
+        map(decode, fields[at : at + width])
+        for at in range((page - 1) * SHOWN * width, len(fields) - width, width)
+    )
     refs = [
         Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind, oid)
         for name, at, author, subject, kind, oid in rows
@@ -88,11 +100,16 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
     if not unparsed:
         return refs
     with git.reader() as reader:
-        parsed = {ref: _with_author(ref, decode(reader.contents(ref.oid)[0] or b"")) for ref in unparsed}
+        parsed = {
+            ref: _with_author(ref, decode(reader.contents(ref.oid)[0] or b"")) for ref in unparsed
+        }
     return [parsed.get(ref, ref) for ref in refs]
 
 
 def _with_author(ref: Ref, content: str) -> Ref:
-    """Reads the author and the time from the object, because git prints neither if the author line has no email."""
+    """Reads the author and the time from the object, because git prints neither if the author line
+    has no email."""
     author, dated = ("tagger", "tagger") if ref.is_annotated else ("author", "committer")
-    return ref._replace(author=identity_in(content, author).shown, at=identity_in(content, dated).at)
+    return ref._replace(
+        author=identity_in(content, author).shown, at=identity_in(content, dated).at
+    )

@@ -21,7 +21,8 @@ AROUND = 120
 """How many characters of a long line are shown before and after the match."""
 
 Hits = tuple[str, list[tuple[int, Markup]], int]
-"""A file's path, its first matches as (line number, HTML) pairs, and the number of remaining matches."""
+"""A file's path, its first matches as (line number, HTML) pairs, and the number of remaining
+matches."""
 
 
 def show(git: Git, job: PageJob) -> PageResult:
@@ -29,14 +30,25 @@ def show(git: Git, job: PageJob) -> PageResult:
     commit, entry = git.locate(job)
     where = ("--", entry.path) if entry.path else ()
     top = commit or git.commit_id(job.oid, job.rev)
-    names = _names(text_of(git.output("ls-tree", "-r", "-z", "--name-only", top, *where)).split("\0")[:-1], job.query)
+    names = _names(
+        text_of(git.output("ls-tree", "-r", "-z", "--name-only", top, *where)).split("\0")[:-1],
+        job.query,
+    )
     matches = list[Match]()
     complete = True
     if job.query and not job.names_only:
         matches, complete = git.grep(job.query, top, entry.path, GREP_S)
     files, all_shown = _lines(matches, job.query)
-    odd = [path for path in (*names[:NAMES_MAX], *(hit[0] for hit in files)) if not fits(path) and len(path) <= WORD_LENGTH_MAX]
-    oids = {each.path: each.oid for each in git.entries(top, "--", *odd[:NAMES_MAX]) if each.is_file} if odd else {}
+    odd = [
+        path
+        for path in (*names[:NAMES_MAX], *(hit[0] for hit in files))
+        if not fits(path) and len(path) <= WORD_LENGTH_MAX
+    ]
+    oids = (
+        {each.path: each.oid for each in git.entries(top, "--", *odd[:NAMES_MAX]) if each.is_file}
+        if odd
+        else {}
+    )
     html = render(
         "find.html",
         job,
@@ -47,14 +59,23 @@ def show(git: Git, job: PageJob) -> PageResult:
         files=files,
         complete=complete and all_shown,
     )
-    return PageResult(visible(f"Find {job.query}".strip()), html, commit=commit, hurried=not complete)
+    return PageResult(
+        visible(f"Find {job.query}".strip()), html, commit=commit, hurried=not complete
+    )
 
 
 def _names(paths: list[str], query: str) -> list[str]:
-    """Returns the paths that contain every query word. File names with the last word come first; ties sort by path length."""
+    """Returns the paths that contain every query word.
+    File names with the last word come first; ties sort by path length."""
     words = query.lower().split()
     found = [path for path in paths if all(word in path.lower() for word in words)]
-    return sorted(found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))) if words else found
+    return (
+        sorted(
+            found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))
+        )
+        if words
+        else found
+    )
 
 
 def _lines(matches: list[Match], query: str) -> tuple[list[Hits], bool]:
@@ -66,7 +87,10 @@ def _lines(matches: list[Match], query: str) -> tuple[list[Hits], bool]:
             return files, False
         hits = list(group)
         charset = charset_of(b"\n".join(text for _, _, text in hits))
-        lines = [(int(number), _marked(decode(text, charset), query)) for _, number, text in hits[:FILE_LINES_MAX]]
+        lines = [
+            (int(number), _marked(decode(text, charset), query))
+            for _, number, text in hits[:FILE_LINES_MAX]
+        ]
         files.append((text_of(path), lines, len(hits) - len(lines)))
         shown += len(lines)
     return files, True
@@ -77,4 +101,6 @@ def _marked(line: str, query: str) -> Markup:
     start, end = found.span() if found else (0, 0)
     before = line[max(0, start - AROUND) : start]
     after = line[end : end + AROUND].removesuffix("\r")
-    return Markup("{}<mark>{}</mark>{}").format(visible(before), visible(line[start:end]), visible(after))
+    return Markup("{}<mark>{}</mark>{}").format(
+        visible(before), visible(line[start:end]), visible(after)
+    )

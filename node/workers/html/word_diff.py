@@ -1,4 +1,5 @@
-"""Highlights the changed part of a diff line: everything except the unchanged words at its start and end."""
+"""Highlights the changed part of a diff line: everything except the unchanged words at its start
+and end."""
 
 import re
 from collections.abc import Sequence
@@ -16,13 +17,19 @@ _WORD = re.compile(r"\w+|.", re.DOTALL)
 
 
 def marked(signs: str, texts: Sequence[str], syntax: Sequence[Tokens] = ()) -> list[Markup]:
-    """Renders diff lines as HTML. If a change removes and adds the same number of lines, the lines are compared pairwise.
+    """Renders diff lines as HTML. If a change removes and adds the same number of lines, the lines
+    are compared pairwise.
 
-    ``syntax`` has the tokens of each line. They are used only if they spell that line, because the user must see the real text.
+    ``syntax`` has the tokens of each line. They are used only if they spell that line, because the
+    user must see the real text.
     """
     changed = [range(0)] * len(texts)
     for run in _REPLACED.finditer(signs):
-        for old, new in zip(range(*run.span(1)), range(*run.span(2)), strict=True) if len(run[1]) == len(run[2]) else ():
+        for old, new in (
+            zip(range(*run.span(1)), range(*run.span(2)), strict=True)
+            if len(run[1]) == len(run[2])
+            else ()
+        ):
             changed[old], changed[new] = _pair(texts[old], texts[new]) or (range(0), range(0))
     return list(map(_line, map(visible, texts), syntax or repeat([]), changed))
 
@@ -33,17 +40,23 @@ def _line(text: str, tokens: Tokens, changed: range) -> Markup:
     if not changed:
         return line_html(tokens)
     parts = (0, changed.start), (changed.start, changed.stop), (changed.stop, len(text))
-    return Markup("{}<mark>{}</mark>{}").format(*(line_html(_between(tokens, *part)) for part in parts))
+    return Markup("{}<mark>{}</mark>{}").format(
+        *(line_html(_between(tokens, *part)) for part in parts)
+    )
 
 
 def _between(tokens: Tokens, start: int, stop: int) -> Tokens:
     """Cuts the tokens to the characters between two offsets of their line."""
     offsets = accumulate((len(value) for _, value in tokens), initial=0)
-    return [(name, value[max(start - at, 0) : max(stop - at, 0)]) for (name, value), at in zip(tokens, offsets, strict=False)]
+    return [
+        (name, value[max(start - at, 0) : max(stop - at, 0)])
+        for (name, value), at in zip(tokens, offsets, strict=False)
+    ]
 
 
 def _pair(*texts: str) -> list[range] | None:
-    """Returns where two lines differ, as offsets in their visible text, unless they are too long or have little in common."""
+    """Returns where two lines differ, as offsets in their visible text, unless they are too long or
+    have little in common."""
     longest = max(len(text) for text in texts)
     if longest > LENGTH_MAX:
         return None
@@ -57,4 +70,7 @@ def _pair(*texts: str) -> list[range] | None:
 
 
 def _common(one: list[str], other: list[str]) -> list[str]:
-    return [word for word, _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))]
+    return [
+        word
+        for word, _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))
+    ]

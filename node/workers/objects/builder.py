@@ -1,4 +1,5 @@
-"""Builds objects in memory, and packs them for a push. The node validates that push like any push from a client."""
+"""Builds objects in memory, and packs them for a push.
+The node validates that push like any push from a client."""
 
 import re
 from dataclasses import dataclass, field
@@ -36,18 +37,29 @@ class Builder:
         return oid
 
     def refer_to(self, oid: str) -> str:
-        """Returns ``oid``, and packs it if it is the empty tree. Git claims to have the empty tree even if it is not stored."""
+        """Returns ``oid``, and packs it if it is the empty tree.
+        Git claims to have the empty tree even if it is not stored."""
         return self.add(Tree()) if oid == self._format.empty_tree else oid
 
     def blob(self, content: bytes) -> str:
         return self.add(Blob.from_string(content))
 
-    def commit(self, tree: str, parents: list[str], asked: Authored, signature: str | None = None) -> Parsed:
+    def commit(
+        self, tree: str, parents: list[str], asked: Authored, signature: str | None = None
+    ) -> Parsed:
         made = Commit()
-        made.object_format = self.dulwich_format  # the format determines the name of the signature header
-        made.tree, made.parents = object_id(self.refer_to(tree)), [object_id(parent) for parent in parents]
-        made.author, made.author_time, made.author_timezone = self.identity(asked.author or asked.committer)
-        made.committer, made.commit_time, made.commit_timezone = self.identity(asked.committer or asked.author)
+        # The format determines the name of the signature header.
+        made.object_format = self.dulwich_format
+        made.tree, made.parents = (
+            object_id(self.refer_to(tree)),
+            [object_id(parent) for parent in parents],
+        )
+        made.author, made.author_time, made.author_timezone = self.identity(
+            asked.author or asked.committer
+        )
+        made.committer, made.commit_time, made.commit_timezone = self.identity(
+            asked.committer or asked.author
+        )
         made.message = asked.message.encode()
         if signature:
             made.gpgsig = signature.encode()
@@ -60,7 +72,11 @@ class Builder:
         seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
         if not 0 <= seconds < 2**32:
             raise Refused("A date must be between 1970 and 2105.")
-        return f"{person.name} <{person.email}>".encode(), seconds, int((date.utcoffset() or timedelta()).total_seconds())
+        return (
+            f"{person.name} <{person.email}>".encode(),
+            seconds,
+            int((date.utcoffset() or timedelta()).total_seconds()),
+        )
 
     def pack(self) -> bytes:
         pack = BytesIO()
@@ -75,7 +91,8 @@ class _Folder:
 
 
 class TreeEditor:
-    """Edits the tree of ``base``, or an empty tree. It reads only the folders on the edited paths. Raises ``Refused``."""
+    """Edits the tree of ``base``, or an empty tree. It reads only the folders on the edited paths.
+    Raises ``Refused``."""
 
     def __init__(self, git: Git, reader: ObjectReader, base: str) -> None:
         self._format = git.object_format
@@ -90,11 +107,16 @@ class TreeEditor:
         return mode, oid.decode()
 
     def put(self, path: str, mode: int, oid: str) -> None:
-        if ObjectFormat.of(oid) is not self._format:  # nothing else checks the ID of a submodule's commit
+        # Nothing else checks the ID of a submodule's commit.
+        if ObjectFormat.of(oid) is not self._format:
             raise Refused(f"Invalid object ID {oid}: this repository uses {self._format.value}.")
         folder, name = self._parent(path)
         if name in folder.tree and S_ISDIR(folder.tree[name][0]) != S_ISDIR(mode):
-            raise Refused(f"{path} is a file, not a folder." if S_ISDIR(mode) else f"{path} is a folder, not a file.")
+            raise Refused(
+                f"{path} is a file, not a folder."
+                if S_ISDIR(mode)
+                else f"{path} is a folder, not a file."
+            )
         folder.opened.pop(name, None)
         folder.tree[name] = mode, object_id(oid)
 
@@ -121,7 +143,10 @@ class TreeEditor:
         folder = self._root
         for depth, name in enumerate(parents, 1):
             if name not in folder.tree:
-                folder.tree[name], folder.opened[name] = (S_IFDIR, object_id(self._format.empty_tree)), _Folder(Tree())
+                folder.tree[name], folder.opened[name] = (
+                    (S_IFDIR, object_id(self._format.empty_tree)),
+                    _Folder(Tree()),
+                )
             elif name not in folder.opened:
                 mode, oid = folder.tree[name]
                 if not S_ISDIR(mode):
@@ -142,12 +167,16 @@ def object_id(oid: str) -> ObjectID:
 
 
 def _names(path: str) -> list[bytes]:
-    """Validates and splits a path. Windows and macOS aliases of ``.git`` are not checked here, because git refuses them."""
+    """Validates and splits a path.
+    Windows and macOS aliases of ``.git`` are not checked here, because git refuses them."""
     names = path.encode().split(b"/")
     check_length(path.encode())
     if re.search(r"[\x00-\x1f\x7f]", path):
         raise Refused(f"A path must not contain a control character: {path!r}.")
     for name in names:
         if name.lower() in (b"", b".", b"..", b".git"):
-            raise Refused(f"A path must not contain {repr(name.decode()) if name else 'an empty name'}: {path!r}.")
+            raise Refused(
+                f"A path must not contain {repr(name.decode()) if name else 'an empty name'}: "
+                f"{path!r}."
+            )
     return names

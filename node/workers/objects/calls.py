@@ -29,16 +29,19 @@ class Refused(Exception):
 
 
 class CallResult(Result):
-    """A REST response. The result of a write also contains a pack, which the node must push before it responds."""
+    """A REST response.
+    The result of a write also contains a pack, which the node must push before it responds."""
 
     body: bytes = b""
     compressed: bool = False
     """Whether ``body`` is gzipped."""
     status: int = 200
     total: int | None = 0
-    """The total number of items on all pages. ``None`` means that more items follow but were not counted."""
+    """The total number of items on all pages.
+    ``None`` means that more items follow but were not counted."""
     oid: str = ""
-    """The id of the main object that a write created. If ``raw`` is set, it is the id of the blob to stream."""
+    """The id of the main object that a write created.
+    If ``raw`` is set, it is the id of the blob to stream."""
     raw: bool = False
     size_bytes: int = 0
     charset: str = ""
@@ -98,7 +101,8 @@ def decoded(body: bytes, shape: type[Body]) -> Body:
 
 
 def check_unique_fields(body: bytes) -> None:
-    """Raises ``Refused`` if the body has a duplicate field. The rest of the native API also rejects duplicates."""
+    """Raises ``Refused`` if the body has a duplicate field.
+    The rest of the native API also rejects duplicates."""
 
     def check(pairs: list[tuple[str, object]]) -> None:
         if len(dict(pairs)) != len(pairs):
@@ -106,7 +110,8 @@ def check_unique_fields(body: bytes) -> None:
 
     try:
         json.loads(body, object_pairs_hook=check)
-    except (ValueError, RecursionError) as error:  # ``decoded`` misses errors in the fields that it skips
+    except (ValueError, RecursionError) as error:
+        # ``decoded`` misses errors in the fields that it skips.
         raise Refused(f"Problems parsing JSON: {error}.", "malformed-json") from error
 
 
@@ -169,7 +174,8 @@ class NewMerge(Struct):
 
 
 class FileChange(Struct, forbid_unknown_fields=True):
-    """A change to one file. If content is null, the file or folder is deleted. If mode is omitted, the mode is unchanged."""
+    """A change to one file. If content is null, the file or folder is deleted.
+    If mode is omitted, the mode is unchanged."""
 
     path: str
     content: str | None
@@ -186,7 +192,8 @@ class CommitTarget(Struct, kw_only=True):
 
 
 class CommitFiles(CommitTarget, forbid_unknown_fields=True):
-    """If expected_head is given, the branch must point to it; null means the branch must be new. New branches start at base."""
+    """If expected_head is given, the branch must point to it; null means the branch must be new.
+    New branches start at base."""
 
     message: Message
     files: Annotated[list[FileChange], Meta(min_length=1, max_length=FILES_MAX)]

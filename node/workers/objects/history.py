@@ -11,7 +11,8 @@ from node.workers.objects.shapes import Json, escaped, result_of
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S, ONLY_COUNT_S = 0.05, 3.0
-"""Time limits for counting commits. The longer limit applies to ``per_page=1``, which clients request to learn the total."""
+"""Time limits for counting commits.
+The longer limit applies to ``per_page=1``, which clients request to learn the total."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 
@@ -19,8 +20,13 @@ _counts = BoundedDict[tuple[object, ...], int | None](256)
 
 
 def navigate(git: Git, call: Call) -> CallResult:
-    """Applies the suffix in ``call.path``, such as ``~2``, to a revision. The node has checked the suffix."""
-    found = git.output("cat-file", "--batch-check", stdin=f"{call.oid}{call.path}\n".encode()).decode().split()
+    """Applies the suffix in ``call.path``, such as ``~2``, to a revision.
+    The node has checked the suffix."""
+    found = (
+        git.output("cat-file", "--batch-check", stdin=f"{call.oid}{call.path}\n".encode())
+        .decode()
+        .split()
+    )
     return CallResult(oid=found[0] if len(found) == 3 else "")
 
 
@@ -30,7 +36,11 @@ def log(git: Git, call: Call) -> CallResult:
         return result_of([])
     words = (*call.filters, tip, "--", *filter(None, [call.path]))
     skipped = (call.page - 1) * call.per_page
-    oids = git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words).decode().split()
+    oids = (
+        git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words)
+        .decode()
+        .split()
+    )
     commits = [shapes.commit(call, each) for each in parse(git, oids[: call.per_page])]
     if len(oids) <= call.per_page:
         return result_of(commits, total=skipped + len(oids))
@@ -59,11 +69,15 @@ def commit(git: Git, call: Call) -> CallResult:
     parent = found.one("parent") or git.object_format.empty_tree
     if call.media == "diff":
         return result_of(git.output(*_DIFF, "-p", parent, oid))
-    files, shown = _diff(git, call, parent, oid, slice((call.page - 1) * call.per_page, call.page * call.per_page))
+    files, shown = _diff(
+        git, call, parent, oid, slice((call.page - 1) * call.per_page, call.page * call.per_page)
+    )
     added = sum(file.added for file in files)
     removed = sum(file.removed for file in files)
     stats = {"additions": added, "deletions": removed, "total": added + removed}
-    return result_of(shapes.commit(call, found) | {"stats": stats, "files": shown}, total=len(files))
+    return result_of(
+        shapes.commit(call, found) | {"stats": stats, "files": shown}, total=len(files)
+    )
 
 
 def compare(git: Git, call: Call) -> CallResult:
@@ -78,17 +92,28 @@ def compare(git: Git, call: Call) -> CallResult:
         return _patches(git, base, head)
     behind = int(git.output("rev-list", "--count", base, f"^{head}"))
     ahead = git.output("rev-list", "--reverse", "--date-order", head, f"^{base}").decode().split()
-    page = ahead[(call.page - 1) * call.per_page : call.page * call.per_page] if call.page else ahead[-call.per_page :]
-    base_commit, fork_commit, *commits = (shapes.commit(call, each) for each in parse(git, [base, fork, *page]))
+    page = (
+        ahead[(call.page - 1) * call.per_page : call.page * call.per_page]
+        if call.page
+        else ahead[-call.per_page :]
+    )
+    base_commit, fork_commit, *commits = (
+        shapes.commit(call, each) for each in parse(git, [base, fork, *page])
+    )
     path = f"compare/{escaped(call.base)}...{escaped(call.rev)}"
     shown = {
         "url": f"{call.api_url}/{path}",
-        **{f"{form}_url": f"{call.api_url}/compare/{base}...{head}.{form}" for form in ("diff", "patch")},
+        **{
+            f"{form}_url": f"{call.api_url}/compare/{base}...{head}.{form}"
+            for form in ("diff", "patch")
+        },
         "html_url": f"{call.web_url}/{path}",
         "permalink_url": f"{call.web_url}/compare/{base}...{head}",
         "base_commit": base_commit,
         "merge_base_commit": fork_commit,
-        "status": ("diverged" if behind else "ahead") if ahead else ("behind" if behind else "identical"),
+        "status": ("diverged" if behind else "ahead")
+        if ahead
+        else ("behind" if behind else "identical"),
         "ahead_by": len(ahead),
         "behind_by": behind,
         "total_commits": len(ahead),
@@ -104,23 +129,46 @@ def _patches(git: Git, known: str, tip: str) -> CallResult:
     return result_of(git.output("format-patch", "--stdout", "--no-signature", *revisions, "--"))
 
 
-def _diff(git: Git, call: Call, old: str, new: str, page: slice) -> tuple[list[ChangedFile], list[Json]]:
-    """Returns all changed files, and one page of them as JSON. Files beyond the size limit have no patch."""
+def _diff(
+    git: Git, call: Call, old: str, new: str, page: slice
+) -> tuple[list[ChangedFile], list[Json]]:
+    """Returns all changed files, and one page of them as JSON. Files beyond the size limit have no
+    patch."""
     files = ChangedFile.parse(git.output(*_DIFF, old, new, "-z", "--raw", "--numstat"))
-    output, complete = git.limited_output(*_DIFF, old, new, "-p", "--full-index", bytes_max=PATCHES_BYTES_MAX)
-    patches = dict(patches_of((output if complete else output.rpartition(b"\ndiff --git ")[0]).decode(errors="replace")))
-    return files, [_file(call, old, new, file, patches.get((file.old_oid, file.oid))) for file in files[page]]
+    output, complete = git.limited_output(
+        *_DIFF, old, new, "-p", "--full-index", bytes_max=PATCHES_BYTES_MAX
+    )
+    patches = dict(
+        patches_of(
+            (output if complete else output.rpartition(b"\ndiff --git ")[0]).decode(
+                errors="replace"
+            )
+        )
+    )
+    return files, [
+        _file(call, old, new, file, patches.get((file.old_oid, file.oid))) for file in files[page]
+    ]
 
 
 def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) -> Json:
     removed = file.mode == NO_MODE
     renamed = file.path != file.old_path
-    entry = Entry(file.old_mode, file.old_oid, 0, file.path) if removed else Entry(file.mode, file.oid, 0, file.path)
+    entry = (
+        Entry(file.old_mode, file.old_oid, 0, file.path)
+        if removed
+        else Entry(file.mode, file.oid, 0, file.path)
+    )
     links = shapes.entry_links(call, old if removed else new, entry)
     return {
         "sha": entry.oid,
         "filename": valid(file.path),
-        "status": "removed" if removed else "added" if file.old_mode == NO_MODE else "renamed" if renamed else "modified",
+        "status": "removed"
+        if removed
+        else "added"
+        if file.old_mode == NO_MODE
+        else "renamed"
+        if renamed
+        else "modified",
         "additions": file.added,
         "deletions": file.removed,
         "changes": file.added + file.removed,

@@ -1,4 +1,5 @@
-"""Looks up objects by id, and parses commits and tags. Old histories contain malformed objects, which dulwich refuses."""
+"""Looks up objects by id, and parses commits and tags.
+Old histories contain malformed objects, which dulwich refuses."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -8,7 +9,8 @@ from node.workers.charsets import decode
 from node.workers.git import Git, ObjectReader, Unreadable
 
 BATCH = 500
-"""The number of ids per request to git. The request and git's answer must each fit in a pipe's buffer."""
+"""The number of ids per request to git.
+The request and git's answer must each fit in a pipe's buffer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +35,9 @@ class Parsed:
 
 def valid(text: str) -> str:
     """Replaces bytes that are not UTF-8, because JSON cannot carry them."""
-    return text if text.isascii() else text.encode(errors="surrogateescape").decode(errors="replace")
+    return (
+        text if text.isascii() else text.encode(errors="surrogateescape").decode(errors="replace")
+    )
 
 
 def content_of(reader: ObjectReader, oid: str) -> bytes:
@@ -54,8 +58,12 @@ def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
     lines = [f"{oid}\n" for oid in set(oids) if oid]
     found = {}
     for at in range(0, len(lines), BATCH):
-        output = git.output("cat-file", "--batch-check", stdin="".join(lines[at : at + BATCH]).encode())
-        found.update({oid: kind for oid, kind, *size in map(str.split, output.decode().splitlines()) if size})
+        output = git.output(
+            "cat-file", "--batch-check", stdin="".join(lines[at : at + BATCH]).encode()
+        )
+        found.update(
+            {oid: kind for oid, kind, *size in map(str.split, output.decode().splitlines()) if size}
+        )
     return found
 
 

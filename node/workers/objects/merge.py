@@ -1,4 +1,5 @@
-"""Prepares a merge commit. Git writes the merged objects into a temporary folder, never into the repository."""
+"""Prepares a merge commit.
+Git writes the merged objects into a temporary folder, never into the repository."""
 
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -31,8 +32,14 @@ def merge(git: Git, call: Call) -> CallResult:
         check_changes(git, base, tree)
     else:
         tree = _merged(git, call, builder, base, head)
-    made = builder.commit(tree, [base, head], Authored(message=asked.commit_message or f"Merge {asked.head} into {asked.base}"))
-    return shapes.result_of(shapes.commit(call, made), status=201, oid=made.oid, pack=builder.pack())
+    made = builder.commit(
+        tree,
+        [base, head],
+        Authored(message=asked.commit_message or f"Merge {asked.head} into {asked.base}"),
+    )
+    return shapes.result_of(
+        shapes.commit(call, made), status=201, oid=made.oid, pack=builder.pack()
+    )
 
 
 def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str:
@@ -44,11 +51,17 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
             output = git.output(*words, may_find_nothing=True)
         except Unreadable as error:
             if str(error).startswith("usage:"):
-                raise Refused("Merging diverged branches needs git 2.38 or newer on the server.") from error
+                raise Refused(
+                    "Merging diverged branches needs git 2.38 or newer on the server."
+                ) from error
             raise
         tree, *conflicts = output.decode(errors="replace").rstrip("\0").split("\0")
-        if git.exit_code:  # the list may be empty, because git names no file for some folder rename conflicts
-            raise Refused(f"Merge conflict: {', '.join(conflicts[:CONFLICTS_SHOWN])}".removesuffix(": "), "conflict")
+        # The list may be empty, because git names no file for some folder rename conflicts.
+        if git.exit_code:
+            raise Refused(
+                f"Merge conflict: {', '.join(conflicts[:CONFLICTS_SHOWN])}".removesuffix(": "),
+                "conflict",
+            )
         check_changes(git, base, tree)
         for path in Path(folder).glob("??/*"):
             builder.add(ShaFile.from_path(str(path), object_format=builder.dulwich_format))
@@ -56,8 +69,9 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
 
 
 def _link_packs(source: Path, target: Path) -> None:
-    """Symlinks the packs, and marks each as a cruft pack with a ``.mtimes`` file. When git writes an object that is already
-    in a normal pack, it updates that pack's mtime. The node would mistake the new mtime for corruption."""
+    """Symlinks the packs, and marks each as a cruft pack with a ``.mtimes`` file. When git writes
+    an object that is already in a normal pack, it updates that pack's mtime. The node would mistake
+    the new mtime for corruption."""
     target.mkdir()
     for index in source.glob("*.idx"):
         for file in (index, index.with_suffix(".pack")):

@@ -11,10 +11,32 @@ from node.workers.objects.lookup import valid
 PACK_BYTES_MAX = 16 * 1024**2
 MESSAGE_LENGTH_MAX = 400
 
-_READS = (reads.contents, reads.readme, reads.blob, reads.tree, reads.git_commit, reads.tag, reads.ref, reads.refs, reads.tags)
+_READS = (
+    reads.contents,
+    reads.readme,
+    reads.blob,
+    reads.tree,
+    reads.git_commit,
+    reads.tag,
+    reads.ref,
+    reads.refs,
+    reads.tags,
+)
 _HISTORY = (history.navigate, history.log, history.summary, history.commit, history.compare)
-_COMMITS = (writes.put_file, writes.delete_file, writes.commit_files, writes.repeat_commit, merge.merge)
-_OBJECTS = (writes.create_blob, writes.create_tree, writes.create_commit, writes.create_tag, writes.set_ref)
+_COMMITS = (
+    writes.put_file,
+    writes.delete_file,
+    writes.commit_files,
+    writes.repeat_commit,
+    merge.merge,
+)
+_OBJECTS = (
+    writes.create_blob,
+    writes.create_tree,
+    writes.create_commit,
+    writes.create_tag,
+    writes.set_ref,
+)
 
 OPERATIONS: Mapping[str, Callable[[Git, Call], CallResult]] = {
     each.__name__: each for each in (*_READS, *_HISTORY, *_COMMITS, *_OBJECTS)
@@ -26,9 +48,15 @@ def run(git: Git, call: Call) -> CallResult:
     try:
         result = OPERATIONS[call.operation](git, call)
     except Absent as absent:
-        return CallResult(problem="content-absent", detail=valid(f"Not Found: {absent}"[:MESSAGE_LENGTH_MAX]), cache_s=0)
+        return CallResult(
+            problem="content-absent",
+            detail=valid(f"Not Found: {absent}"[:MESSAGE_LENGTH_MAX]),
+            cache_s=0,
+        )
     except Refused as refused:
-        return CallResult(problem=refused.problem, detail=valid(str(refused)[:MESSAGE_LENGTH_MAX]), cache_s=0)
+        return CallResult(
+            problem=refused.problem, detail=valid(str(refused)[:MESSAGE_LENGTH_MAX]), cache_s=0
+        )
     if len(result.pack) > PACK_BYTES_MAX or len(result.body) > RESULT_BYTES_MAX:
         raise TooMuch
     if call.body:

@@ -16,7 +16,8 @@ CONTENT_BYTES_MAX = 1024**2
 BLOB_BYTES_MAX = 6 * 1024**2
 FOLDER_ENTRIES_MAX = 1000
 LISTING_BYTES_MAX = 12 * 1024**2
-"""The limit on the output of ``git ls-tree``, which prints 62 bytes plus the path for each entry."""
+"""The limit on the output of ``git ls-tree``, which prints 62 bytes plus the path for each
+entry."""
 
 
 def contents(git: Git, call: Call) -> CallResult:
@@ -26,12 +27,19 @@ def contents(git: Git, call: Call) -> CallResult:
     children = _children(git, call)[:FOLDER_ENTRIES_MAX]
     urls = _submodule_urls(git, call) if any(each.mode == SUBMODULE for each in children) else {}
     listed = [shapes.content(call, call.rev, each, urls.get(each.path, "")) for each in children]
-    listed = [each | {"type": "file"} if each["type"] == "submodule" else each for each in listed]  # as GitHub documents
-    return result_of(shapes.content(call, call.rev, entry) | {"entries": listed} if call.media == "object" else listed)
+    # As GitHub documents.
+    listed = [each | {"type": "file"} if each["type"] == "submodule" else each for each in listed]
+    return result_of(
+        shapes.content(call, call.rev, entry) | {"entries": listed}
+        if call.media == "object"
+        else listed
+    )
 
 
 def readme(git: Git, call: Call) -> CallResult:
-    if not git.locate(call)[1].is_folder or not (entry := find_readme(git, call.oid, _children(git, call))):
+    if not git.locate(call)[1].is_folder or not (
+        entry := find_readme(git, call.oid, _children(git, call))
+    ):
         raise Absent("There is no README.")
     return _file(git, call, entry)
 
@@ -41,9 +49,13 @@ def blob(git: Git, call: Call) -> CallResult:
     if call.media == "raw":
         return _raw(git, entry)
     if entry.size > BLOB_BYTES_MAX:
-        raise Refused(f"The blob is larger than {BLOB_BYTES_MAX} bytes. Request it with Accept: application/vnd.github.raw.")
+        raise Refused(
+            f"The blob is larger than {BLOB_BYTES_MAX} bytes. Request it with Accept: "
+            "application/vnd.github.raw."
+        )
     return result_of(
-        {**shapes.pointer(call, "blob", entry.oid), "node_id": entry.oid, "size": entry.size} | _base64(git, entry)
+        {**shapes.pointer(call, "blob", entry.oid), "node_id": entry.oid, "size": entry.size}
+        | _base64(git, entry)
     )
 
 
@@ -53,12 +65,19 @@ def tree(git: Git, call: Call) -> CallResult:
         raise Refused(f"{call.rev} is not a tree or a commit.")
     oid = git.output("rev-parse", f"{top.oid}^{{tree}}").decode().strip()
     output, complete = git.limited_output(
-        "ls-tree", "-z", "-l", *(("-r", "-t") if call.recursive else ()), oid, bytes_max=LISTING_BYTES_MAX
+        "ls-tree",
+        "-z",
+        "-l",
+        *(("-r", "-t") if call.recursive else ()),
+        oid,
+        bytes_max=LISTING_BYTES_MAX,
     )
     if not complete and len(output) < LISTING_BYTES_MAX:
         raise TooMuch
     entries = [_tree_entry(call, entry) for entry in entries_of(output)]
-    return result_of({**shapes.pointer(call, "tree", oid), "tree": entries, "truncated": not complete})
+    return result_of(
+        {**shapes.pointer(call, "tree", oid), "tree": entries, "truncated": not complete}
+    )
 
 
 def git_commit(git: Git, call: Call) -> CallResult:
@@ -81,11 +100,16 @@ def tags(git: Git, call: Call) -> CallResult:
     """Omits tags that point to blobs or trees, because they have no commit to link to."""
 
     def shown(name: str, oid: str) -> Json:
-        archives = {f"{form}_url": f"{call.api_url}/{form}/{shapes.escaped(name)}" for form in ("zipball", "tarball")}
+        archives = {
+            f"{form}_url": f"{call.api_url}/{form}/{shapes.escaped(name)}"
+            for form in ("zipball", "tarball")
+        }
         return shapes.short_ref(call.api_url, name, oid) | archives | {"node_id": name}
 
     types = types_of(git, (oid for _, oid in call.refs))
-    return result_of([shown(name, oid) for name, oid in call.refs if types.get(oid, "commit") == "commit"])
+    return result_of(
+        [shown(name, oid) for name, oid in call.refs if types.get(oid, "commit") == "commit"]
+    )
 
 
 def _refs(git: Git, call: Call) -> list[Json]:
@@ -102,7 +126,12 @@ def _typed(git: Git, call: Call, kind: str) -> str:
 
 def _children(git: Git, call: Call) -> list[Entry]:
     output, complete = git.limited_output(
-        "ls-tree", "-z", "-l", call.oid, *(("--", f"{call.path}/") if call.path else ()), bytes_max=1024**2
+        "ls-tree",
+        "-z",
+        "-l",
+        call.oid,
+        *(("--", f"{call.path}/") if call.path else ()),
+        bytes_max=1024**2,
     )
     entries = entries_of(output)
     if not complete and len(entries) < FOLDER_ENTRIES_MAX:
@@ -117,27 +146,42 @@ def _submodule_urls(git: Git, call: Call) -> dict[str, str]:
 def _file(git: Git, call: Call, entry: Entry) -> CallResult:
     if entry.mode == SUBMODULE:
         url = _submodule_urls(git, call).get(entry.path, "")
-        return result_of(shapes.content(call, call.rev, entry, url) | {"submodule_git_url": valid(url)})
+        return result_of(
+            shapes.content(call, call.rev, entry, url) | {"submodule_git_url": valid(url)}
+        )
     shown = shapes.content(call, call.rev, entry)
     if call.media == "raw":
         return _raw(git, entry)
     if entry.mode == LINK:
         return result_of(shown | {"target": git.blob(entry.oid, 4096).decode(errors="replace")})
-    return result_of(shown | (_base64(git, entry) if entry.size <= CONTENT_BYTES_MAX else {"content": "", "encoding": "none"}))
+    return result_of(
+        shown
+        | (
+            _base64(git, entry)
+            if entry.size <= CONTENT_BYTES_MAX
+            else {"content": "", "encoding": "none"}
+        )
+    )
 
 
 def _raw(git: Git, entry: Entry) -> CallResult:
-    """Returns the id, size and charset of a file to stream. A binary file gets no charset, or clients would corrupt it."""
+    """Returns the id, size and charset of a file to stream.
+    A binary file gets no charset, or clients would corrupt it."""
     content = git.blob(entry.oid, CONTENT_BYTES_MAX)
     charset = ""
     with suppress(UnicodeDecodeError):
-        if "\0" not in getincrementaldecoder("utf-8")().decode(content, final=len(content) == entry.size):
+        if "\0" not in getincrementaldecoder("utf-8")().decode(
+            content, final=len(content) == entry.size
+        ):
             charset = "utf-8"
     return CallResult(oid=entry.oid, raw=True, size_bytes=entry.size, charset=charset)
 
 
 def _base64(git: Git, entry: Entry) -> Json:
-    return {"content": encodebytes(git.output("cat-file", "blob", entry.oid)).decode(), "encoding": "base64"}
+    return {
+        "content": encodebytes(git.output("cat-file", "blob", entry.oid)).decode(),
+        "encoding": "base64",
+    }
 
 
 def _tree_entry(call: Call, entry: Entry) -> Json:

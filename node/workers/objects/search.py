@@ -21,11 +21,23 @@ def run(git: Git, job: Search) -> CallResult:
         return CallResult(problem="no-such-path", detail=str(absent), cache_s=0)
     if job.regex:
         try:
-            git.grep(job.query, git.object_format.empty_tree, "", CHECK_S, regex=True, ignore_case=job.ignore_case)
-        except Unreadable as error:  # this error means that the pattern is invalid, not that the repository is corrupt
+            git.grep(
+                job.query,
+                git.object_format.empty_tree,
+                "",
+                CHECK_S,
+                regex=True,
+                ignore_case=job.ignore_case,
+            )
+        except Unreadable as error:
+            # This error means that the pattern is invalid, not that the repository is corrupt.
             reason = str(error).rpartition(": ")[2]
-            return CallResult(problem="invalid-request", detail=f"The regular expression is not valid: {reason}.")
-    found, complete = git.grep(job.query, commit, path, GREP_S, regex=job.regex, ignore_case=job.ignore_case)
+            return CallResult(
+                problem="invalid-request", detail=f"The regular expression is not valid: {reason}."
+            )
+    found, complete = git.grep(
+        job.query, commit, path, GREP_S, regex=job.regex, ignore_case=job.ignore_case
+    )
     matches = [
         {
             "path": name.decode(errors="replace"),
@@ -34,5 +46,7 @@ def run(git: Git, job: Search) -> CallResult:
         }
         for name, number, text in found[: job.matches_max]
     ]
-    body = msgspec.json.encode({"commit": commit, "matches": matches, "complete": complete and len(found) == len(matches)})
+    body = msgspec.json.encode(
+        {"commit": commit, "matches": matches, "complete": complete and len(found) == len(matches)}
+    )
     return CallResult(body) if complete else CallResult(body, cache_s=PARTIAL_CACHE_S)

@@ -24,7 +24,9 @@ COMPRESSED_ABOVE = 256 * 1024
 def result_of(content: object, **fields: Any) -> CallResult:
     body = content if isinstance(content, bytes) else msgspec.json.encode(content)
     large = len(body) > COMPRESSED_ABOVE
-    return CallResult(gzip.compress(body, 1, mtime=0) if large else body, compressed=large, **fields)
+    return CallResult(
+        gzip.compress(body, 1, mtime=0) if large else body, compressed=large, **fields
+    )
 
 
 def timestamp(seconds: int) -> str:
@@ -45,7 +47,12 @@ def pointer(call: Call, kind: str, oid: str) -> Json:
 
 def ref(call: Call, name: str, kind: str, oid: str) -> Json:
     target = {"type": kind, **pointer(call, kind, oid)}
-    return {"ref": name, "node_id": name, "url": f"{call.api_url}/git/{escaped(name)}", "object": target}
+    return {
+        "ref": name,
+        "node_id": name,
+        "url": f"{call.api_url}/git/{escaped(name)}",
+        "object": target,
+    }
 
 
 def short_ref(api_url: str, name: str, oid: str) -> Json:
@@ -66,7 +73,8 @@ def content(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json
 
 
 def entry_links(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json:
-    """Returns the URLs of an entry. If the entry's path cannot appear in a URL, the URLs use its object id instead."""
+    """Returns the URLs of an entry.
+    If the entry's path cannot appear in a URL, the URLs use its object id instead."""
     path = escaped(entry.path)
     rev = escaped(rev)
     url = f"{call.api_url}/contents/{path}?ref={rev}"
@@ -75,14 +83,22 @@ def entry_links(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> 
         site, *parent = call.web_url.rsplit("/", 2)
         api = call.api_url.rsplit("/", 2)[0]
         name = repository_here(submodule_url, "/".join(parent), call.own_urls)
-        links = {"git_url": f"{api}/{name}/git/trees/{entry.oid}", "html_url": f"{site}/{name}/files/{entry.oid}"}
+        links = {
+            "git_url": f"{api}/{name}/git/trees/{entry.oid}",
+            "html_url": f"{site}/{name}/files/{entry.oid}",
+        }
         return {"url": url, **(links if name else dict.fromkeys(links)), "download_url": None}
     git_url = pointer(call, type_of(entry.mode), entry.oid)["url"]
     if not fits(entry.path):
         url = git_url
         place = entry.oid
     download_url = f"{call.web_url}/raw/{place}" if entry.is_file else None
-    return {"url": url, "git_url": git_url, "html_url": f"{call.web_url}/files/{place}", "download_url": download_url}
+    return {
+        "url": url,
+        "git_url": git_url,
+        "html_url": f"{call.web_url}/files/{place}",
+        "download_url": download_url,
+    }
 
 
 def git_commit(call: Call, found: Parsed) -> Json:
@@ -99,7 +115,11 @@ def commit(call: Call, found: Parsed) -> Json:
         **_commit_links(call, "commits", found.oid),
         "node_id": found.oid,
         "comments_url": f"{call.api_url}/commits/{found.oid}/comments",
-        "commit": {"url": f"{call.api_url}/git/commits/{found.oid}", **_commit_data(call, found), "comment_count": 0},
+        "commit": {
+            "url": f"{call.api_url}/git/commits/{found.oid}",
+            **_commit_data(call, found),
+            "comment_count": 0,
+        },
         "author": None,
         "committer": None,
         "parents": [_commit_links(call, "commits", parent) for parent in found.all("parent")],
@@ -113,12 +133,19 @@ def tag(call: Call, found: Parsed) -> Json:
         "tag": found.one("tag"),
         "message": found.message,
         "tagger": _person(found.one("tagger")),
-        "object": {"type": found.one("type"), **pointer(call, found.one("type"), found.one("object"))},
+        "object": {
+            "type": found.one("type"),
+            **pointer(call, found.one("type"), found.one("object")),
+        },
     }
 
 
 def _commit_links(call: Call, resource: str, oid: str) -> Json:
-    return {"sha": oid, "url": f"{call.api_url}/{resource}/{oid}", "html_url": f"{call.web_url}/commit/{oid}"}
+    return {
+        "sha": oid,
+        "url": f"{call.api_url}/{resource}/{oid}",
+        "html_url": f"{call.web_url}/commit/{oid}",
+    }
 
 
 def _commit_data(call: Call, found: Parsed) -> Json:
@@ -129,7 +156,13 @@ def _commit_data(call: Call, found: Parsed) -> Json:
         "committer": _person(found.one("committer")),
         "message": found.message.rstrip("\n"),
         "tree": pointer(call, "tree", found.one("tree")),
-        "verification": {"verified": False, "reason": reason, "signature": signature, "payload": None, "verified_at": None},
+        "verification": {
+            "verified": False,
+            "reason": reason,
+            "signature": signature,
+            "payload": None,
+            "verified_at": None,
+        },
     }
 
 

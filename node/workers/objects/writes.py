@@ -1,4 +1,5 @@
-"""Prepares writes. Each function returns a pack, the id of its main object, and the response to send if the push commits.
+"""Prepares writes. Each function returns a pack, the id of its main object, and the response to
+send if the push commits.
 
 ``call.oid`` is the commit or tree to build on; it is empty in a repository without branches.
 """
@@ -55,11 +56,15 @@ def commit_files(git: Git, call: Call) -> CallResult:
 
 
 def repeat_commit(git: Git, call: Call) -> CallResult:
-    """Handles a retried request whose first attempt created commit ``call.oid``. The tree and message must be the same."""
+    """Handles a retried request whose first attempt created commit ``call.oid``.
+    The tree and message must be the same."""
     (first,) = parse(git, [git.commit_id(call.oid, call.rev)])
     again = _commit_files(git, call, Builder(git, call.login), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):
-        raise Refused("This idempotency key was already used with different files or a different message.", "key-reused")
+        raise Refused(
+            "This idempotency key was already used with different files or a different message.",
+            "key-reused",
+        )
     return _native(first, b"")
 
 
@@ -75,7 +80,11 @@ def create_tree(git: Git, call: Call) -> CallResult:
     builder = Builder(git, call.login)
     if call.rev and not {"tree", "commit"} & set(types_of(git, [call.oid]).values()):
         raise Refused(f"base_tree {call.rev} is not a tree or a commit in this repository.")
-    named = [(entry.sha, shapes.type_of(entry.mode.zfill(6))) for entry in entries if isinstance(entry.sha, str)]
+    named = [
+        (entry.sha, shapes.type_of(entry.mode.zfill(6)))
+        for entry in entries
+        if isinstance(entry.sha, str)
+    ]
     _require(git, [(oid, kind) for oid, kind in named if kind != "commit"])
     with git.reader() as reader:
         editor = TreeEditor(git, reader, call.oid)
@@ -85,11 +94,18 @@ def create_tree(git: Git, call: Call) -> CallResult:
                 editor.delete(entry.path)
             elif entry.content is None and isinstance(entry.sha, str):
                 editor.put(entry.path, mode, builder.refer_to(entry.sha))
-            elif entry.content is not None and not isinstance(entry.sha, str) and (S_ISREG(mode) or S_ISLNK(mode)):
+            elif (
+                entry.content is not None
+                and not isinstance(entry.sha, str)
+                and (S_ISREG(mode) or S_ISLNK(mode))
+            ):
                 check_content(git, entry.path, mode, entry.content.encode())
                 editor.put(entry.path, mode, builder.blob(entry.content.encode()))
             else:
-                raise Refused(f"Invalid entry {entry.path}: specify either a sha or, for a file or symlink, the content.")
+                raise Refused(
+                    f"Invalid entry {entry.path}: specify either a sha or, for a file or symlink, "
+                    "the content."
+                )
     return CallResult(oid=editor.write(builder), pack=builder.pack())
 
 
@@ -114,20 +130,28 @@ def create_tag(git: Git, call: Call) -> CallResult:
     _require(git, [(asked.object, asked.type)])
     builder.refer_to(asked.object)
     made.name, made.message = asked.tag.encode(), asked.message.encode()
-    made.object = {"commit": Commit, "tree": Tree, "blob": Blob, "tag": Tag}[asked.type], object_id(asked.object)
+    made.object = (
+        {"commit": Commit, "tree": Tree, "blob": Blob, "tag": Tag}[asked.type],
+        object_id(asked.object),
+    )
     made.tagger, made.tag_time, made.tag_timezone = builder.identity(asked.tagger)
     oid = builder.add(made)
-    return result_of(shapes.tag(call, Parsed.of(oid, made.as_raw_string())), oid=oid, pack=builder.pack())
+    return result_of(
+        shapes.tag(call, Parsed.of(oid, made.as_raw_string())), oid=oid, pack=builder.pack()
+    )
 
 
 def set_ref(git: Git, call: Call) -> CallResult:
-    """Prepares a ref update. If ``call.base_oid`` is set, the new value must descend from that commit."""
+    """Prepares a ref update.
+    If ``call.base_oid`` is set, the new value must descend from that commit."""
     ((name, oid),) = call.refs
     old = call.base_oid
     types = types_of(git, [oid, old])
     if oid not in types:
         raise Refused("Object does not exist")
-    if old not in ("", oid) and not (types.get(old) == types[oid] == "commit" and merge_base(git, old, oid) == old):
+    if old not in ("", oid) and not (
+        types.get(old) == types[oid] == "commit" and merge_base(git, old, oid) == old
+    ):
         raise Refused("Update is not a fast forward")
     return result_of(shapes.ref(call, name, types[oid], oid), oid=oid)
 
@@ -135,7 +159,9 @@ def set_ref(git: Git, call: Call) -> CallResult:
 def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed:
     asked = decoded(call.body, calls.CommitFiles)
     calls.check_unique_fields(call.body)
-    for path, count in Counter(file.path for file in asked.files if file.content is not None).items():
+    for path, count in Counter(
+        file.path for file in asked.files if file.content is not None
+    ).items():
         if count > 1:
             raise Refused(f"The request sets the content of {path} more than once.")
     with git.reader() as reader:
@@ -148,7 +174,11 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
                 content = _bytes(file.content, file.encoding, file.path)
                 check_content(git, file.path, mode, content)
                 editor.put(file.path, mode, builder.blob(content))
-    authored = calls.Authored(message=asked.message.removesuffix("\n") + "\n", author=asked.author, committer=asked.committer)
+    authored = calls.Authored(
+        message=asked.message.removesuffix("\n") + "\n",
+        author=asked.author,
+        committer=asked.committer,
+    )
     return builder.commit(editor.write(builder), [parent] if parent else [], authored)
 
 
@@ -158,7 +188,12 @@ def _native(made: Parsed, pack: bytes) -> CallResult:
 
 
 def _file_commit(
-    call: Call, asked: calls.Authored, builder: Builder, editor: TreeEditor, content: Json | None, status: int
+    call: Call,
+    asked: calls.Authored,
+    builder: Builder,
+    editor: TreeEditor,
+    content: Json | None,
+    status: int,
 ) -> CallResult:
     asked.committer = asked.committer or builder.caller
     made = builder.commit(editor.write(builder), [call.oid] if call.oid else [], asked)
@@ -167,7 +202,8 @@ def _file_commit(
 
 
 def _check_file(path: str, old: Leaf | None, sha: str | None) -> None:
-    """Checks the ``sha`` precondition. The errors use GitHub's wording, because clients match on it."""
+    """Checks the ``sha`` precondition.
+    The errors use GitHub's wording, because clients match on it."""
     if old and S_ISDIR(old[0]):
         raise Refused(f"{path} is a folder, not a file.")
     if old and not sha:

@@ -1,7 +1,9 @@
-"""Tests cloning from four nodes behind nginx, configured as in docs/run/scaling.md. One node has no copy of the repository.
+"""Tests cloning from four nodes behind nginx, configured as in docs/run/scaling.md. One node has no
+copy of the repository.
 
-Git before 2.40 does not ask for bundles, so the tests supply the bundle's URL. ``tools/clients all`` installs a newer git if
-possible. To test with a real repository rather than a generated one, set ``GITQUORUM_TEST_CLONED`` to its path.
+Git before 2.40 does not ask for bundles, so the tests supply the bundle's URL.
+``tools/clients all`` installs a newer git if possible. To test with a real repository rather than a
+generated one, set ``GITQUORUM_TEST_CLONED`` to its path.
 """
 
 import os
@@ -48,7 +50,8 @@ class BundledCluster:
         self.url = f"http://127.0.0.1:{port}"
         self.call("PATCH", "/access", {"ada": {"kind": "user"}, "bob": {"kind": "user"}})
         self.tokens = {
-            name: self.call("POST", "/tokens", {"for": name, "name": "test", "may": "all"})["token"] for name in ("ada", "bob")
+            name: self.call("POST", "/tokens", {"for": name, "name": "test", "may": "all"})["token"]
+            for name in ("ada", "bob")
         }
 
     def call(self, method, path, body=None):
@@ -72,23 +75,39 @@ class BundledCluster:
         work.commit()
         work.git("push", "--tags", self.remote(name), "main")
         if public:  # a node refuses anonymous clients from its own access records, which may lag
-            wait(lambda: all(self.is_public(name, node.url) for node in self.cluster.nodes), 60, "it is public on every node")
+            wait(
+                lambda: all(self.is_public(name, node.url) for node in self.cluster.nodes),
+                60,
+                "it is public on every node",
+            )
         return work
 
     def is_public(self, name, url):
-        return urllib3.request("GET", f"{url}/ada/{name}.git/info/refs?service=git-upload-pack", timeout=60).status == 200
+        return (
+            urllib3.request(
+                "GET", f"{url}/ada/{name}.git/info/refs?service=git-upload-pack", timeout=60
+            ).status
+            == 200
+        )
 
     def get(self, name, path, who="", url="", method="GET", **headers):
         headers = {name.replace("_", "-"): value for name, value in headers.items()}
         headers |= {"Authorization": f"Bearer {self.tokens[who]}"} if who else {}
-        return urllib3.request(method, f"{url or self.url}/ada/{name}.git/bundles/{path}", headers=headers, timeout=60)
+        return urllib3.request(
+            method, f"{url or self.url}/ada/{name}.git/bundles/{path}", headers=headers, timeout=60
+        )
 
     def listed(self, name, who="", url=""):
-        headers = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
+        headers = {
+            "Content-Type": "application/x-git-upload-pack-request",
+            "Git-Protocol": "version=2",
+        }
         headers |= {"Authorization": f"Bearer {self.tokens[who]}"} if who else {}
         repository = f"{url or self.url}/ada/{name}.git"
         body = b"0017command=bundle-uri\n00010000"
-        answer = urllib3.request("POST", f"{repository}/git-upload-pack", body=body, headers=headers, timeout=60)
+        answer = urllib3.request(
+            "POST", f"{repository}/git-upload-pack", body=body, headers=headers, timeout=60
+        )
         assert answer.status == 200, answer.data
         return next(iter(re.findall(rf"uri={repository}/bundles/(.*)", answer.data.decode())), None)
 
@@ -115,14 +134,20 @@ class BundledCluster:
             str(into),
         ]
         environment = git_environment(PATH=f"{Path(GIT).parent}:{os.environ['PATH']}")
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
+        done = subprocess.run(
+            command, env=environment, capture_output=True, text=True, timeout=300, check=False
+        )
         assert done.returncode == 0
         assert done.stderr == ""
         return Work(into)
 
     def log(self, name):
         rows = (line.split() for line in (self.folder / "access.log").read_text().splitlines())
-        return [row for row in rows if row[0].startswith(f"/ada/{name}.git/") and "receive-pack" not in row[0]]
+        return [
+            row
+            for row in rows
+            if row[0].startswith(f"/ada/{name}.git/") and "receive-pack" not in row[0]
+        ]
 
     def cached(self, name):
         files = (path for path in (self.folder / "cache").rglob("*") if path.is_file())
@@ -139,13 +164,22 @@ def site(tmp_path_factory):
         pytest.skip("nginx is not installed")
     folder = tmp_path_factory.mktemp("bundles")
     (port,) = free_ports(1)
-    with patch.dict(os.environ, GITQUORUM_BUNDLE_BYTES_MIN="10000"), lab(nodes=4, access="tokens") as cluster:
-        (config,) = (block for block in PAGE.read_text().split("```") if "proxy_cache_path" in block)
+    with (
+        patch.dict(os.environ, GITQUORUM_BUNDLE_BYTES_MIN="10000"),
+        lab(nodes=4, access="tokens") as cluster,
+    ):
+        (config,) = (
+            block for block in PAGE.read_text().split("```") if "proxy_cache_path" in block
+        )
         config = re.sub(r".*(ssl_| server git).*\n", "", config).replace("https://", "http://")
         servers = "".join(f" server 127.0.0.1:{node.port};" for node in cluster.nodes)
         config = config.replace("upstream gitquorum {", "upstream gitquorum {" + servers)
-        config = config.replace("443 ssl", f"127.0.0.1:{port}").replace("/var/cache/nginx-bundles", f"{folder}/cache")
-        (folder / "nginx.conf").write_text(NGINX.format(user="user root;" * (os.geteuid() == 0), documented=config))
+        config = config.replace("443 ssl", f"127.0.0.1:{port}").replace(
+            "/var/cache/nginx-bundles", f"{folder}/cache"
+        )
+        (folder / "nginx.conf").write_text(
+            NGINX.format(user="user root;" * (os.geteuid() == 0), documented=config)
+        )
         with _running(folder, "nginx", "-p", str(folder), "-c", "nginx.conf", "-e", "stderr"):
             wait(lambda: connects("127.0.0.1", port), 30, "nginx listens")
             yield BundledCluster(cluster, folder, port)
@@ -158,7 +192,9 @@ def test_the_cache_serves_over_95_percent_of_clone_traffic(site, tmp_path):
         work = Work(Path(real))
         work.git("push", "--force", "--follow-tags", site.remote("many"), "HEAD:refs/heads/main")
     with ThreadPoolExecutor(5) as pool:
-        clones = list(pool.map(lambda number: site.clone("many", tmp_path / str(number)), range(50)))
+        clones = list(
+            pool.map(lambda number: site.clone("many", tmp_path / str(number)), range(50))
+        )
     assert {clone.tip("main") for clone in clones} == {work.tip()}
     clones[-1].git("fsck", "--connectivity-only")
     rows = site.log("many")
@@ -200,7 +236,9 @@ def test_every_node_serves_an_identical_bundle(site):
     file = site.bundle("same")
     whole = site.get("same", file).data
     etag = etag_of(file)
-    assert subprocess.check_output(["sha256sum"], input=whole).split()[0].decode() == etag.strip('"')
+    assert subprocess.check_output(["sha256sum"], input=whole).split()[0].decode() == etag.strip(
+        '"'
+    )
     for url in (node.url for node in site.cluster.nodes):
         assert site.listed("same", url=url) == file
         answer = site.get("same", file, url=url)
@@ -234,8 +272,14 @@ def test_a_bundle_is_withdrawn_when_its_content_is_removed_or_made_private(site,
             site.call("DELETE", f"/repos/ada/{how}")
         case "private":
             site.call("PATCH", "/access", {f"ada/{how}": {"public": False}})
-            wait(lambda: site.get(how, file, url=url).status == 401, 15, "the node has the new rights")
-    revalidation = site.get(how, file, "" if how == "private" else "ada", url, if_none_match=etag_of(file))
+            wait(
+                lambda: site.get(how, file, url=url).status == 401,
+                15,
+                "the node has the new rights",
+            )
+    revalidation = site.get(
+        how, file, "" if how == "private" else "ada", url, if_none_match=etag_of(file)
+    )
     assert revalidation.status == (401 if how == "private" else 404)
 
 

@@ -1,4 +1,5 @@
-"""Tests the cluster status page on three real nodes. ``-s`` prints how long each update took to appear."""
+"""Tests the cluster status page on three real nodes.
+``-s`` prints how long each update took to appear."""
 
 import sys
 import time
@@ -17,7 +18,12 @@ pytestmark = pytest.mark.cluster
 
 def says(browser: Browser, node: int, *words: str) -> None:
     began_at = time.monotonic()
-    wait(lambda: all(each in browser.get(node, "/-/cluster").words for each in words), 60, str(words), 0.1)
+    wait(
+        lambda: all(each in browser.get(node, "/-/cluster").words for each in words),
+        60,
+        str(words),
+        0.1,
+    )
     seen_at = time.monotonic()
     sys.stdout.write(f"node-{node} after {seen_at - began_at:.2f} s: {words}\n")
 
@@ -31,7 +37,10 @@ def operator(cluster: Lab) -> Browser:
 def test_the_page_shows_cluster_activity_without_leaking_private_names() -> None:
     with lab(access="tokens") as cluster:
         tally = watch(cluster, 50, per_s=8)
-        sys.stdout.write(f"{len(tally.committed)} pushes, {tally.answers} answers, {tally.pairs} pairs of guesses\n")
+        sys.stdout.write(
+            f"{len(tally.committed)} pushes, {tally.answers} answers, "
+            f"{tally.pairs} pairs of guesses\n"
+        )
         assert tally.pairs
         assert tally.leaks == []
 
@@ -44,9 +53,15 @@ def test_the_page_shows_cluster_activity_without_leaking_private_names() -> None
             says(browser, node, f"{PUBLIC} news ✓ committed")
         cluster.kill(3)
         says(
-            browser, 1, "Accepting pushes.", "2 of 3 nodes are reachable", "node-3 ✗ unreachable for", "gitquorum start node-3"
+            browser,
+            1,
+            "Accepting pushes.",
+            "2 of 3 nodes are reachable",
+            "node-3 ✗ unreachable for",
+            "gitquorum start node-3",
         )
         cluster.kill(2)
         says(browser, 1, "Not accepting pushes", "1 of 3 nodes is reachable, 2 are needed")
-        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")  # without a majority, access cannot be checked
+        # Without a majority, access cannot be checked.
+        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")
         says(operator(cluster), 1, "node-2 ✗ unreachable for", f"{PUBLIC} news ✓ committed")

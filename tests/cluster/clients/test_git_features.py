@@ -1,4 +1,5 @@
-"""Real git clients push to one node and read from another. The tests cover all protocols, push types, refusals and sizes.
+"""Real git clients push to one node and read from another. The tests cover all protocols, push
+types, refusals and sizes.
 
 A test also runs over SSH if SSH, which is stateful, exercises different code than HTTP.
 """
@@ -36,7 +37,8 @@ def speaking(protocol: str) -> tuple[str, str]:
 
 
 def fill(work: Work, commits: int = 5) -> None:
-    """Creates a linear history with one commit per day from 2026-01-01, each with different content."""
+    """Creates a linear history with one commit per day from 2026-01-01, each with different
+    content."""
     lines = []
     for number in range(commits):
         text = b"line %d\n" % number
@@ -58,11 +60,17 @@ def pushed(cluster: Cluster, work: Work) -> str:
 
 
 def same_everywhere(cluster: Cluster, name: str) -> dict[str, str]:
-    """Returns the refs, after checking that every node's REST API, git endpoint and disk agree on them."""
+    """Returns the refs, after checking that every node's REST API, git endpoint and disk agree on
+    them."""
     cluster.agree(name)
     refs = cluster.refs(1, name)
     for node in NODES:
-        assert cluster.refs(node, name) == cluster.ls_remote(node, name) == cluster.disk_refs(node, name) == refs
+        assert (
+            cluster.refs(node, name)
+            == cluster.ls_remote(node, name)
+            == cluster.disk_refs(node, name)
+            == refs
+        )
     return refs
 
 
@@ -86,17 +94,23 @@ def test_push_clone_and_fetch_work_across_nodes_with_every_protocol(
     copy.git("fsck", "--strict")
     later = work.commit("later")
     work.git(*speaking(protocol), "push", "--quiet", cluster.url(3, name), "main")
-    traced = copy.git(*speaking(protocol), "fetch", cluster.url(2, name), "main", GIT_TRACE_PACKET="1")
+    traced = copy.git(
+        *speaking(protocol), "fetch", cluster.url(2, name), "main", GIT_TRACE_PACKET="1"
+    )
     assert copy.tip("FETCH_HEAD") == later
     assert ("version 2" in traced.err) == (protocol == "2")
-    listed = git(*speaking(protocol), "ls-remote", "--symref", cluster.url(3, name), cwd=tmp_path).out
+    listed = git(
+        *speaking(protocol), "ls-remote", "--symref", cluster.url(3, name), cwd=tmp_path
+    ).out
     assert "ref: refs/heads/main\tHEAD" in listed
     assert f"{work.tip('v1^{}')}\trefs/tags/v1^{{}}" in listed
 
 
 @pytest.mark.parametrize("protocol", ["0", "2"])
 @over("direct", "ssh")
-def test_shallow_clones_can_be_deepened_from_another_node(cluster: Cluster, pushed: str, tmp_path: Path, protocol: str) -> None:
+def test_shallow_clones_can_be_deepened_from_another_node(
+    cluster: Cluster, pushed: str, tmp_path: Path, protocol: str
+) -> None:
     version = speaking(protocol)
 
     def count(copy: Work) -> int:
@@ -121,7 +135,16 @@ def test_a_clone_without_blobs_fetches_them_later_from_another_node(
     cluster: Cluster, pushed: str, tmp_path: Path, protocol: str
 ) -> None:
     version = speaking(protocol)
-    git(*version, "clone", "--quiet", "--bare", "--filter=blob:none", cluster.url(2, pushed), "copy", cwd=tmp_path)
+    git(
+        *version,
+        "clone",
+        "--quiet",
+        "--bare",
+        "--filter=blob:none",
+        cluster.url(2, pushed),
+        "copy",
+        cwd=tmp_path,
+    )
     copy = Work(tmp_path / "copy")
     listed = copy.git("rev-list", "--objects", "--missing=print", "main").out.splitlines()
     assert len([line for line in listed if line.startswith("?")]) == 5
@@ -130,7 +153,9 @@ def test_a_clone_without_blobs_fetches_them_later_from_another_node(
 
 
 @over("direct", "ssh")
-def test_all_nodes_have_the_full_history_after_a_shallow_push(cluster: Cluster, pushed: str, tmp_path: Path) -> None:
+def test_all_nodes_have_the_full_history_after_a_shallow_push(
+    cluster: Cluster, pushed: str, tmp_path: Path
+) -> None:
     copy = cluster.clone(3, pushed, tmp_path / "copy", "--depth=1")
     oid = copy.commit("from the shallows")
     copy.git("push", "--quiet", cluster.url(2, pushed), "main")
@@ -143,7 +168,9 @@ def test_all_nodes_have_the_full_history_after_a_shallow_push(cluster: Cluster, 
 
 
 @over("direct", "ssh")
-def test_commit_can_be_fetched_by_its_object_id(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_commit_can_be_fetched_by_its_object_id(
+    cluster: Cluster, pushed: str, work: Work, tmp_path: Path
+) -> None:
     old = work.tip("main~3")
     for protocol in PROTOCOLS:
         one = Work.init(tmp_path / f"one-{protocol}")
@@ -152,7 +179,9 @@ def test_commit_can_be_fetched_by_its_object_id(cluster: Cluster, pushed: str, w
 
 
 @over("direct", "ssh")
-def test_an_empty_clone_can_push_its_first_commit_through_another_node(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_empty_clone_can_push_its_first_commit_through_another_node(
+    cluster: Cluster, tmp_path: Path
+) -> None:
     name = cluster.create(label="git")
     assert "empty repository" in git("clone", cluster.url(2, name), "copy", cwd=tmp_path).err
     copy = Work(tmp_path / "copy")
@@ -166,21 +195,40 @@ def test_an_empty_clone_can_push_its_first_commit_through_another_node(cluster: 
 
 
 @over("direct", "ssh")
-def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(
+    cluster: Cluster, pushed: str, work: Work
+) -> None:
     before = cluster.refs(1, pushed)
     version = cluster.agree(pushed)
-    ran = work.git("push", "--atomic", cluster.url(2, pushed), "main:good", "main:refs/changes/1", ok=False)
+    ran = work.git(
+        "push", "--atomic", cluster.url(2, pushed), "main:good", "main:refs/changes/1", ok=False
+    )
     assert "main -> good (atomic push failure)" in ran.err
     assert f"main -> refs/changes/1 (refs/changes{NOT_WRITABLE}" in ran.err
     assert cluster.agree(pushed) == version
     assert same_everywhere(cluster, pushed) == before
-    work.git("push", "--atomic", cluster.url(3, pushed), "main:a", "main~1:refs/heads/b", "main:refs/tags/c")
-    assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/a", "refs/heads/b", "refs/tags/c"}
+    work.git(
+        "push",
+        "--atomic",
+        cluster.url(3, pushed),
+        "main:a",
+        "main~1:refs/heads/b",
+        "main:refs/tags/c",
+    )
+    assert same_everywhere(cluster, pushed).keys() == {
+        "refs/heads/main",
+        "refs/heads/a",
+        "refs/heads/b",
+        "refs/tags/c",
+    }
     assert cluster.agree(pushed) == version + 1, "one change"
 
 
-def test_server_rejects_a_whole_atomic_push_with_one_stale_ref(cluster: Cluster, pushed: str, work: Work) -> None:
-    """git detects a stale ref itself, so this test sends the request directly to check the server."""
+def test_server_rejects_a_whole_atomic_push_with_one_stale_ref(
+    cluster: Cluster, pushed: str, work: Work
+) -> None:
+    """git detects a stale ref itself, so this test sends the request directly to check the
+    server."""
     old = work.tip("main~1")
     new = work.tip("main")
     commands = [(ZERO, new, "refs/heads/good"), (old, new, "refs/heads/main")]
@@ -199,7 +247,9 @@ def test_server_rejects_a_whole_atomic_push_with_one_stale_ref(cluster: Cluster,
 @over("direct", "ssh")
 def test_push_options_are_accepted_by_every_node(cluster: Cluster, pushed: str, work: Work) -> None:
     for node in NODES:
-        work.git("push", "-o", "ci.skip", "-o", "note=ü", cluster.url(node, pushed), f"main:by-{node}")
+        work.git(
+            "push", "-o", "ci.skip", "-o", "note=ü", cluster.url(node, pushed), f"main:by-{node}"
+        )
     assert {f"refs/heads/by-{node}" for node in NODES} < same_everywhere(cluster, pushed).keys()
 
 
@@ -209,7 +259,15 @@ def test_tags_notes_and_deletions_are_visible_on_the_other_nodes(
     work.git("tag", "light", "main~1")
     work.git("tag", "-a", "-m", "annotated", "heavy", "main~2")
     work.git("notes", "add", "-m", "well done", "main")
-    work.git("push", "--quiet", cluster.url(2, pushed), "light", "heavy", "refs/notes/commits", "main:gone")
+    work.git(
+        "push",
+        "--quiet",
+        cluster.url(2, pushed),
+        "light",
+        "heavy",
+        "refs/notes/commits",
+        "main:gone",
+    )
     assert same_everywhere(cluster, pushed) == {**work.refs(), "refs/heads/gone": work.tip()}
     shown = {ref["name"]: ref for ref in cluster.local(3, f"/repos/{pushed}/refs").body["refs"]}
     assert shown["refs/tags/heavy"]["peeled"] == work.tip("main~2")
@@ -224,7 +282,9 @@ def test_tags_notes_and_deletions_are_visible_on_the_other_nodes(
     assert copy.git("tag").out == ""
 
 
-def test_a_force_push_succeeds_unless_its_lease_is_stale(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_a_force_push_succeeds_unless_its_lease_is_stale(
+    cluster: Cluster, pushed: str, work: Work, tmp_path: Path
+) -> None:
     other = cluster.clone(2, pushed, tmp_path / "other")
     work.git("reset", "--quiet", "--hard", "main~3")
     mine = work.commit("another way")
@@ -233,12 +293,16 @@ def test_a_force_push_succeeds_unless_its_lease_is_stale(cluster: Cluster, pushe
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": mine}
     other.commit("unaware")
     assert "stale info" in other.git("push", "--force-with-lease", "origin", "main", ok=False).err
-    assert re.search("fetch first|non-fast-forward", other.git("push", "origin", "main", ok=False).err)
+    assert re.search(
+        "fetch first|non-fast-forward", other.git("push", "origin", "main", ok=False).err
+    )
     other.git("push", "--force", "origin", "main")
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": other.tip()}
 
 
-def test_a_mirror_push_copies_the_exact_refs_to_every_node(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_a_mirror_push_copies_the_exact_refs_to_every_node(
+    cluster: Cluster, pushed: str, work: Work, tmp_path: Path
+) -> None:
     work.git("branch", "topic", "main~1")
     work.git("tag", "v1")
     work.git("push", "--quiet", "--mirror", cluster.url(2, pushed))
@@ -246,32 +310,61 @@ def test_a_mirror_push_copies_the_exact_refs_to_every_node(cluster: Cluster, pus
     work.git("tag", "-d", "v1")
     work.git("branch", "-m", "topic", "theme")
     work.git("push", "--quiet", "--mirror", cluster.url(3, pushed))
-    assert same_everywhere(cluster, pushed) == work.refs() == cluster.clone(1, pushed, tmp_path / "m", "--mirror").refs()
+    assert (
+        same_everywhere(cluster, pushed)
+        == work.refs()
+        == cluster.clone(1, pushed, tmp_path / "m", "--mirror").refs()
+    )
     assert "Everything up-to-date" in work.git("push", "--mirror", cluster.url(1, pushed)).err
 
 
-def test_a_push_with_a_small_post_buffer_uses_chunked_encoding(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_a_push_with_a_small_post_buffer_uses_chunked_encoding(
+    cluster: Cluster, pushed: str, work: Work
+) -> None:
     oid = work.commit("chunky", size=300_000)
     settings = ("-c", "http.postBuffer=1024")
-    ran = work.git(*settings, "push", cluster.url(3, pushed), "main", GIT_TRACE_CURL="1", GIT_TRACE_CURL_NO_DATA="1")
+    ran = work.git(
+        *settings,
+        "push",
+        cluster.url(3, pushed),
+        "main",
+        GIT_TRACE_CURL="1",
+        GIT_TRACE_CURL_NO_DATA="1",
+    )
     assert "transfer-encoding: chunked" in ran.err.lower()
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": oid}
 
 
-def test_compressed_requests_are_accepted_for_fetch_and_push(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_compressed_requests_are_accepted_for_fetch_and_push(
+    cluster: Cluster, pushed: str, work: Work, tmp_path: Path
+) -> None:
     copy = cluster.clone(2, pushed, tmp_path / "copy")
-    own = (b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n" % (4_000_000_000 + n) for n in range(100))
+    own = (
+        b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n" % (4_000_000_000 + n)
+        for n in range(100)
+    )
     git("fast-import", "--quiet", cwd=copy.path, stdin=b"".join(own))
     for protocol in PROTOCOLS:
         oid = work.commit("theirs")
         work.git("push", "--quiet", cluster.url(1, pushed), "main")
         ran = copy.git(
-            *speaking(protocol), "fetch", cluster.url(3, pushed), "main", GIT_TRACE_CURL="1", GIT_TRACE_CURL_NO_DATA="1"
+            *speaking(protocol),
+            "fetch",
+            cluster.url(3, pushed),
+            "main",
+            GIT_TRACE_CURL="1",
+            GIT_TRACE_CURL_NO_DATA="1",
         )
         assert "content-encoding: gzip" in ran.err.lower()
         assert copy.tip("FETCH_HEAD") == oid
     new = work.commit("compressed")
-    report = push(cluster.url(2), pushed, [(ZERO, new, "refs/heads/gzip")], work.pack(new, oid), compressed=True)
+    report = push(
+        cluster.url(2),
+        pushed,
+        [(ZERO, new, "refs/heads/gzip")],
+        work.pack(new, oid),
+        compressed=True,
+    )
     assert report.unpack == "ok"
     assert report.refs == {"refs/heads/gzip": "ok"}
     assert same_everywhere(cluster, pushed)["refs/heads/gzip"] == new
@@ -280,11 +373,23 @@ def test_compressed_requests_are_accepted_for_fetch_and_push(cluster: Cluster, p
 # ---------------------------------------------------------------- refusals
 
 
-def test_refs_in_reserved_namespaces_cannot_be_pushed(cluster: Cluster, pushed: str, work: Work) -> None:
-    foreign = [f"refs/replace/{work.tip('main~1')}", "refs/pull/1/head", "refs/changes/01/1/1", "refs/conflicts/1"]
+def test_refs_in_reserved_namespaces_cannot_be_pushed(
+    cluster: Cluster, pushed: str, work: Work
+) -> None:
+    foreign = [
+        f"refs/replace/{work.tip('main~1')}",
+        "refs/pull/1/head",
+        "refs/changes/01/1/1",
+        "refs/conflicts/1",
+    ]
     foreign += ["refs/home/x", "refs/remotes/origin/x"]
     refused = work.git(
-        "push", cluster.url(2, pushed), "main:good", "main:refs/stash", *(f"main:{ref}" for ref in foreign), ok=False
+        "push",
+        cluster.url(2, pushed),
+        "main:good",
+        "main:refs/stash",
+        *(f"main:{ref}" for ref in foreign),
+        ok=False,
     )
     assert refused.code == 1
     assert refused.err.count(NOT_WRITABLE) == len(foreign)
@@ -293,7 +398,9 @@ def test_refs_in_reserved_namespaces_cannot_be_pushed(cluster: Cluster, pushed: 
     assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/good"}
 
 
-def test_head_points_to_master_if_master_is_pushed_first(cluster: Cluster, work: Work, tmp_path: Path) -> None:
+def test_head_points_to_master_if_master_is_pushed_first(
+    cluster: Cluster, work: Work, tmp_path: Path
+) -> None:
     name = cluster.create(label="git")
     fill(work, 1)
     work.git("push", "--quiet", cluster.url(1, name), "main:master")
@@ -306,11 +413,15 @@ def test_head_points_to_master_if_master_is_pushed_first(cluster: Cluster, work:
     assert copy.git("symbolic-ref", "HEAD").out == "refs/heads/master\n"
     work.git("push", "--quiet", cluster.url(2, name), "main")
     cluster.agree(name)
-    assert cluster.local(1, f"/repos/{name}").body["head"] == "refs/heads/master", "HEAD stays once it names a branch"
+    assert cluster.local(1, f"/repos/{name}").body["head"] == "refs/heads/master", (
+        "HEAD stays once it names a branch"
+    )
 
 
 @over("direct", "ssh")
-def test_any_branch_except_the_default_branch_can_be_deleted(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_any_branch_except_the_default_branch_can_be_deleted(
+    cluster: Cluster, pushed: str, work: Work
+) -> None:
     work.git("push", "--quiet", cluster.url(1, pushed), "main:other")
     refused = work.git("push", cluster.url(2, pushed), ":main", ":other", ok=False)
     assert "main (deletion of the current branch prohibited)" in refused.err
@@ -318,7 +429,9 @@ def test_any_branch_except_the_default_branch_can_be_deleted(cluster: Cluster, p
 
 
 @over("direct", "ssh")
-def test_names_that_differ_only_in_case_refer_to_the_same_repository(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_names_that_differ_only_in_case_refer_to_the_same_repository(
+    cluster: Cluster, pushed: str, work: Work
+) -> None:
     shouted = pushed.upper()
     for node in NODES:
         created = cluster.post(node, "/repos", {"repo_id": shouted})
@@ -329,7 +442,9 @@ def test_names_that_differ_only_in_case_refer_to_the_same_repository(cluster: Cl
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": work.tip()}
 
 
-def test_a_ref_name_cannot_be_both_a_ref_and_a_directory_of_refs(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_a_ref_name_cannot_be_both_a_ref_and_a_directory_of_refs(
+    cluster: Cluster, pushed: str, work: Work
+) -> None:
     refused = work.git("push", cluster.url(2, pushed), "main:refs/heads/main/below", ok=False)
     assert "cannot create 'refs/heads/main/below': 'refs/heads/main' exists" in refused.err
     work.git("push", "--quiet", cluster.url(2, pushed), "main:a/b")
@@ -367,7 +482,8 @@ class Memory:
                 memory = child.memory_info()
             except psutil.Error:
                 continue
-            # Exclude packs that are mapped from the page cache, since git did not allocate that memory.
+            # Exclude packs that are mapped from the page cache, since git did not allocate that
+            # memory.
             total += memory.rss - memory.shared
         return total
 
@@ -413,10 +529,15 @@ def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(
         began = time.monotonic()
         git("clone", "--quiet", "--bare", cluster.url(2, pushed), "copy", cwd=tmp_path)
         cloned_s = time.monotonic() - began
-        assert cluster.agree(pushed, timeout_s=60) == 3, "every node has taken the pack while it was watched"
+        assert cluster.agree(pushed, timeout_s=60) == 3, (
+            "every node has taken the pack while it was watched"
+        )
     own = memory.growth(memory.peak)
     with_git = memory.growth(memory.peak_with_git)
-    print(f"100 MiB: push {push.seconds:.1f} s, clone {cloned_s:.1f} s, MiB grown {own}, with git {with_git}")  # noqa: T201
+    print(
+        f"100 MiB: push {push.seconds:.1f} s, clone {cloned_s:.1f} s, MiB grown {own}, "
+        f"with git {with_git}"
+    )  # noqa: T201
     assert max(own.values()) < 80, own
     assert max(with_git.values()) < 160, with_git
     assert Work(tmp_path / "copy").tip("main") == work.tip()
@@ -426,7 +547,9 @@ def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_a_thousand_refs_are_pushed_listed_paged_and_deleted(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_a_thousand_refs_are_pushed_listed_paged_and_deleted(
+    cluster: Cluster, pushed: str, work: Work
+) -> None:
     tip = work.tip()
     creates = "".join(f"create refs/tags/t{number:04} {tip}\n" for number in range(1000))
     git("update-ref", "--stdin", cwd=work.path, stdin=creates.encode())
@@ -434,8 +557,12 @@ def test_a_thousand_refs_are_pushed_listed_paged_and_deleted(cluster: Cluster, p
     assert ran.seconds < 10
     assert len(same_everywhere(cluster, pushed)) == 1001
     for protocol in PROTOCOLS:
-        listed = git(*speaking(protocol), "ls-remote", "--tags", cluster.url(2, pushed), cwd=work.path)
-        assert refs_of(listed.out) == {ref: oid for ref, oid in work.refs().items() if ref.startswith("refs/tags/")}
+        listed = git(
+            *speaking(protocol), "ls-remote", "--tags", cluster.url(2, pushed), cwd=work.path
+        )
+        assert refs_of(listed.out) == {
+            ref: oid for ref, oid in work.refs().items() if ref.startswith("refs/tags/")
+        }
     change = cluster.history(3, pushed)[-1]
     assert sum(each["update_count"] for each in change["requests"]) == 1000, "one change"
     git("update-ref", "--stdin", cwd=work.path, stdin=creates.replace("create", "delete").encode())
@@ -454,13 +581,21 @@ def test_a_dulwich_client_clones_from_one_node_and_pushes_to_another(
         assert repo.head().decode() == work.tip()
         (target / "written").write_text(random.randbytes(50).hex())
         porcelain.add(repo, [str(target / "written")])
-        oid = porcelain.commit(repo, message=b"by dulwich", author=b"D <d@e.org>", committer=b"D <d@e.org>")
+        oid = porcelain.commit(
+            repo, message=b"by dulwich", author=b"D <d@e.org>", committer=b"D <d@e.org>"
+        )
         if OBJECT_FORMAT == "sha1":
             out = io.BytesIO()
-            porcelain.push(repo, cluster.url(3, pushed), "refs/heads/main", outstream=out, errstream=out)
-        else:  # dulwich's client ends every pack with a SHA-1 checksum, which git refuses in a SHA-256 repository
+            porcelain.push(
+                repo, cluster.url(3, pushed), "refs/heads/main", outstream=out, errstream=out
+            )
+        else:
+            # dulwich's client ends every pack with a SHA-1 checksum, which git refuses in a SHA-256
+            # repository.
             git("push", "--quiet", cluster.url(3, pushed), "main", cwd=target)
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": oid.decode()}
     with Repo(str(target)) as repo:
-        fetched = porcelain.fetch(repo, cluster.url(1, pushed), outstream=io.StringIO(), errstream=io.BytesIO())
+        fetched = porcelain.fetch(
+            repo, cluster.url(1, pushed), outstream=io.StringIO(), errstream=io.BytesIO()
+        )
     assert fetched.refs[Ref(b"refs/heads/main")] == oid

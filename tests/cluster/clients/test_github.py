@@ -1,4 +1,5 @@
-"""Tests GitHub's API on real nodes, with an unmodified PyGithub. Each response is validated against githubkit's models."""
+"""Tests GitHub's API on real nodes, with an unmodified PyGithub.
+Each response is validated against githubkit's models."""
 
 import io
 import json
@@ -12,7 +13,14 @@ from urllib.parse import unquote, urlsplit
 
 import pytest
 import requests
-from github import Auth, BadCredentialsException, Github, InputGitAuthor, InputGitTreeElement, UnknownObjectException
+from github import (
+    Auth,
+    BadCredentialsException,
+    Github,
+    InputGitAuthor,
+    InputGitTreeElement,
+    UnknownObjectException,
+)
 
 from api.github.app import ROUTES
 from api.github.settings.routes import ROUTES as SETTINGS
@@ -54,20 +62,34 @@ MODELS = {
 
 @pytest.fixture
 def unused(monkeypatch):
-    """Makes every request validate its JSON response. Returns the set of routes that have not been called successfully yet."""
+    """Makes every request validate its JSON response.
+    Returns the set of routes that have not been called successfully yet."""
     routes = set(ROUTES) - {each for each in ROUTES if each.path.endswith("/graphql")}
     send = requests.Session.send
-    routes -= set(ROUTES[: len(SETTINGS)])  # these are covered by tests/integration/api/github/test_settings.py
-    routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}  # covered by integration tests
+    # These are covered by tests/integration/api/github/test_settings.py.
+    routes -= set(ROUTES[: len(SETTINGS)])
+    # Covered by integration tests.
+    routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}
 
     def checked(session, prepared, **options):
         answer = send(session, prepared, **options)
         path = unquote(urlsplit(prepared.url).path)
         if answer.ok:
-            routes.difference_update(each for each in ROUTES if each.method == prepared.method and each.pattern.match(path))
+            routes.difference_update(
+                each
+                for each in ROUTES
+                if each.method == prepared.method and each.pattern.match(path)
+            )
         if "json" in answer.headers.get("content-type", ""):
-            line = f"{prepared.method} {re.sub('^/repos/[^/]+/[^/]+', '~', path.removeprefix('/api/v3'))}"
-            model = next(MODELS[each] for each in MODELS if re.fullmatch(each, line)) if answer.ok else "BasicError"
+            line = (
+                f"{prepared.method} "
+                f"{re.sub('^/repos/[^/]+/[^/]+', '~', path.removeprefix('/api/v3'))}"
+            )
+            model = (
+                next(MODELS[each] for each in MODELS if re.fullmatch(each, line))
+                if answer.ok
+                else "BasicError"
+            )
             validate(model, answer.json())
         return answer
 
@@ -76,14 +98,22 @@ def unused(monkeypatch):
 
 
 def token_of(cluster, account):
-    records = {account: {"kind": "user"}, f"{account}s": {"kind": "group", "members": {account: "admin"}}}
+    records = {
+        account: {"kind": "user"},
+        f"{account}s": {"kind": "group", "members": {account: "admin"}},
+    }
     assert request(cluster.url(1), "PATCH", "/access", body=records).ok
     return cluster.post(1, "/tokens", {"for": account, "name": "test", "may": "all"}).body["token"]
 
 
 def client(cluster, node, token=None):
     unpaced = {"seconds_between_requests": None, "seconds_between_writes": None}
-    return Github(base_url=f"{cluster.url(node)}/api/v3", auth=token and Auth.Token(token), per_page=2, **unpaced)
+    return Github(
+        base_url=f"{cluster.url(node)}/api/v3",
+        auth=token and Auth.Token(token),
+        per_page=2,
+        **unpaced,
+    )
 
 
 def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
@@ -111,28 +141,42 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
         blob = repo.create_git_blob("# web\n", "utf-8")
         moved = {"README.md": None, "docs/README.md": blob.sha}
         tree = repo.create_git_tree(
-            [InputGitTreeElement(path, "100644", "blob", sha=moved[path]) for path in moved], start.tree
+            [InputGitTreeElement(path, "100644", "blob", sha=moved[path]) for path in moved],
+            start.tree,
         )
         commit = repo.create_git_commit("Move", tree, [start], ada, ada)
         repo.get_git_ref("heads/bot/1").edit(commit.sha)
         tag = repo.create_git_tag("v1", "One\n", commit.sha, "commit", ada)
         repo.create_git_ref("refs/tags/v1", tag.sha)
         assert b64decode(repo.get_git_blob(blob.sha).content) == b"# web\n"
-        assert [each.path for each in repo.get_git_tree(tree.sha, recursive=True).tree] == ["docs", "docs/README.md"]
+        assert [each.path for each in repo.get_git_tree(tree.sha, recursive=True).tree] == [
+            "docs",
+            "docs/README.md",
+        ]
         assert repo.get_git_tag(tag.sha).object.sha == commit.sha
         assert [(each.name, each.commit.sha) for each in repo.get_tags()] == [("v1", commit.sha)]
-        assert [(each.name, each.protected) for each in repo.get_branches()] == [("bot/1", False), ("main", True)]
+        assert [(each.name, each.protected) for each in repo.get_branches()] == [
+            ("bot/1", False),
+            ("main", True),
+        ]
         assert [each.object.type for each in repo.get_git_refs()] == ["commit", "commit", "tag"]
         (ref,) = repo.get_git_matching_refs("heads/bot")
         ref.update()
         assert not ref.update(), "the ETag matches"
-        assert [(each.status, each.previous_filename) for each in repo.get_commit("v1").files] == [("renamed", "README.md")]
+        assert [(each.status, each.previous_filename) for each in repo.get_commit("v1").files] == [
+            ("renamed", "README.md")
+        ]
 
         compared = repo.compare("bot/1", "main")
         assert compared.status == "diverged"
         assert compared.ahead_by == 4
         assert compared.behind_by == 1
-        assert [each.commit.message for each in compared.commits] == ["Add", "Change", "Add", "Delete"]
+        assert [each.commit.message for each in compared.commits] == [
+            "Add",
+            "Change",
+            "Add",
+            "Delete",
+        ]
         assert [each.patch for each in compared.files] == ["@@ -0,0 +1 @@\n+two"]
         merged = repo.merge("main", "bot/1")
         assert repo.merge("main", "bot/1") is None
@@ -142,19 +186,27 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
 
         clone = ssh.clone(3, "cat/web", tmp_path / "clone")
         clone.git("fsck", "--strict")
-        assert clone.git("rev-list", "main").out.split() == [each.sha for each in repo.get_commits()]
+        assert clone.git("rev-list", "main").out.split() == [
+            each.sha for each in repo.get_commits()
+        ]
         assert clone.git("ls-files", "-z").out == "docs/README.md\0docs/ü b.txt\0"
         assert clone.tip("v1") == tag.sha
         assert clone.git("log", "-1", "--format=%aI", "v1").out == "2024-05-06T07:08:09+02:00\n"
 
         def fetch(url):
-            return io.BytesIO(requests.get(url, headers={"Authorization": f"token {token}"}, timeout=30).content)
+            return io.BytesIO(
+                requests.get(url, headers={"Authorization": f"token {token}"}, timeout=30).content
+            )
 
         for rev, sha in ((), merged.sha), (("v1",), commit.sha):
             with tarfile.open(fileobj=fetch(repo.get_archive_link("tarball", *rev))) as tar:
                 assert f"cat-web-{sha[:7]}/docs/README.md" in tar.getnames()
-            assert zipfile.ZipFile(fetch(repo.get_archive_link("zipball", *rev))).comment.decode() == sha
-        for path in ("contents", "readme/docs", "git/matching-refs"):  # PyGithub has no methods for these paths
+            assert (
+                zipfile.ZipFile(fetch(repo.get_archive_link("zipball", *rev))).comment.decode()
+                == sha
+            )
+        # PyGithub has no methods for these paths.
+        for path in ("contents", "readme/docs", "git/matching-refs"):
             assert json.load(fetch(f"{repo.url}/{path}"))
 
         for path in ("/", "/meta", "/rate_limit"):
@@ -169,7 +221,9 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
         assert fork.get_branch("main").commit.sha == merged.sha
         assert [each.name for each in group.get_repos()] == ["open", "web"]
         assert [each.name for each in hub.get_user("cat").get_repos()] == ["web"]
-        assert {"cat/web", "cats/open", "cats/web"} <= {each.full_name for each in hub.get_user().get_repos()}
+        assert {"cat/web", "cats/open", "cats/web"} <= {
+            each.full_name for each in hub.get_user().get_repos()
+        }
         fork.delete()
         with pytest.raises(UnknownObjectException):
             hub.get_repo("cats/web")
@@ -179,7 +233,9 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
 @pytest.mark.slow
 def test_the_examples_in_the_manual_work(ssh, tmp_path):
     env = os.environ | {"URL": ssh.url(1), "TOKEN": token_of(ssh, "alice")}
-    for code in re.findall(r"```python\n(.*?)```", (ROOT / "docs/reference/github-api.md").read_text(), re.DOTALL):
+    for code in re.findall(
+        r"```python\n(.*?)```", (ROOT / "docs/reference/github-api.md").read_text(), re.DOTALL
+    ):
         run([sys.executable, "-c", code], env, tmp_path)
     clone = ssh.clone(2, "alice/app", tmp_path / "clone")
     assert clone.git("ls-files").out.split() == ["VERSION", "bin/start"]
@@ -194,7 +250,9 @@ def test_a_created_blob_survives_a_crash_of_the_node_that_received_it(direct, tm
     with client(direct, 1) as one, client(direct, 2) as two, client(direct, 3) as three:
         blob = one.get_repo(name).create_git_blob(b64encode(content).decode(), "base64")
         direct.kill(1)
-        tree = two.get_repo(name).create_git_tree([InputGitTreeElement("b", "100644", "blob", sha=blob.sha)])
+        tree = two.get_repo(name).create_git_tree(
+            [InputGitTreeElement("b", "100644", "blob", sha=blob.sha)]
+        )
         repo = three.get_repo(name)
         commit = repo.create_git_commit("Work", tree, [repo.get_git_commit(start)])
         direct.start(1)

@@ -1,4 +1,5 @@
-"""Tests that the nodes refuse malicious packs, misbehaving clients and forged messages, and leave no files behind."""
+"""Tests that the nodes refuse malicious packs, misbehaving clients and forged messages, and leave
+no files behind."""
 
 import json
 import os
@@ -25,7 +26,17 @@ from broker.kinds import BY_MESSAGE, REQUESTS
 from node.config import Config
 from node.crypto.keys import Keyring, public_text, read_private
 from node.ports.transport import TaggedMessage
-from node.protocol.messages import Abort, Claim, Commit, Message, Ping, Prepare, Query, Stage, TransportRequest
+from node.protocol.messages import (
+    Abort,
+    Claim,
+    Commit,
+    Message,
+    Ping,
+    Prepare,
+    Query,
+    Stage,
+    TransportRequest,
+)
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
@@ -42,15 +53,19 @@ pytestmark = pytest.mark.cluster
 MAIN = "refs/heads/main"
 MIB = 1024**2
 LARGE = os.urandom(200_000)
-"""Content that exceeds the limit for buffered uploads (64 KiB), so that the node streams the pack to git."""
+"""Content that exceeds the limit for buffered uploads (64 KiB), so that the node streams the pack
+to git."""
 
 
 # ---------------------------------------------------------------- nothing is left
 
 
 def litter(cluster: Cluster) -> dict[int, set[str]]:
-    """Returns the files that unfinished pushes left on each node. Ignores the folders of idle ``git index-pack`` processes."""
-    return {node: {path for path in cluster.leftovers(node) if "/.warm-" not in path} for node in NODES}
+    """Returns the files that unfinished pushes left on each node.
+    Ignores the folders of idle ``git index-pack`` processes."""
+    return {
+        node: {path for path in cluster.leftovers(node) if "/.warm-" not in path} for node in NODES
+    }
 
 
 def places(cluster: Cluster, name: str) -> dict[int, tuple[int, str, dict[str, str], list[str]]]:
@@ -58,14 +73,19 @@ def places(cluster: Cluster, name: str) -> dict[int, tuple[int, str, dict[str, s
     found = {}
     for node in NODES:
         shown = cluster.local(node, f"/repos/{name}").body
-        packs = sorted(path.name for path in (cluster.bare(node, name) / "objects").rglob("*") if path.is_file())
+        packs = sorted(
+            path.name
+            for path in (cluster.bare(node, name) / "objects").rglob("*")
+            if path.is_file()
+        )
         found[node] = (shown["version"], shown["digest"], cluster.disk_refs(node, name), packs)
     return found
 
 
 @contextmanager
 def moving_nothing(cluster: Cluster, name: str) -> Iterator[None]:
-    """Asserts that the block neither changes the repository nor leaves a file behind on any node."""
+    """Asserts that the block neither changes the repository nor leaves a file behind on any
+    node."""
     cluster.agree(name)
     before = places(cluster, name)
     littered = litter(cluster)
@@ -80,7 +100,8 @@ def moving_nothing(cluster: Cluster, name: str) -> Iterator[None]:
 
 @pytest.fixture
 def target(rabbitmq: Cluster) -> tuple[str, list[Thing]]:
-    """Creates a repository with one small commit, up to date on all nodes. Returns its name and objects."""
+    """Creates a repository with one small commit, up to date on all nodes.
+    Returns its name and objects."""
     name = rabbitmq.create(label="hostile")
     things = history()
     report = push(rabbitmq.url(1), name, [(ZERO, things[-1].oid, MAIN)], pack_of(*things))
@@ -120,7 +141,8 @@ def with_dot_git(filling: bytes) -> tuple[bytes, str]:
 
 
 def delta_bomb(filling: bytes) -> tuple[bytes, str]:
-    """Builds a tiny delta that expands to 500 MiB. If ``filling`` is large, it expands to 2 GiB, above git's memory limit."""
+    """Builds a tiny delta that expands to 500 MiB. If ``filling`` is large, it expands to 2 GiB,
+    above git's memory limit."""
     base = blob(bytes(65536))
     copies = 8000 if len(filling) < 65536 else 32_000
     bomb = ref_delta(base, varint(65536) + varint(65536 * copies) + b"\x80" * copies)
@@ -144,7 +166,11 @@ def not_a_pack(filling: bytes) -> tuple[bytes, str]:
     ],
 )
 def test_a_bad_pack_is_refused_with_gits_message_and_leaves_no_files(
-    rabbitmq: Cluster, target: tuple[str, list[Thing]], make: Callable[[bytes], tuple[bytes, str]], large: bool, words: str
+    rabbitmq: Cluster,
+    target: tuple[str, list[Thing]],
+    make: Callable[[bytes], tuple[bytes, str]],
+    large: bool,
+    words: str,
 ) -> None:
     name, _ = target
     pack, tip = make(LARGE if large else b"small\n")
@@ -155,13 +181,15 @@ def test_a_bad_pack_is_refused_with_gits_message_and_leaves_no_files(
     assert re.search(words, report.unpack), report
     assert report.refs == {"refs/heads/bad": "unpacker error"}
     assert "Traceback" not in report.remote
-    assert str(rabbitmq.folder) not in report.unpack + report.remote, "no path of the server is told"
+    assert str(rabbitmq.folder) not in report.unpack + report.remote, (
+        "no path of the server is told"
+    )
     for node in NODES:
         assert git("cat-file", "-e", tip, cwd=rabbitmq.bare(node, name), ok=False).code != 0
     more = history(1, b"honest\n")
-    assert push(rabbitmq.url(2), name, [(ZERO, more[-1].oid, "refs/heads/good")], pack_of(*more)).refs == {
-        "refs/heads/good": "ok"
-    }
+    assert push(
+        rabbitmq.url(2), name, [(ZERO, more[-1].oid, "refs/heads/good")], pack_of(*more)
+    ).refs == {"refs/heads/good": "ok"}
 
 
 def test_stock_git_shows_the_pusher_why_a_tree_was_refused(rabbitmq: Cluster, work: Work) -> None:
@@ -178,14 +206,18 @@ def test_stock_git_shows_the_pusher_why_a_tree_was_refused(rabbitmq: Cluster, wo
     assert "(unpacker error)" in refused.err
 
 
-def test_the_error_for_a_wrong_old_value_shows_the_current_value(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
+def test_the_error_for_a_wrong_old_value_shows_the_current_value(
+    rabbitmq: Cluster, target: tuple[str, list[Thing]]
+) -> None:
     name, things = target
     tip = things[-1]
     child = commit(things[1], tip)
     with moving_nothing(rabbitmq, name):
         stale = push(rabbitmq.url(2), name, [("34" * 20, child.oid, MAIN)], pack_of(child))
         exists = push(rabbitmq.url(3), name, [(ZERO, child.oid, MAIN)], pack_of(child))
-        absent = push(rabbitmq.url(1), name, [(tip.oid, child.oid, "refs/heads/none")], pack_of(child))
+        absent = push(
+            rabbitmq.url(1), name, [(tip.oid, child.oid, "refs/heads/none")], pack_of(child)
+        )
         deleted = push(rabbitmq.url(2), name, [("34" * 20, ZERO, MAIN)], b"")
     assert re.search(rf"fetch first.*{tip.oid[:10]}", stale.refs[MAIN])
     assert re.search(rf"already exists.*{tip.oid[:10]}", exists.refs[MAIN])
@@ -193,7 +225,9 @@ def test_the_error_for_a_wrong_old_value_shows_the_current_value(rabbitmq: Clust
     assert re.search(f"fetch first.*{tip.oid[:10]}", deleted.refs[MAIN])
 
 
-def test_a_ref_to_a_missing_object_is_refused(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
+def test_a_ref_to_a_missing_object_is_refused(
+    rabbitmq: Cluster, target: tuple[str, list[Thing]]
+) -> None:
     name, things = target
     with moving_nothing(rabbitmq, name):
         report = push(rabbitmq.url(2), name, [(ZERO, "56" * 20, "refs/heads/nothing")], pack_of())
@@ -202,10 +236,14 @@ def test_a_ref_to_a_missing_object_is_refused(rabbitmq: Cluster, target: tuple[s
     assert "non-commit object" in blobs.refs["refs/heads/blob"]
 
 
-def test_a_client_that_disconnects_during_a_push_leaves_no_files(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
+def test_a_client_that_disconnects_during_a_push_leaves_no_files(
+    rabbitmq: Cluster, target: tuple[str, list[Thing]]
+) -> None:
     name, _ = target
     things = history(1, LARGE)
-    whole = push_request(name, push_body([(ZERO, things[-1].oid, "refs/heads/gone")], pack_of(*things)))
+    whole = push_request(
+        name, push_body([(ZERO, things[-1].oid, "refs/heads/gone")], pack_of(*things))
+    )
     head = whole.index(b"\r\n\r\n") + 4
     with moving_nothing(rabbitmq, name):
         for sent in (head // 2, head + 20, head + 300, head + 150_000):
@@ -214,8 +252,12 @@ def test_a_client_that_disconnects_during_a_push_leaves_no_files(rabbitmq: Clust
                 time.sleep(0.1)
 
 
-@pytest.mark.parametrize("sin", ["badEmail", "badTimezone", "missingSpaceBeforeDate", "zeroPaddedFilemode"])
-def test_harmless_flaws_in_old_histories_are_accepted_and_can_be_cloned(rabbitmq: Cluster, tmp_path: Path, sin: str) -> None:
+@pytest.mark.parametrize(
+    "sin", ["badEmail", "badTimezone", "missingSpaceBeforeDate", "zeroPaddedFilemode"]
+)
+def test_harmless_flaws_in_old_histories_are_accepted_and_can_be_cloned(
+    rabbitmq: Cluster, tmp_path: Path, sin: str
+) -> None:
     name = rabbitmq.create(label="honest")
     file = blob(b"old\n")
     root = tree((b"100644", b"file", file))
@@ -255,20 +297,30 @@ class Crowd(Thread):
         self.connected = Event()
         self.answers = [b""] * count
         self.closed_after: dict[int, float] = {}
-        slow = f"POST /{name}.git/git-receive-pack HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n0".encode()
+        slow = (
+            f"POST /{name}.git/git-receive-pack HTTP/1.1\r\nHost: localhost\r\nContent-Length: "
+            "100000\r\n\r\n0"
+        ).encode()
         chunked = (
-            f"POST /{name}.git/git-upload-pack HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\nffffffff\r\n"
+            f"POST /{name}.git/git-upload-pack HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: "
+            "chunked\r\n\r\nffffffff\r\n"
         )
         self._openings = [
             b"",
             b"GET /health HTTP/1.1\r\nX-Slow: ",
             os.urandom(3000),
             slow,
-            b"POST /repos HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 5000\r\n\r\n"
+            (
+                b"POST /repos HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
+                b"Content-Length: 5000\r\n\r\n"
+            )
             + b"[" * 400,
             chunked.encode(),
             b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + os.urandom(200),
-            b"GET / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n",
+            (
+                b"GET / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nTransfer-Encoding: "
+                b"chunked\r\n\r\n"
+            ),
             b"POST /replicate/mail HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9999999\r\n\r\n{",
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         ]
@@ -293,7 +345,9 @@ class Crowd(Thread):
             for key in list(selector.get_map().values()):
                 key.fileobj.close()  # type: ignore[union-attr]
 
-    def _read(self, selector: selectors.BaseSelector, key: selectors.SelectorKey, began: float) -> None:
+    def _read(
+        self, selector: selectors.BaseSelector, key: selectors.SelectorKey, began: float
+    ) -> None:
         try:
             data = key.fileobj.recv(65536)  # type: ignore[union-attr]
         except OSError:
@@ -329,7 +383,11 @@ def test_two_hundred_misbehaving_clients_do_not_delay_a_push(rabbitmq: Cluster, 
             assert pushed.seconds < 3, "served meanwhile"
             assert "committed on " in pushed.err
             assert rabbitmq.get(1, "/health").body["status"] == "ok"
-        wait(lambda: len(crowd.closed_after) >= 160, 14, "most are told, and cut off, within the time for headers")
+        wait(
+            lambda: len(crowd.closed_after) >= 160,
+            14,
+            "most are told, and cut off, within the time for headers",
+        )
     finally:
         crowd.stop()
     grown = process.memory_info().rss - before
@@ -339,7 +397,10 @@ def test_two_hundred_misbehaving_clients_do_not_delay_a_push(rabbitmq: Cluster, 
     assert all(status.startswith(b"4") or status == b"503" for status in statuses), statuses
     assert not any(b"Traceback" in answer for answer in crowd.answers)
     assert "Traceback" not in rabbitmq.log(1)
-    print(f"crowd: {len(crowd.closed_after)} of 200 cut off, latest after {max(crowd.closed_after.values()):.1f} s; statuses")  # noqa: T201
+    print(
+        f"crowd: {len(crowd.closed_after)} of 200 cut off, "
+        f"latest after {max(crowd.closed_after.values()):.1f} s; statuses"
+    )  # noqa: T201
     print(f"{sorted(statuses)}; grown {grown / MIB:.1f} MiB")  # noqa: T201
     assert rabbitmq.agree(name) == 5
 
@@ -348,15 +409,21 @@ def test_two_hundred_misbehaving_clients_do_not_delay_a_push(rabbitmq: Cluster, 
 @pytest.mark.slow
 @pytest.mark.alone
 @pytest.mark.parametrize("content", [b"text", b"\0"], ids=["plain", "for git"])
-def test_a_hundred_concurrent_pushes_to_one_repository_succeed_despite_bad_clients(rabbitmq: Cluster, content: bytes) -> None:
+def test_a_hundred_concurrent_pushes_to_one_repository_succeed_despite_bad_clients(
+    rabbitmq: Cluster, content: bytes
+) -> None:
     name = rabbitmq.create(label="rush")
     together = Barrier(100)
-    pushes = {f"refs/heads/b{number}": history(content=content + b"%d" % number) for number in range(100)}
+    pushes = {
+        f"refs/heads/b{number}": history(content=content + b"%d" % number) for number in range(100)
+    }
 
     def pushed(number: int, ref: str) -> str:
         things = pushes[ref]
         together.wait(30)
-        return push(rabbitmq.url(1 + number % 3), name, [(ZERO, things[-1].oid, ref)], pack_of(*things)).refs[ref]
+        return push(
+            rabbitmq.url(1 + number % 3), name, [(ZERO, things[-1].oid, ref)], pack_of(*things)
+        ).refs[ref]
 
     crowd = Crowd(port(rabbitmq, 1), name, 100)
     crowd.start()
@@ -382,8 +449,11 @@ def test_stalled_readers_do_not_block_a_clone(direct: Cluster, work: Work, tmp_p
     turns = int(Config.model_fields["fetches_max"].default)
     body = pkt(f"want {oid} ofs-delta\n".encode()) + b"0000" + pkt(b"done\n")
     head = (
-        f"POST /{name}.git/git-upload-pack HTTP/1.1\r\nHost: localhost\r\n"
-        f"Content-Type: application/x-git-upload-pack-request\r\nContent-Length: {len(body)}\r\n\r\n"
+        f"POST /{name}.git/git-upload-pack HTTP/1.1\r\n"
+        "Host: localhost\r\n"
+        "Content-Type: application/x-git-upload-pack-request\r\n"
+        f"Content-Length: {len(body)}\r\n"
+        "\r\n"
     )
     with ExitStack() as clients:
         for _ in range(turns):
@@ -406,8 +476,11 @@ def test_stalled_readers_do_not_block_a_clone(direct: Cluster, work: Work, tmp_p
 class Forger:
     """Sends peer messages to nodes, signed with a stolen or invented key."""
 
-    def __init__(self, cluster: Cluster, name: str, *, key_of: int | None, cluster_name: str | None = None) -> None:
-        """Signs with the key of node ``key_of``, or with a newly generated key if ``key_of`` is ``None``."""
+    def __init__(
+        self, cluster: Cluster, name: str, *, key_of: int | None, cluster_name: str | None = None
+    ) -> None:
+        """Signs with the key of node ``key_of``, or with a newly generated key if ``key_of`` is
+        ``None``."""
         self.cluster = cluster
         self.repository = RepoId(name.lower())
         config = Config.from_file(cluster.home / f"node-{key_of or 2}" / "node.toml")
@@ -419,27 +492,52 @@ class Forger:
         else:
             public = {NodeId(member.id): member.public_keys for member in config.members}
             keyring = Keyring(self.me, read_private(config.private_key), public)
-        self._codec = partial(codec, self.me, {self.me: keyring}, cluster_name or config.signed_cluster)
+        self._codec = partial(
+            codec, self.me, {self.me: keyring}, cluster_name or config.signed_cluster
+        )
         self.epoch: JournalEpoch | None = None
 
-    def send(self, message: Message, to: int, *, claiming: int | None = None, spoil: tuple[bytes, bytes] | None = None) -> int:
-        """Sends a message and returns the HTTP status. ``claiming`` overrides the receiver named in the envelope."""
+    def send(
+        self,
+        message: Message,
+        to: int,
+        *,
+        claiming: int | None = None,
+        spoil: tuple[bytes, bytes] | None = None,
+    ) -> int:
+        """Sends a message and returns the HTTP status.
+        ``claiming`` overrides the receiver named in the envelope."""
         data = self.sealed(message, claiming or to)
         if spoil is not None:
             assert spoil[0] in data
             data = data.replace(*spoil)
-        return self.post(to, REQUESTS if isinstance(message, TransportRequest) else BY_MESSAGE[type(message)].word, data).status
+        return self.post(
+            to,
+            REQUESTS if isinstance(message, TransportRequest) else BY_MESSAGE[type(message)].word,
+            data,
+        ).status
 
     def sealed(self, message: Message, to: int) -> bytes:
-        return self._codec(self.epoch).seal(NodeId(f"node-{to}"), TaggedMessage("by-hand", message)).data
+        return (
+            self._codec(self.epoch)
+            .seal(NodeId(f"node-{to}"), TaggedMessage("by-hand", message))
+            .data
+        )
 
     def post(self, to: int, word: str, data: bytes) -> Reply:
-        answer = call(self.cluster.url(to), "POST", f"/replicate/{word}", data, {"Content-Type": "application/json"})
+        answer = call(
+            self.cluster.url(to),
+            "POST",
+            f"/replicate/{word}",
+            data,
+            {"Content-Type": "application/json"},
+        )
         assert b"Traceback" not in answer.data
         return answer
 
     def take_epoch(self) -> None:
-        """Asks a peer for the impersonated node's journal epoch, and adopts it. Nodes ignore messages with the wrong epoch."""
+        """Asks a peer for the impersonated node's journal epoch, and adopts it.
+        Nodes ignore messages with the wrong epoch."""
         (tagged,) = self.post(1, "ping", self.sealed(Ping(), 1)).json["letters"]
         self.epoch = JournalEpoch(**tagged["body"]["seen"])
 
@@ -454,13 +552,20 @@ class Forger:
         return Change(self.repository, base, ChangeKind.UPDATE, (request,))
 
     def messages(self, base: Position, oid: str) -> list[Message]:
-        """Returns one message of each kind that changes a node's state. The messages use a ballot above all existing ones."""
+        """Returns one message of each kind that changes a node's state.
+        The messages use a ballot above all existing ones."""
         ballot = Ballot(10**9, self.me, 1)
         change = self.change(base, oid)
         digest = self.voters.digest
         votes = tuple(SignedVote(node, 1, b"\0" * 64) for node in self.voters.nodes)
         certificate = Certificate(
-            self.repository, digest, 2, change.position, ballot, votes, SignedVote(self.me, 1, b"\0" * 64)
+            self.repository,
+            digest,
+            2,
+            change.position,
+            ballot,
+            votes,
+            SignedVote(self.me, 1, b"\0" * 64),
         )
         return [
             Claim(self.repository, digest, replace(ballot, attempt=0), 5.0),
@@ -480,7 +585,8 @@ def standing(cluster: Cluster, name: str) -> tuple[Position, str]:
 
 @pytest.fixture
 def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
-    """Creates a repository with one branch. Note that a node with a broker accepts only query messages over HTTP."""
+    """Creates a repository with one branch.
+    Note that a node with a broker accepts only query messages over HTTP."""
     name = cluster.create(label="forged")
     work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
@@ -489,16 +595,20 @@ def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
 
 
 def assert_nobody_was_moved(cluster: Cluster, name: str, work: Work) -> None:
-    """Asserts that the forged messages had no effect: a new push gets the next version and needs no inflated ballot."""
+    """Asserts that the forged messages had no effect: a new push gets the next version and needs no
+    inflated ballot."""
     work.commit()
     pushed = work.git("push", cluster.url(3, name), "HEAD:main")
-    assert "version 3 committed on " in pushed.err  # the node count is not checked, because a voter may reply late
+    # The node count is not checked, because a voter may reply late.
+    assert "version 3 committed on " in pushed.err
     ballot = cluster.get(3, f"/transactions/{pushed.transaction}").body["ballot"]
     assert int(ballot.split(".")[0]) < 1000, ballot
     assert cluster.agree(name) == 3
 
 
-def test_messages_signed_with_an_unknown_key_are_refused_and_change_nothing(aimed: tuple[Cluster, str], work: Work) -> None:
+def test_messages_signed_with_an_unknown_key_are_refused_and_change_nothing(
+    aimed: tuple[Cluster, str], work: Work
+) -> None:
     cluster, name = aimed
     base, oid = standing(cluster, name)
     forger = Forger(cluster, name, key_of=None)
@@ -510,16 +620,22 @@ def test_messages_signed_with_an_unknown_key_are_refused_and_change_nothing(aime
 
 
 @over("rabbitmq", "direct")
-def test_a_modified_or_misdirected_message_is_refused(aimed: tuple[Cluster, str], work: Work) -> None:
+def test_a_modified_or_misdirected_message_is_refused(
+    aimed: tuple[Cluster, str], work: Work
+) -> None:
     cluster, name = aimed
     peer = Forger(cluster, name, key_of=2)
     question = Query(peer.repository)
     assert peer.send(question, 1) == 403, "its journal is not known to belong to this cluster"
     peer.take_epoch()
-    assert peer.send(question, 1) == 200, "the key is genuine: what follows is refused for its own reason"
+    assert peer.send(question, 1) == 200, (
+        "the key is genuine: what follows is refused for its own reason"
+    )
     with moving_nothing(cluster, name):
         assert peer.send(question, 3, claiming=1) == 421
-        assert peer.send(question, 1, spoil=(b'"repository":"forged', b'"repository":"forger')) == 403
+        assert (
+            peer.send(question, 1, spoil=(b'"repository":"forged', b'"repository":"forger')) == 403
+        )
         assert peer.send(question, 1, spoil=(b'"sender":"node-2"', b'"sender":"node-3"')) == 403
         assert peer.send(question, 1, spoil=(b'"sender":"node-2"', b'"sender":"node-9"')) == 403
         assert peer.send(question, 1, spoil=(b'"incarnation":', b'"incarnation":2')) == 403
@@ -530,8 +646,11 @@ def test_a_modified_or_misdirected_message_is_refused(aimed: tuple[Cluster, str]
     assert_nobody_was_moved(cluster, name, work)
 
 
-def test_no_node_accepts_a_commit_without_a_quorum_of_signatures(direct: Cluster, work: Work) -> None:
-    """Even a member's own key cannot make the other nodes commit a change that they did not vote for."""
+def test_no_node_accepts_a_commit_without_a_quorum_of_signatures(
+    direct: Cluster, work: Work
+) -> None:
+    """Even a member's own key cannot make the other nodes commit a change that they did not vote
+    for."""
     name = direct.create(label="forged")
     work.commit()
     work.git("push", "--quiet", direct.url(1, name), "HEAD:main")
@@ -547,19 +666,38 @@ def test_no_node_accepts_a_commit_without_a_quorum_of_signatures(direct: Cluster
     with moving_nothing(direct, name):
         for node in (1, 3):
             assert liar.send(made_up, node) == 200
-            wait(partial(refused_certificate, direct, node, name), 60, "it was refused for its signatures")
+            wait(
+                partial(refused_certificate, direct, node, name),
+                60,
+                "it was refused for its signatures",
+            )
     assert_nobody_was_moved(direct, name, work)
 
 
 def refused_certificate(cluster: Cluster, node: int, name: str) -> bool:
-    return any("invalid certificate" in line and name.lower() in line for line in cluster.log(node).splitlines())
+    return any(
+        "invalid certificate" in line and name.lower() in line
+        for line in cluster.log(node).splitlines()
+    )
 
 
 @pytest.mark.parametrize("word", ["mail", "query", "stage", "download", "nonsense"])
-def test_a_malformed_envelope_is_refused_with_a_problem_document(direct: Cluster, word: str) -> None:
-    bodies = [b"", b"null", b"{}", b"[" * 50_000, os.urandom(500), b'{"v":1e400}', json.dumps({"v": "x" * 100_000}).encode()]
+def test_a_malformed_envelope_is_refused_with_a_problem_document(
+    direct: Cluster, word: str
+) -> None:
+    bodies = [
+        b"",
+        b"null",
+        b"{}",
+        b"[" * 50_000,
+        os.urandom(500),
+        b'{"v":1e400}',
+        json.dumps({"v": "x" * 100_000}).encode(),
+    ]
     for body in bodies:
-        answer = call(direct.url(2), "POST", f"/replicate/{word}", body, {"Content-Type": "application/json"})
+        answer = call(
+            direct.url(2), "POST", f"/replicate/{word}", body, {"Content-Type": "application/json"}
+        )
         assert 400 <= answer.status < 500, (body[:20], answer)
         assert answer.headers["content-type"] == "application/problem+json"
     assert "Traceback" not in direct.log(2)
@@ -594,14 +732,19 @@ BAD_NAMES = [
 
 
 def same_listing(cluster: Cluster) -> object:
-    """Returns the list of repositories and versions if it is the same on every node, otherwise ``None``."""
+    """Returns the list of repositories and versions if it is the same on every node, otherwise
+    ``None``."""
     first, *others = [cluster.local(node, "/repos?limit=1000").body for node in NODES]
     return first if all(other == first for other in others) else None
 
 
 @pytest.mark.parametrize("bad", BAD_NAMES)
 def test_a_bad_name_returns_422_and_changes_nothing(rabbitmq: Cluster, bad: str) -> None:
-    before = wait(lambda: same_listing(rabbitmq), 60, "all nodes list the same: earlier pushes have arrived everywhere")
+    before = wait(
+        lambda: same_listing(rabbitmq),
+        60,
+        "all nodes list the same: earlier pushes have arrived everywhere",
+    )
     for node in NODES:
         answer = call_json(rabbitmq.url(node), "POST", "/repos", {"repo_id": bad})
         assert answer.status == 422, answer
@@ -623,7 +766,15 @@ def test_a_bad_name_returns_422_and_changes_nothing(rabbitmq: Cluster, bad: str)
 
 @pytest.mark.parametrize(
     "path",
-    ["/repos/a/..", "/repos/../a", "/repos/a/b.git", "/repos/a/x.lock", "/repos/a/%2e%2e", "/repos/a/b%00", "/repos/a%2fb/c"],
+    [
+        "/repos/a/..",
+        "/repos/../a",
+        "/repos/a/b.git",
+        "/repos/a/x.lock",
+        "/repos/a/%2e%2e",
+        "/repos/a/b%00",
+        "/repos/a%2fb/c",
+    ],
 )
 @pytest.mark.parametrize("method", ["GET", "DELETE"])
 def test_a_bad_name_in_a_path_returns_422(rabbitmq: Cluster, method: str, path: str) -> None:
@@ -632,10 +783,18 @@ def test_a_bad_name_in_a_path_returns_422(rabbitmq: Cluster, method: str, path: 
     assert answer.json["type"] == "/problems/bad-name", answer
 
 
-@pytest.mark.parametrize("bad", ["a/b.git.git", "../x.git", "a/x.lock.git", "a/...git", "%2e%2e/x.git"])
+@pytest.mark.parametrize(
+    "bad", ["a/b.git.git", "../x.git", "a/x.lock.git", "a/...git", "%2e%2e/x.git"]
+)
 @pytest.mark.parametrize("service", ["git-upload-pack", "git-receive-pack"])
 def test_a_bad_name_returns_422_to_git_clients(rabbitmq: Cluster, bad: str, service: str) -> None:
     listed = call(rabbitmq.url(3), "GET", f"/{bad}/info/refs?service={service}")
-    posted = call(rabbitmq.url(3), "POST", f"/{bad}/{service}", b"0000", {"Content-Type": f"application/x-{service}-request"})
+    posted = call(
+        rabbitmq.url(3),
+        "POST",
+        f"/{bad}/{service}",
+        b"0000",
+        {"Content-Type": f"application/x-{service}-request"},
+    )
     assert listed.status == 422, (listed, posted)
     assert posted.status == 422, (listed, posted)

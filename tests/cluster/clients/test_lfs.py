@@ -1,4 +1,5 @@
-"""Tests large files, locks and forks on a real cluster. The real git-lfs client signs in over SSH or with a token."""
+"""Tests large files, locks and forks on a real cluster.
+The real git-lfs client signs in over SSH or with a token."""
 
 import os
 import re
@@ -23,7 +24,9 @@ def on_disk(cluster: Cluster, node: int, content: bytes) -> Path:
     return cluster.home / f"node-{node}" / "data" / ".lfs" / name[:2] / name
 
 
-def test_a_pushed_file_is_still_served_after_one_node_has_died(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
+def test_a_pushed_file_is_still_served_after_one_node_has_died(
+    ssh: SshCluster, work: Work, tmp_path: Path
+) -> None:
     name = ssh.create()
     logo = os.urandom(3_000_000)
     track(work, logo=logo)
@@ -32,14 +35,20 @@ def test_a_pushed_file_is_still_served_after_one_node_has_died(ssh: SshCluster, 
     assert on_disk(ssh, 1, logo).read_bytes() == on_disk(ssh, 2, logo).read_bytes() == logo
     ssh.kill(1)
     ssh.start(3)
-    wait(lambda: on_disk(ssh, 3, logo).exists() and ssh.get(3, "/health").body["ssh"] == "open", PATIENCE_S, "node-3 has it")
+    wait(
+        lambda: on_disk(ssh, 3, logo).exists() and ssh.get(3, "/health").body["ssh"] == "open",
+        PATIENCE_S,
+        "node-3 has it",
+    )
     assert (cloned(ssh.url(3, name), tmp_path / "copy").path / "logo.psd").read_bytes() == logo
-    ssh.cli("repo", "mirror", name, str(tmp_path / "mirror.git"), "--node", "2")  # authenticates with http.extraHeader
+    # Authenticates with http.extraHeader.
+    ssh.cli("repo", "mirror", name, str(tmp_path / "mirror.git"), "--node", "2")
     assert [path.read_bytes() for path in tmp_path.glob("mirror.git/lfs/objects/*/*/*")] == [logo]
 
 
 def test_a_push_that_lacks_a_large_file_is_refused_by_default(direct: Cluster, work: Work) -> None:
-    """Skipping the pre-push hook sends a pointer without its large file, which the node must notice (L4)."""
+    """Skipping the pre-push hook sends a pointer without its large file, which the node must notice
+    (L4)."""
     url = direct.url(1, direct.create())
     track(work, one=b"1" * 5000)
     work.git("push", url, "main")
@@ -50,11 +59,18 @@ def test_a_push_that_lacks_a_large_file_is_refused_by_default(direct: Cluster, w
     track(work, three=b"3" * 5000)
     work.git("push", url, "main")
     track(work, four=b"4" * 5000)
-    next(work.path.glob(f".git/lfs/objects/*/*/{file_of(b'4' * 5000).sha256}")).write_bytes(b"5" * 5000)
-    assert "does not match its SHA-256" in work.git("-c", "lfs.transfer.maxretries=1", "lfs", "push", url, "main", ok=False).err
+    next(work.path.glob(f".git/lfs/objects/*/*/{file_of(b'4' * 5000).sha256}")).write_bytes(
+        b"5" * 5000
+    )
+    assert (
+        "does not match its SHA-256"
+        in work.git("-c", "lfs.transfer.maxretries=1", "lfs", "push", url, "main", ok=False).err
+    )
 
 
-def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(
+    direct: Cluster, work: Work, tmp_path: Path
+) -> None:
     name = direct.create()
     logo = os.urandom(2_000_000)
     track(work, logo=logo)
@@ -73,7 +89,9 @@ def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(direct: 
     assert on_disk(direct, 3, logo).read_bytes() == logo
 
 
-def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(direct: Cluster, work: Work) -> None:
+def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(
+    direct: Cluster, work: Work
+) -> None:
     name = direct.create()
     logo = os.urandom(100_000)
     track(work, logo=logo)
@@ -83,7 +101,10 @@ def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(direct:
     wait(lambda: all(copy.exists() for copy in copies), PATIENCE_S, "all have it")
     copies[1].chmod(0o644)
     copies[1].write_bytes(bytes(len(logo)))
-    assert f"large file {file_of(logo).sha256}: missing or damaged" in direct.cli("verify", name, "--json", ok=False).out
+    assert (
+        f"large file {file_of(logo).sha256}: missing or damaged"
+        in direct.cli("verify", name, "--json", ok=False).out
+    )
     assert copies[1].read_bytes() == logo
     for copy in copies:
         copy.unlink()
@@ -91,12 +112,26 @@ def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(direct:
     assert lost.code == 1
     assert "git lfs push --all" in lost.out
     metrics = f"{direct.metrics_url(1)}/metrics"
-    wait(lambda: b"_lfs_missing 1.0" in urlopen(metrics, timeout=PATIENCE_S).read(), PATIENCE_S, "node-1 says so")
-    wait(lambda: work.git("lfs", "push", "--all", direct.url(1, name)) and copies[0].exists(), PATIENCE_S, "it is taken")
-    wait(lambda: not any(direct.get(node, "/health").body["lfs_missing"] for node in NODES), PATIENCE_S, "all have it again")
+    wait(
+        lambda: b"_lfs_missing 1.0" in urlopen(metrics, timeout=PATIENCE_S).read(),
+        PATIENCE_S,
+        "node-1 says so",
+    )
+    wait(
+        lambda: work.git("lfs", "push", "--all", direct.url(1, name)) and copies[0].exists(),
+        PATIENCE_S,
+        "it is taken",
+    )
+    wait(
+        lambda: not any(direct.get(node, "/health").body["lfs_missing"] for node in NODES),
+        PATIENCE_S,
+        "all have it again",
+    )
 
 
-def test_a_lock_blocks_other_users_until_an_admin_unlocks_the_file(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
+def test_a_lock_blocks_other_users_until_an_admin_unlocks_the_file(
+    ssh: SshCluster, work: Work, tmp_path: Path
+) -> None:
     name = ssh.create()
     bob = f"bob{os.getpid()}"
     track(work, logo=b"first")
@@ -118,12 +153,18 @@ def test_exactly_one_of_twenty_concurrent_locks_on_a_path_succeeds(direct: Clust
     path = f"/{direct.create()}.git/info/lfs/locks"
     headers = {"Content-Type": "application/vnd.git-lfs+json"}
     with ThreadPoolExecutor(20) as pool:
-        answers = list(pool.map(lambda n: direct.post(1 + n % 3, path, {"path": "logo.psd"}, headers), range(20)))
+        answers = list(
+            pool.map(
+                lambda n: direct.post(1 + n % 3, path, {"path": "logo.psd"}, headers), range(20)
+            )
+        )
     assert sorted(answer.status for answer in answers) == [201] + [409] * 19
     assert len({answer.body["lock"]["id"] for answer in answers}) == 1
 
 
-def test_refs_can_be_migrated_before_their_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_refs_can_be_migrated_before_their_large_files(
+    direct: Cluster, work: Work, tmp_path: Path
+) -> None:
     old = direct.url(1, direct.create())
     new = direct.url(2, direct.create())
     track(work, logo=os.urandom(5000))
@@ -142,27 +183,37 @@ def test_refs_can_be_migrated_before_their_large_files(direct: Cluster, work: Wo
 
 @pytest.mark.slow
 @pytest.mark.early
-def test_import_and_restore_include_the_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_import_and_restore_include_the_large_files(
+    direct: Cluster, work: Work, tmp_path: Path
+) -> None:
     old = direct.create()
     logo = os.urandom(300_000)
     track(work, logo=logo)
     work.git("push", direct.url(1, old), "main")
     new = f"{old}-imported"
     assert "1 large file" in direct.cli("repo", "import", direct.url(1, old), new).out
-    direct.cli("backup", str(tmp_path / "backups"), "--keep", "1", ok=False)  # earlier tests may have left damaged files
+    # Earlier tests may have left damaged files.
+    direct.cli("backup", str(tmp_path / "backups"), "--keep", "1", ok=False)
     for name in (old, new):
         assert request(direct.url(1), "DELETE", f"/repos/{name}").ok
     direct.cli("restore", str(tmp_path / "backups"), "--only", new, "--trust-names")
     assert (cloned(direct.url(3, new), tmp_path / "copy").path / "logo.psd").read_bytes() == logo
     next(tmp_path.glob(f"backups/files/*/{file_of(logo).sha256}.lfs")).unlink()
-    assert f".lfs is missing: it affects {old}" in direct.cli("backup", "verify", str(tmp_path / "backups"), ok=False).out
-    lacking = direct.cli("restore", str(tmp_path / "backups"), "--only", old, "--trust-names", ok=False)
+    assert (
+        f".lfs is missing: it affects {old}"
+        in direct.cli("backup", "verify", str(tmp_path / "backups"), ok=False).out
+    )
+    lacking = direct.cli(
+        "restore", str(tmp_path / "backups"), "--only", old, "--trust-names", ok=False
+    )
     assert lacking.code == 1
     assert "1 large file" in lacking.err
     assert direct.ls_remote(1, old)["refs/heads/main"] == work.tip()
 
 
-def test_a_fork_survives_the_deletion_of_its_parent(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_a_fork_survives_the_deletion_of_its_parent(
+    direct: Cluster, work: Work, tmp_path: Path
+) -> None:
     parent = direct.create()
     logo = os.urandom(100_000)
     work.commit(size=300_000)
@@ -173,11 +224,15 @@ def test_a_fork_survives_the_deletion_of_its_parent(direct: Cluster, work: Work,
     version = direct.agree(parent)
     fork = f"{parent}-fork"
     said = direct.cli("repo", "fork", parent, fork).out
-    assert said == f"created {fork} from version {version} of {parent}: 1 branch, 1 tag, 1 large file, 0 bytes copied\n"
+    assert said == (
+        f"created {fork} from version {version} of {parent}: 1 branch, 1 tag, 1 large file, "
+        "0 bytes copied\n"
+    )
     direct.agree(fork)
     for node in NODES:
         ours, theirs = (
-            {path.stat().st_ino for path in direct.bare(node, name).glob("objects/pack/pack-*")} for name in (fork, parent)
+            {path.stat().st_ino for path in direct.bare(node, name).glob("objects/pack/pack-*")}
+            for name in (fork, parent)
         )
         assert ours == theirs
     assert request(direct.url(1), "DELETE", f"/repos/{parent}").ok

@@ -1,5 +1,5 @@
-"""Migrates an organization from a real Gitea, changes it there, and migrates it again. Clones, wikis and the files
-of releases then work without Gitea."""
+"""Migrates an organization from a real Gitea, changes it there, and migrates it again. Clones,
+wikis and the files of releases then work without Gitea."""
 
 import json
 import os
@@ -31,7 +31,9 @@ SETTINGS = "LFS_START_SERVER = true\n[api]\nMAX_RESPONSE_ITEMS = 2"
 
 def call(server: Gitea, method: str, path: str, **body: object) -> Any:
     headers = {"Authorization": f"token {server.token}"}
-    answer = urllib3.request(method, f"{server.url}/api/v1{path}", json=body or None, headers=headers, timeout=60)
+    answer = urllib3.request(
+        method, f"{server.url}/api/v1{path}", json=body or None, headers=headers, timeout=60
+    )
     assert answer.status in (200, 201, 204), answer.data
     return answer.json() if answer.data else None
 
@@ -47,7 +49,12 @@ class Releases:
         self.checksums: dict[tuple[str, str], str] = {}
 
     def create(self, tag: str, *files: str, **fields: object) -> None:
-        fields |= {"tag_name": tag, "name": f"Release {tag}", "body": f"Notes for {tag}", "target_commitish": "trunk"}
+        fields |= {
+            "tag_name": tag,
+            "name": f"Release {tag}",
+            "body": f"Notes for {tag}",
+            "target_commitish": "trunk",
+        }
         self._releases[tag] = call(self._server, "POST", self._path, **fields)
         for file in files:
             self.upload(tag, file)
@@ -67,8 +74,13 @@ class Releases:
         url = f"{self._server.url}/api/v1{self._at(tag)}/assets?name={file}"
         content = os.urandom(300_000)
         headers = {"Authorization": f"token {self._server.token}"}
-        answer = urllib3.request("POST", url, fields={"attachment": (file, content)}, headers=headers, timeout=60)
-        self._assets[tag, file], self.checksums[tag, file] = answer.json()["id"], sha256(content).hexdigest()
+        answer = urllib3.request(
+            "POST", url, fields={"attachment": (file, content)}, headers=headers, timeout=60
+        )
+        self._assets[tag, file], self.checksums[tag, file] = (
+            answer.json()["id"],
+            sha256(content).hexdigest(),
+        )
 
     def described(self) -> dict[str, tuple[object, ...]]:
         return {tag: described(call(self._server, "GET", self._at(tag))) for tag in self._releases}
@@ -88,11 +100,20 @@ def has_commits(server: Gitea, name: str) -> bool:
 
 
 def write_page(server: Gitea, name: str, title: str) -> None:
-    call(server, "POST", f"/repos/{name}/wiki/new", title=title, content_base64=b64encode(name.encode()).decode())
+    call(
+        server,
+        "POST",
+        f"/repos/{name}/wiki/new",
+        title=title,
+        content_base64=b64encode(name.encode()).decode(),
+    )
 
 
 def download(url: str, token: str) -> bytes:
-    headers = {"Authorization": f"Bearer {token}", "Accept": "application/octet-stream" if "/assets/" in url else "*/*"}
+    headers = {
+        "Authorization": f"Bearer {token}",
+        "Accept": "application/octet-stream" if "/assets/" in url else "*/*",
+    }
     answer = urllib3.request("GET", url, headers=headers, timeout=60)
     assert answer.status == 200, answer.data
     return answer.data
@@ -120,17 +141,27 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
     archived = set(names[2::3])
     works = {name: Work.init(tmp_path / name.replace("/", "-")) for name in names}
     files: dict[str, dict[str, bytes]] = {name: {} for name in names}
-    cluster = Cluster(tmp_path / "cluster", "direct", None, settings={"GITQUORUM_ACCESS": "tokens", "LOGNAME": "ada"})
+    cluster = Cluster(
+        tmp_path / "cluster",
+        "direct",
+        None,
+        settings={"GITQUORUM_ACCESS": "tokens", "LOGNAME": "ada"},
+    )
     try:
         cluster.up()
         with gitea(program, SETTINGS) as old:
             call(old, "POST", "/orgs", username="acme")
-            call(old, "POST", "/orgs/acme/repos", name="tickets", private=True)  # its wiki is switched on, but has no page
+            # Its wiki is switched on, but has no page.
+            call(old, "POST", "/orgs/acme/repos", name="tickets", private=True)
             call(old, "PATCH", "/repos/acme/tickets", has_code=False)
             call(old, "POST", "/repos/acme/tickets/issues", title="Move")
             releases = {name: Releases(old, name) for name in names}
             for name, work in works.items():
-                settings = {"private": name in private, "description": f"About {name}", "default_branch": "trunk"}
+                settings = {
+                    "private": name in private,
+                    "description": f"About {name}",
+                    "default_branch": "trunk",
+                }
                 call(old, "POST", "/orgs/acme/repos", name=name.removeprefix("acme/"), **settings)
                 work.git("remote", "add", "origin", with_token(f"{old.url}/{name}.git", old.token))
                 work.git("lfs", "install", "--local")
@@ -152,17 +183,31 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
                     call(old, "PATCH", f"/repos/{name}", archived=True)
 
             def move(*options: str) -> dict[str, int]:
-                environment = {"GITQUORUM_SOURCE_TOKEN": old.token, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+                environment = {
+                    "GITQUORUM_SOURCE_TOKEN": old.token,
+                    "XDG_CACHE_HOME": str(tmp_path / "cache"),
+                }
                 ran = cluster.cli(
-                    "repo", "import", "--all", f"{old.url}/acme", "--json", *options, env=environment, timeout_s=600
+                    "repo",
+                    "import",
+                    "--all",
+                    f"{old.url}/acme",
+                    "--json",
+                    *options,
+                    env=environment,
+                    timeout_s=600,
                 )
                 assert old.token not in ran.said
                 for each in ran.json()["repositories"]:
                     if (name := each["repo_id"]) in files:
                         assert each["comparison"]["large_files"]["equal"] == len(files[name])
-                        assert each["comparison"]["release_files"]["equal"] == len(releases[name].checksums)
+                        assert each["comparison"]["release_files"]["equal"] == len(
+                            releases[name].checksums
+                        )
                 counted = {
-                    kind: total["count"] for kind, total in ran.json()["left_behind"].items() if not total["uncounted_in"]
+                    kind: total["count"]
+                    for kind, total in ran.json()["left_behind"].items()
+                    if not total["uncounted_in"]
                 }
                 assert counted == {"issues": 1, "pull_requests": 0}
                 return ran.json()["counts"]
@@ -181,7 +226,8 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
                 releases[name].edit("v0.2", body="Corrected notes")
                 releases[name].upload("v0.2", "app.zip")
                 releases[name].edit("v0.3", draft=False, prerelease=True)
-                releases[name].create("v1.1", "app.zip")  # Gitea may still be recording the pushed tag v1
+                # Gitea may still be recording the pushed tag v1.
+                releases[name].create("v1.1", "app.zip")
                 releases[name].create("v2", "app.zip", draft=True)
                 releases[name].delete("v0.1")
                 work.git("fetch", "-q", "--tags", "origin")
@@ -193,17 +239,32 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
             assert move("--update") == {"unchanged": 2 * REPOSITORIES, "skipped": 1}
             assert versions() == before
             expected = {name: releases[name].described() for name in names}
-            latest = {name: call(old, "GET", f"/repos/{name}/releases/latest")["tag_name"] for name in names}
+            latest = {
+                name: call(old, "GET", f"/repos/{name}/releases/latest")["tag_name"]
+                for name in names
+            }
 
         token = cluster.cli("token", "create", "check", "--may", "all").out.strip()
-        records = request(cluster.url(1), "GET", "/access?limit=1000", headers={"Authorization": f"Bearer {token}"}).body
+        records = request(
+            cluster.url(1),
+            "GET",
+            "/access?limit=1000",
+            headers={"Authorization": f"Bearer {token}"},
+        ).body
         for name, work in works.items():
             record = records["records"][name]
             assert record["about"] == f"About {name}"
             assert record.get("archived", False) == (name in archived)
-            assert git("ls-remote", cluster.url(2, name), cwd=tmp_path, ok=False).code == (128 if name in private else 0)
-            url, clone = with_token(cluster.url(2, name), token), Work(tmp_path / f"{work.path.name}-clone")
-            there = {ref: oid for ref, oid in work.refs().items() if not ref.startswith("refs/remotes/")}
+            assert git("ls-remote", cluster.url(2, name), cwd=tmp_path, ok=False).code == (
+                128 if name in private else 0
+            )
+            url, clone = (
+                with_token(cluster.url(2, name), token),
+                Work(tmp_path / f"{work.path.name}-clone"),
+            )
+            there = {
+                ref: oid for ref, oid in work.refs().items() if not ref.startswith("refs/remotes/")
+            }
             assert refs_of(git("ls-remote", url, cwd=tmp_path).out) == there
             git("clone", "-q", url, str(clone.path), cwd=tmp_path, **FILTER)
             assert clone.git("branch", "--show-current").out == "trunk\n"
@@ -211,19 +272,32 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
             clone.git("checkout", "-q", "topic", **FILTER)
             clone.git("fsck", "--strict")
             clone.git("lfs", "fsck", **FILTER)
-            assert {path.name: path.read_bytes() for path in clone.path.glob("*.psd")} == files[name]
+            assert {path.name: path.read_bytes() for path in clone.path.glob("*.psd")} == files[
+                name
+            ]
 
             assert record["topics"] == ["kept", "new"]
             api = f"{cluster.url(3)}/api/v3/repos/{name}/releases"
             copied = {each["tag_name"]: each for each in json.loads(download(api, token))}
             assert {tag: described(each) for tag, each in copied.items()} == expected[name]
             assert json.loads(download(f"{api}/latest", token))["tag_name"] == latest[name]
-            urls = {(tag, it["name"]): it["url"] for tag, each in copied.items() for it in each["assets"]}
-            assert {key: sha256(download(url, token)).hexdigest() for key, url in urls.items()} == releases[name].checksums
+            urls = {
+                (tag, it["name"]): it["url"]
+                for tag, each in copied.items()
+                for it in each["assets"]
+            }
+            assert {
+                key: sha256(download(url, token)).hexdigest() for key, url in urls.items()
+            } == releases[name].checksums
 
             wiki, pages = cluster.url(2, f"{name}.wiki"), tmp_path / f"{work.path.name}-wiki"
-            assert git("ls-remote", wiki, cwd=tmp_path, ok=False).code == (128 if name in private else 0)
+            assert git("ls-remote", wiki, cwd=tmp_path, ok=False).code == (
+                128 if name in private else 0
+            )
             git("clone", "-q", with_token(wiki, token), str(pages), cwd=tmp_path)
-            assert {path.name: path.read_text() for path in pages.glob("*.md")} == {"Home.md": name, "Later.md": name}
+            assert {path.name: path.read_text() for path in pages.glob("*.md")} == {
+                "Home.md": name,
+                "Later.md": name,
+            }
     finally:
         cluster.close()

@@ -1,4 +1,5 @@
-"""Runs every operation that copies or removes data on an unusual repository: ``ada/.GitHub``, which has nonstandard refs."""
+"""Runs every operation that copies or removes data on an unusual repository: ``ada/.GitHub``, which
+has nonstandard refs."""
 
 import json
 import os
@@ -20,9 +21,13 @@ def test_unusual_names_and_refs_survive_gc_fork_mirror_import_and_restore(ssh, w
     refs = {"refs/heads/main": work.tip()}
     for ref in ("refs/exps/ab/cdef/trial", "refs/bugs/0123", "refs/meta/config"):
         refs[ref] = work.git("commit-tree", "-m", ref, "HEAD^{tree}").out.strip()
-    refs["refs/keys/ada"] = git("hash-object", "-w", "--stdin", cwd=work.path, stdin=b"not a commit").out.strip()
+    refs["refs/keys/ada"] = git(
+        "hash-object", "-w", "--stdin", cwd=work.path, stdin=b"not a commit"
+    ).out.strip()
     work.git("push", ssh.url(1, name.upper()), *(f"{oid}:{ref}" for ref, oid in refs.items()))
-    assert (cloned(ssh.url(2, name.lower()), tmp_path / "clone").path / "logo.psd").read_bytes() == logo
+    assert (
+        cloned(ssh.url(2, name.lower()), tmp_path / "clone").path / "logo.psd"
+    ).read_bytes() == logo
     shown = ssh.get(3, f"/repos/{name.upper()}").body
     assert shown["repo_id"] == name
     assert shown["size"] > 0

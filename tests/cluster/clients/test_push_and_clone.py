@@ -12,7 +12,9 @@ pytestmark = pytest.mark.cluster
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_a_real_history_is_on_every_node_when_the_push_returns(cluster: Cluster, starlette: Work, tmp_path: Path) -> None:
+def test_a_real_history_is_on_every_node_when_the_push_returns(
+    cluster: Cluster, starlette: Work, tmp_path: Path
+) -> None:
     name = cluster.create()
     source = starlette.refs()
     assert len(source) > 170

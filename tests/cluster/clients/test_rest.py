@@ -1,4 +1,5 @@
-"""Tests the REST API on real nodes: repositories, histories, certificates, consistency and health."""
+"""Tests the REST API on real nodes: repositories, histories, certificates, consistency and
+health."""
 
 import re
 import secrets
@@ -31,7 +32,12 @@ def create(cluster: Cluster, node: int, name: str, **headers: str) -> Reply:
 
 
 def get(cluster: Cluster, node: int, path: str, **headers: str) -> Reply:
-    return call(cluster.url(node), "GET", path, headers={name.replace("_", "-"): value for name, value in headers.items()})
+    return call(
+        cluster.url(node),
+        "GET",
+        path,
+        headers={name.replace("_", "-"): value for name, value in headers.items()},
+    )
 
 
 def problem(reply: Reply, status: int, slug: str) -> dict[str, Any]:
@@ -81,7 +87,9 @@ def test_a_repository_can_be_created_only_once_across_all_nodes(rabbitmq: Cluste
 
 
 @pytest.mark.smoke
-def test_a_recreated_repository_continues_its_earlier_history(rabbitmq: Cluster, work: Work) -> None:
+def test_a_recreated_repository_continues_its_earlier_history(
+    rabbitmq: Cluster, work: Work
+) -> None:
     name = fresh()
     create(rabbitmq, 1, name)
     work.commit()
@@ -116,14 +124,21 @@ def test_a_repeated_idempotency_key_gets_the_same_answer_from_every_node(rabbitm
         again = create(rabbitmq, node, name, Idempotency_Key=key)
         assert again.status == 201, again
         same = ("repo_id", "created", "replicated", "quorum", "version", "transaction_id")
-        assert {field: again.json[field] for field in same} == {field: first.json[field] for field in same}
+        assert {field: again.json[field] for field in same} == {
+            field: first.json[field] for field in same
+        }
         assert len(again.json["committed_on"]) >= 2
     assert rabbitmq.agree(name) == 1
     problem(create(rabbitmq, 2, name), 409, "repository-exists")
-    problem(create(rabbitmq, 2, name, Idempotency_Key=secrets.token_hex(16)), 409, "repository-exists")
+    problem(
+        create(rabbitmq, 2, name, Idempotency_Key=secrets.token_hex(16)), 409, "repository-exists"
+    )
     problem(create(rabbitmq, 1, fresh(), Idempotency_Key=key), 422, "key-reused")
     key = secrets.token_hex(16)
-    removed = [call(rabbitmq.url(node), "DELETE", f"/repos/{name}", headers={"Idempotency-Key": key}) for node in (3, 1, 2)]
+    removed = [
+        call(rabbitmq.url(node), "DELETE", f"/repos/{name}", headers={"Idempotency-Key": key})
+        for node in (3, 1, 2)
+    ]
     assert [answer.status for answer in removed] == [200, 200, 200]
     assert len({answer.json["transaction_id"] for answer in removed}) == 1
 
@@ -135,7 +150,9 @@ def test_an_idempotency_key_is_honoured_by_a_node_that_was_down(direct: Cluster)
     first = create(direct, 1, name, Idempotency_Key=key)
     assert first.json["committed_on"] == ["node-1", "node-2"]
     direct.start(3)
-    wait(lambda: get(direct, 3, "/readyz?role=write").status == 200, 60, "node-3 has reached a peer")
+    wait(
+        lambda: get(direct, 3, "/readyz?role=write").status == 200, 60, "node-3 has reached a peer"
+    )
     again = create(direct, 3, name, Idempotency_Key=key)
     assert again.status == 201, again
     assert again.json["transaction_id"] == first.json["transaction_id"]
@@ -195,7 +212,9 @@ def certificate_of(shown: dict[str, Any]) -> Certificate:
     round_, node, attempt = re.fullmatch(r"(\d+)\.(.+)\.(\d+)", shown["ballot"]).groups()  # type: ignore[union-attr]
 
     def vote(each: dict[str, Any]) -> SignedVote:
-        return SignedVote(NodeId(each["node_id"]), each["incarnation"], b64decode(each["signature"]))
+        return SignedVote(
+            NodeId(each["node_id"]), each["incarnation"], b64decode(each["signature"])
+        )
 
     return Certificate(
         RepoId(shown["repository"]),
@@ -209,7 +228,9 @@ def certificate_of(shown: dict[str, Any]) -> Certificate:
 
 
 @pytest.mark.smoke
-def test_every_change_has_a_certificate_that_can_be_verified_offline(rabbitmq: Cluster, work: Work) -> None:
+def test_every_change_has_a_certificate_that_can_be_verified_offline(
+    rabbitmq: Cluster, work: Work
+) -> None:
     name = fresh()
     create(rabbitmq, 3, name)
     for node in NODES:
@@ -228,12 +249,18 @@ def test_every_change_has_a_certificate_that_can_be_verified_offline(rabbitmq: C
             assert certificate.flaw(config.voters, keys.verify) is None
             assert certificate.position == Position(change["version"], Digest(change["digest"]))
             forged = certificate_of({**change["certificate"], "digest": "ab" * 32})
-            assert "signature" in str(forged.flaw(config.voters, keys.verify)), "it is bound to its change"
-            short = certificate_of({**change["certificate"], "votes": change["certificate"]["votes"][:1]})
+            assert "signature" in str(forged.flaw(config.voters, keys.verify)), (
+                "it is bound to its change"
+            )
+            short = certificate_of(
+                {**change["certificate"], "votes": change["certificate"]["votes"][:1]}
+            )
             assert "1 votes, but the quorum is 2" in str(short.flaw(config.voters, keys.verify))
 
 
-def test_history_is_paged_and_shows_the_author_of_each_change(rabbitmq: Cluster, work: Work) -> None:
+def test_history_is_paged_and_shows_the_author_of_each_change(
+    rabbitmq: Cluster, work: Work
+) -> None:
     name = fresh()
     create(rabbitmq, 1, name)
     oids = []
@@ -246,7 +273,11 @@ def test_history_is_paged_and_shows_the_author_of_each_change(rabbitmq: Cluster,
     rest = get(rabbitmq, 1, str(next_page(page.headers["link"])))
     assert [change["version"] for change in rest.json["changes"]] == [4, 5]
     assert rest.json["next"] is None
-    updates = [change["requests"][0]["updates"][0] for answer in (page, rest) for change in answer.json["changes"]]
+    updates = [
+        change["requests"][0]["updates"][0]
+        for answer in (page, rest)
+        for change in answer.json["changes"]
+    ]
     assert [update["new"] for update in updates] == oids
     assert all(after["old"] == before["new"] for before, after in pairwise(updates))
     assert {change["requests"][0]["node_id"] for change in rest.json["changes"]} == {"node-3"}
@@ -261,7 +292,10 @@ def test_a_transaction_can_be_looked_up_on_every_node(rabbitmq: Cluster, work: W
     made = create(rabbitmq, 1, name).json["transaction_id"]
     work.commit()
     pushed = work.git("push", rabbitmq.url(2, name), "HEAD:main").transaction
-    for txn, kind, taker, version in ((made, "create", "node-1", 1), (pushed, "update", "node-2", 2)):
+    for txn, kind, taker, version in (
+        (made, "create", "node-1", 1),
+        (pushed, "update", "node-2", 2),
+    ):
         for node in NODES:
             shown = get(rabbitmq, node, f"/transactions/{txn}")
             assert shown.status == 200, shown
@@ -275,7 +309,9 @@ def test_a_transaction_can_be_looked_up_on_every_node(rabbitmq: Cluster, work: W
             assert body["quorum"] == 2
             assert len([vote for vote in body["votes"] if vote["vote"] == "yes"]) >= 2
             assert {"prepare", "decide"} <= body["phases_ms"].keys()
-    problem(get(rabbitmq, 2, "/transactions/20200101-00000000000000000000"), 404, "transaction-absent")
+    problem(
+        get(rabbitmq, 2, "/transactions/20200101-00000000000000000000"), 404, "transaction-absent"
+    )
 
 
 # ---------------------------------------------------------------- failures
@@ -287,7 +323,11 @@ def test_without_a_majority_only_local_reads_are_served(cluster: Cluster, work: 
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
     cluster.agree(name)
     cluster.kill(2, 3)
-    wait(lambda: get(cluster, 1, "/readyz?role=write").status == 503, 30, "node-1 knows that it is alone")
+    wait(
+        lambda: get(cluster, 1, "/readyz?role=write").status == 503,
+        30,
+        "node-1 knows that it is alone",
+    )
 
     path = f"/repos/{name}"
     for part in ("", "/refs", "/history", "/replicas"):
@@ -304,14 +344,26 @@ def test_without_a_majority_only_local_reads_are_served(cluster: Cluster, work: 
     problem(get(cluster, 1, path, X_Gitquorum_Consistency="tomorrow"), 400, "bad-header")
     assert (
         "refs/heads/main"
-        in work.git("-c", "http.extraHeader=X-Gitquorum-Consistency: local", "ls-remote", cluster.url(1, name)).out
+        in work.git(
+            "-c",
+            "http.extraHeader=X-Gitquorum-Consistency: local",
+            "ls-remote",
+            cluster.url(1, name),
+        ).out
     )
     assert work.git("ls-remote", cluster.url(1, name), ok=False).code != 0
 
     replicas = {
-        each["node_id"]: each for each in get(cluster, 1, f"{path}/replicas", X_Gitquorum_Consistency="local").json["replicas"]
+        each["node_id"]: each
+        for each in get(cluster, 1, f"{path}/replicas", X_Gitquorum_Consistency="local").json[
+            "replicas"
+        ]
     }
-    assert [replicas[f"node-{node}"]["state"] for node in NODES] == ["current", "offline", "offline"]
+    assert [replicas[f"node-{node}"]["state"] for node in NODES] == [
+        "current",
+        "offline",
+        "offline",
+    ]
     with timed() as seconds:
         answers = [create(cluster, 1, fresh()), call(cluster.url(1), "DELETE", path)]
         assert seconds() < 2 * DEADLINE_S
@@ -349,7 +401,11 @@ def test_the_health_endpoint_reports_lost_and_recovered_peers(rabbitmq: Cluster)
     assert seen["node-3"]["reason"]
     assert get(rabbitmq, 1, "/readyz?role=write").status == 200, "two of three write"
     rabbitmq.kill(2)
-    wait(lambda: get(rabbitmq, 1, "/readyz?role=write").status == 503, 30, "the quorum's loss is noticed")
+    wait(
+        lambda: get(rabbitmq, 1, "/readyz?role=write").status == 503,
+        30,
+        "the quorum's loss is noticed",
+    )
     told = problem(get(rabbitmq, 1, "/readyz?role=write"), 503, "not-ready")
     assert told["role"] == "write"
     assert get(rabbitmq, 1, "/livez").json == {"status": "alive"}
@@ -389,7 +445,12 @@ def test_the_doctor_command_suggests_a_working_fix_for_a_dead_broker(own_rabbitm
 
 def test_a_node_serves_the_openapi_document_and_describes_problem_types(rabbitmq: Cluster) -> None:
     paths = get(rabbitmq, 2, "/openapi.json").json["paths"]
-    assert {"/repos", "/repos/{owner}/{repo}/history", "/transactions/{transaction_id}", "/health"} <= paths.keys()
+    assert {
+        "/repos",
+        "/repos/{owner}/{repo}/history",
+        "/transactions/{transaction_id}",
+        "/health",
+    } <= paths.keys()
     refused = get(rabbitmq, 3, "/repos/no/such")
     kind = get(rabbitmq, 1, problem(refused, 404, "repository-absent")["type"])
     assert kind.status == 200

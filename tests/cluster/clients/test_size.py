@@ -1,7 +1,8 @@
 """Pushes, fetches, repairs and clones large files through three nodes with default settings.
 
-The first push contains one file of ``GITQUORUM_TEST_SIZE_MIB`` MiB (default 256). Two more pushes together add 50 %.
-The test stores six copies (three replicas, the client, a clone and a spare), so it needs 9 times the first file's size on disk.
+The first push contains one file of ``GITQUORUM_TEST_SIZE_MIB`` MiB (default 256). Two more pushes
+together add 50 %. The test stores six copies (three replicas, the client, a clone and a spare), so
+it needs 9 times the first file's size on disk.
 """
 
 import os
@@ -26,11 +27,13 @@ FILES = {1: (1, PUSH_MIB), 2: (1, PUSH_MIB // 4), 3: (4, PUSH_MIB // 16)}
 """For each push, the number of files and the size of each in MiB."""
 
 COPIES = 6
-"""The disk must fit this many copies of the pushed data: the client's copy, three replicas, one clone and one spare."""
+"""The disk must fit this many copies of the pushed data: the client's copy, three replicas, one
+clone and one spare."""
 
 NODE_BYTES_MAX = 200 * MIB
 GIT_BYTES_MAX = 100 * MIB
-"""Memory limits for a node and for each of its git processes. Both limits are smaller than the largest file."""
+"""Memory limits for a node and for each of its git processes.
+Both limits are smaller than the largest file."""
 
 
 class Memory(Thread):
@@ -52,7 +55,9 @@ class Memory(Thread):
     def _look(self, pid: int, kind: str = "") -> None:
         with suppress(OSError):  # the process exited between two reads
             words = Path(f"/proc/{pid}/cmdline").read_bytes().decode().split("\0")
-            kind = kind or next((word for word in words[1:] if word and not word.startswith("-")), "git")
+            kind = kind or next(
+                (word for word in words[1:] if word and not word.startswith("-")), "git"
+            )
             _, found, rest = Path(f"/proc/{pid}/status").read_text().partition("RssAnon:")
             self.peaks[kind] = max(self.peaks[kind], int(rest.split()[0]) * 1024 if found else 0)
             for task in Path(f"/proc/{pid}/task").iterdir():
@@ -70,8 +75,9 @@ def roomy(tmp_path: Path) -> Iterator[Path]:
     needed = COPIES * sum(files * size_mib for files, size_mib in FILES.values()) * MIB
     free = shutil.disk_usage(tmp_path).free
     assert free > needed, (
-        f"this test needs {needed / 1e9:.0f} GB in {tmp_path}, where {free / 1e9:.0f} are free: make room, give pytest another "
-        f"--basetemp, or set GITQUORUM_TEST_SIZE_MIB to less than {PUSH_MIB}"
+        f"this test needs {needed / 1e9:.0f} GB in {tmp_path}, where {free / 1e9:.0f} are free: "
+        "make room, give pytest another --basetemp, "
+        f"or set GITQUORUM_TEST_SIZE_MIB to less than {PUSH_MIB}"
     )
     yield tmp_path
     shutil.rmtree(tmp_path, ignore_errors=True)
@@ -80,12 +86,23 @@ def roomy(tmp_path: Path) -> Iterator[Path]:
 def grow(source: Path, number: int) -> str:
     """Adds a commit of incompressible files, and returns its ID."""
     files, size_mib = FILES[number]
-    settings = ("-c", "core.compression=0", "-c", "core.bigFileThreshold=1m", "-c", "fastimport.unpackLimit=0")
+    settings = (
+        "-c",
+        "core.compression=0",
+        "-c",
+        "core.bigFileThreshold=1m",
+        "-c",
+        "fastimport.unpackLimit=0",
+    )
     command = [GIT, *settings, "fast-import", "--quiet", "--force"]
-    with subprocess.Popen(command, cwd=source, env=git_environment(), stdin=subprocess.PIPE) as importing:
+    with subprocess.Popen(
+        command, cwd=source, env=git_environment(), stdin=subprocess.PIPE
+    ) as importing:
         assert importing.stdin is not None
         write = importing.stdin.write
-        write(b"commit refs/heads/main\ncommitter Ada <ada@example.org> 1700000000 +0000\ndata 1\nx\n")
+        write(
+            b"commit refs/heads/main\ncommitter Ada <ada@example.org> 1700000000 +0000\ndata 1\nx\n"
+        )
         write(b"from refs/heads/main^0\n" if number > 1 else b"")
         for file in range(files):
             write(b"M 644 inline %d/%d\ndata %d\n" % (number, file, size_mib * MIB))
@@ -122,9 +139,12 @@ def test_nodes_use_little_memory_to_transfer_large_files(roomy: Path) -> None:
             for node, reader in zip(NODES, (2, 3, 1), strict=True):
                 tip = grow(source, node)
                 step("{} files of {} MiB made".format(*FILES[node]))
-                pushed = git("push", cluster.url(node, name), "main", cwd=source, timeout_s=TIMEOUT_S)
+                pushed = git(
+                    "push", cluster.url(node, name), "main", cwd=source, timeout_s=TIMEOUT_S
+                )
                 assert "committed on" in pushed.err
-                cluster.agree(name, timeout_s=TIMEOUT_S)  # the third node may lag by more than a read's 5 s timeout
+                # The third node may lag by more than a read's 5 s timeout.
+                cluster.agree(name, timeout_s=TIMEOUT_S)
                 step(f"pushed through node-{node}")
                 git(
                     "-c",
@@ -146,7 +166,15 @@ def test_nodes_use_little_memory_to_transfer_large_files(roomy: Path) -> None:
             step("another pack damaged on each node, found and repaired by gitquorum verify")
             for node in NODES:
                 shutil.rmtree(copy)
-                git("clone", "--quiet", "--bare", cluster.url(node, name), str(copy), cwd=roomy, timeout_s=TIMEOUT_S)
+                git(
+                    "clone",
+                    "--quiet",
+                    "--bare",
+                    cluster.url(node, name),
+                    str(copy),
+                    cwd=roomy,
+                    timeout_s=TIMEOUT_S,
+                )
                 assert Work(copy).tip("main") == tip
                 step(f"all cloned through node-{node}")
     for what, most in sorted(memory.peaks.items()):

@@ -1,4 +1,5 @@
-"""Tests unmodified OpenTofu with GitHub's provider on four nodes. ``tools/terraform`` installs both programs."""
+"""Tests unmodified OpenTofu with GitHub's provider on four nodes.
+``tools/terraform`` installs both programs."""
 
 import json
 import os
@@ -120,10 +121,22 @@ def nodes(tmp_path, receiver):
     if not (PREFIX / "bin/tofu").exists():
         pytest.skip("OpenTofu is missing: run tools/terraform")
     made = Cluster(tmp_path, "direct", base_port=free_port_range(4))
-    env = {"GITQUORUM_ACCESS": "tokens", "GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url]), "LOGNAME": "ada"}
+    env = {
+        "GITQUORUM_ACCESS": "tokens",
+        "GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url]),
+        "LOGNAME": "ada",
+    }
     try:
         made.cli(
-            "up", "--nodes", "4", "--base-port", str(made.base_port), "--broker", "direct", env=env, timeout_s=UP_TIMEOUT_S
+            "up",
+            "--nodes",
+            "4",
+            "--base-port",
+            str(made.base_port),
+            "--broker",
+            "direct",
+            env=env,
+            timeout_s=UP_TIMEOUT_S,
         )
         yield made
     finally:
@@ -132,11 +145,26 @@ def nodes(tmp_path, receiver):
 
 def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_path):
     def tofu(*arguments, code=0, **variables):
-        given = {"url": f"{nodes.url(outsider)}/", "receiver": receiver.url, "key": key, **variables}
-        env = {f"TF_VAR_{name}": str(value).lower() if isinstance(value, bool) else value for name, value in given.items()}
-        env |= {"PATH": os.environ["PATH"], "HOME": str(folder), "GITHUB_TOKEN": token, "TF_INPUT": "0"}
+        given = {
+            "url": f"{nodes.url(outsider)}/",
+            "receiver": receiver.url,
+            "key": key,
+            **variables,
+        }
+        env = {
+            f"TF_VAR_{name}": str(value).lower() if isinstance(value, bool) else value
+            for name, value in given.items()
+        }
+        env |= {
+            "PATH": os.environ["PATH"],
+            "HOME": str(folder),
+            "GITHUB_TOKEN": token,
+            "TF_INPUT": "0",
+        }
         command = [PREFIX / "bin/tofu", *arguments, "-no-color"]
-        ran = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=180, check=False)
+        ran = subprocess.run(
+            command, cwd=folder, env=env, capture_output=True, text=True, timeout=180, check=False
+        )
         assert ran.returncode == code, ran.stdout + ran.stderr
         return " ".join((ran.stdout + ran.stderr).split())
 
@@ -156,7 +184,11 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     def push(path, secret, branch="main"):
         """Commits a file, and returns the body of the event after checking its signature."""
         answer = request(
-            nodes.url(2), "PUT", f"/api/v3/repos/acme/web/contents/{path}", body=file(branch=branch), headers=bearer
+            nodes.url(2),
+            "PUT",
+            f"/api/v3/repos/acme/web/contents/{path}",
+            body=file(branch=branch),
+            headers=bearer,
         )
         oid = answer.body["commit"]["sha"].encode()
         wait(lambda: any(oid in each.body for each in receiver.posted), 60, "the event arrives")
@@ -175,13 +207,20 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     (folder / "main.tf").write_text(CONFIGURATION)
     tofu("init", f"-plugin-dir={PREFIX / 'plugins'}")
 
-    assert "set has_issues to false" in tofu("apply", "-auto-approve", "-target=github_repository.web", code=1, issues=True)
+    assert "set has_issues to false" in tofu(
+        "apply", "-auto-approve", "-target=github_repository.web", code=1, issues=True
+    )
     assert nodes.get(1, "/repos/acme/web", **bearer).status == 404
 
     first = apply()
     team = "acme-platform-team"
     assert first["acme/web"]["grants"] == {"bob": "read", team: "write"}
-    rule = {"push": [team, "ada", "admin"], "force": ["admin"], "statuses": {"ci/build", "old"}, "bypass": ["admin"]}
+    rule = {
+        "push": [team, "ada", "admin"],
+        "force": ["admin"],
+        "statuses": {"ci/build", "old"},
+        "bypass": ["admin"],
+    }
     assert rule_of(first) == rule | {"terraform": "contexts"}
     assert [each["may"] for each in first["acme/web"]["keys"].values()] == ["read"]
     assert first["acme/web"]["topics"] == ["go", "site"]
@@ -197,11 +236,18 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert second["acme/web"]["grants"] == {"bob": "admin", team: "admin"}
     rule = {"push": [team, "ada"], "force": [], "statuses": {"ci/build", "lint"}, "strict": True}
     assert rule_of(second) == rule | {"terraform": "checks"}
-    refused = request(nodes.url(2), "PUT", "/api/v3/repos/acme/web/contents/untested", body=file(), headers=bearer)
+    refused = request(
+        nodes.url(2), "PUT", "/api/v3/repos/acme/web/contents/untested", body=file(), headers=bearer
+    )
     assert refused.status == 422
     assert "lint is missing" in refused.body["message"]
-    topic = {"ref": "refs/heads/topic", "sha": nodes.get(1, "/api/v3/repos/acme/web/commits/main", **bearer).body["sha"]}
-    assert request(nodes.url(2), "POST", "/api/v3/repos/acme/web/git/refs", body=topic, headers=bearer).ok
+    topic = {
+        "ref": "refs/heads/topic",
+        "sha": nodes.get(1, "/api/v3/repos/acme/web/commits/main", **bearer).body["sha"],
+    }
+    assert request(
+        nodes.url(2), "POST", "/api/v3/repos/acme/web/git/refs", body=topic, headers=bearer
+    ).ok
     assert second[team]["members"] == {"eve": "admin"}
     nodes.cli("hook", "rotate", "--now", "--yes")
     kind, body = push("two", "second secret", "topic")
@@ -214,7 +260,9 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert "does not support required_pull_request_reviews" in said
     assert "github_branch_protection.release" in said.partition("Error:")[2]
     assert records() == second
-    assert "1 to add, 1 to change" in tofu("plan", "-detailed-exitcode", code=2, changed=True, reviews=True)
+    assert "1 to add, 1 to change" in tofu(
+        "plan", "-detailed-exitcode", code=2, changed=True, reviews=True
+    )
     (folder / "graphql.tf").unlink()
 
     tofu("destroy", "-auto-approve", changed=True)

@@ -1,7 +1,7 @@
 """Two clones push different commits to the same branch through two nodes at the same moment.
 
-In every round, one clone wins, the other gets git's usual error, and neither waits beyond the deadline. The number of rounds
-is ``GITQUORUM_TEST_ROUNDS``; figures are printed with ``-s``.
+In every round, one clone wins, the other gets git's usual error, and neither waits beyond the
+deadline. The number of rounds is ``GITQUORUM_TEST_ROUNDS``; figures are printed with ``-s``.
 """
 
 import os
@@ -16,7 +16,16 @@ from threading import Barrier
 
 import pytest
 
-from tests.support.cluster.harness import DEADLINE_S, GIT, NODES, PATIENCE_S, Cluster, Ran, Work, git
+from tests.support.cluster.harness import (
+    DEADLINE_S,
+    GIT,
+    NODES,
+    PATIENCE_S,
+    Cluster,
+    Ran,
+    Work,
+    git,
+)
 from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
@@ -26,7 +35,9 @@ ROUNDS = int(os.environ.get("GITQUORUM_TEST_ROUNDS", "8"))
 GIT_S = 1.0
 """The extra time allowed for running two git processes at once on a small machine."""
 
-STALE = re.compile(r"fetch first|stale info|non-fast-forward|remote rejected.*(fetch first|stale|changed|moved)")
+STALE = re.compile(
+    r"fetch first|stale info|non-fast-forward|remote rejected.*(fetch first|stale|changed|moved)"
+)
 
 
 @dataclass
@@ -43,15 +54,19 @@ class Tally:
         waits = sorted(self.waits)
         share = {node: self.wins.count(node) for node in set(self.wins)}
         return (
-            f"{len(self.wins)} rounds, wins {share}, a push took median {statistics.median(waits) * 1000:.0f} ms, "
-            f"p95 {waits[int(len(waits) * 0.95)] * 1000:.0f} ms, max {waits[-1] * 1000:.0f} ms; losers heard {self.words}"
+            f"{len(self.wins)} rounds, wins {share}, a push took median "
+            f"{statistics.median(waits) * 1000:.0f} ms, p95 "
+            f"{waits[int(len(waits) * 0.95)] * 1000:.0f} ms, max {waits[-1] * 1000:.0f} ms; "
+            f"losers heard {self.words}"
         )
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300 + 6 * ROUNDS)
 @pytest.mark.alone
-def test_exactly_one_of_two_concurrent_pushes_to_a_branch_wins(cluster: Cluster, tmp_path: Path) -> None:
+def test_exactly_one_of_two_concurrent_pushes_to_a_branch_wins(
+    cluster: Cluster, tmp_path: Path
+) -> None:
     name = cluster.create()
     clones = [cluster.clone(node, name, tmp_path / f"clone-{node}") for node in (1, 2)]
     clones[0].commit("start")
@@ -69,7 +84,9 @@ def test_exactly_one_of_two_concurrent_pushes_to_a_branch_wins(cluster: Cluster,
             ran = list(pool.map(push, clones))
             tally.waits += [each.seconds for each in ran]
             winners = [index for index in (0, 1) if ran[index].code == 0]
-            assert len(winners) == 1, f"round {number}: {len(winners)} won:\n{ran[0].said}\n{ran[1].said}"
+            assert len(winners) == 1, (
+                f"round {number}: {len(winners)} won:\n{ran[0].said}\n{ran[1].said}"
+            )
             (won,) = winners
             heard = STALE.search(ran[1 - won].err)
             assert heard, f"round {number}: the loser heard\n{ran[1 - won].said}"
@@ -93,8 +110,11 @@ def begin_round(clone: Work, number: int) -> str:
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_pushes_to_different_branches_through_all_nodes_all_succeed(cluster: Cluster, tmp_path: Path) -> None:
-    """The pushes update the same repository register, but must not conflict, because each push changes a different ref."""
+def test_pushes_to_different_branches_through_all_nodes_all_succeed(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    """The pushes update the same repository register, but must not conflict, because each push
+    changes a different ref."""
     name = cluster.create()
     works = [Work.init(tmp_path / f"work-{number}") for number in range(6)]
     for work in works:
@@ -136,7 +156,8 @@ def test_exactly_one_concurrent_creation_of_a_name_succeeds(cluster: Cluster) ->
 
 
 def test_reads_are_monotonic_across_nodes_during_pushes(cluster: Cluster, work: Work) -> None:
-    """Each read sees a state at least as new as the previous read did, whichever nodes serve the two reads."""
+    """Each read sees a state at least as new as the previous read did, whichever nodes serve the
+    two reads."""
     name = cluster.create()
     order = [work.commit(f"commit {number}") for number in range(15)]
     seen: list[str] = []
@@ -145,7 +166,9 @@ def test_reads_are_monotonic_across_nodes_during_pushes(cluster: Cluster, work: 
 
         def push_all() -> None:
             for oid in order:
-                git("push", "--quiet", cluster.url(1, name), f"{oid}:refs/heads/main", cwd=work.path)
+                git(
+                    "push", "--quiet", cluster.url(1, name), f"{oid}:refs/heads/main", cwd=work.path
+                )
 
         pushing = pool.submit(push_all)
         while not pushing.done():
@@ -183,7 +206,11 @@ def test_a_push_stays_atomic_when_its_client_is_killed(cluster: Cluster, work: W
             pushing.wait(10)
             assert cluster.ls_remote(2, name)["refs/heads/main"] in (first, oid)
     # A push may continue, and even commit, after its client has been killed.
-    wait(lambda: work.git("push", cluster.url(1, name), "HEAD:main", ok=False).code == 0, PATIENCE_S, "pushed in the end")
+    wait(
+        lambda: work.git("push", cluster.url(1, name), "HEAD:main", ok=False).code == 0,
+        PATIENCE_S,
+        "pushed in the end",
+    )
     assert cluster.ls_remote(3, name) == {"refs/heads/main": oid}
     cluster.agree(name)
     git("fsck", "--strict", cwd=cluster.bare(1, name))

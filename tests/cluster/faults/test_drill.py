@@ -1,4 +1,5 @@
-"""Tests ``gitquorum drill`` on a real cluster. A drill must report its results, undo its faults, and preserve existing data."""
+"""Tests ``gitquorum drill`` on a real cluster.
+A drill must report its results, undo its faults, and preserve existing data."""
 
 import json
 import signal
@@ -11,7 +12,14 @@ import psutil
 import pytest
 
 from node.client.errors import Exit
-from tests.support.cluster.harness import NODES, PATIENCE_S, UP_TIMEOUT_S, Cluster, Work, free_port_range
+from tests.support.cluster.harness import (
+    NODES,
+    PATIENCE_S,
+    UP_TIMEOUT_S,
+    Cluster,
+    Work,
+    free_port_range,
+)
 from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
@@ -22,7 +30,14 @@ def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with closing(Cluster(tmp_path_factory.mktemp("staging"), "direct")) as cluster:
         cluster.base_port = free_port_range(len(NODES))
         ports = ("--base-port", str(cluster.base_port))
-        cluster.cli("up", *ports, "--broker", "direct", timeout_s=UP_TIMEOUT_S, env={"GITQUORUM_DRILLS": "true"})
+        cluster.cli(
+            "up",
+            *ports,
+            "--broker",
+            "direct",
+            timeout_s=UP_TIMEOUT_S,
+            env={"GITQUORUM_DRILLS": "true"},
+        )
         yield cluster
 
 
@@ -36,14 +51,28 @@ def staging(started: Cluster) -> Cluster:
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.xdist_group("drill")
-def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(staging: Cluster, work: Work) -> None:
+def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(
+    staging: Cluster, work: Work
+) -> None:
     name = staging.create()
     work.commit()
     work.git("push", staging.url(1, name), "HEAD:main")
     staging.agree(name)
     before = staging.replicas(1, name)
     staging.wait_ready()
-    ran = staging.cli("drill", "--yes", "--json", "--rounds", "1", "--hold", "2", "--recovery", "60", ok=False, timeout_s=300)
+    ran = staging.cli(
+        "drill",
+        "--yes",
+        "--json",
+        "--rounds",
+        "1",
+        "--hold",
+        "2",
+        "--recovery",
+        "60",
+        ok=False,
+        timeout_s=300,
+    )
     seen = ran.json()
     assert [(each["fault"], each["node"]) for each in seen["rounds"]] == [
         ("kill", "node-1"),
@@ -63,22 +92,40 @@ def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(sta
     for node in NODES:
         environ = psutil.Process(staging.pid(node)).environ()
         assert environ["GITQUORUM_DRILLS"] == "true", "a killed node is started as it was"
-    # Which rounds pass depends on the machine's speed, but the verdict must always agree with the rounds' results.
+    # Which rounds pass depends on the machine's speed, but the verdict must always agree with the
+    # rounds' results.
     assert (ran.code == Exit.OK) == seen["ok"] == all(each["ok"] for each in seen["rounds"])
     staging.wait_ready()
     assert [each["repo_id"] for each in staging.cli("repo", "list", "--json").json()] == [name]
     staging.agree(name)
     after = staging.replicas(1, name)
-    assert {node: each["digest"] for node, each in after.items()} == {node: each["digest"] for node, each in before.items()}
+    assert {node: each["digest"] for node, each in after.items()} == {
+        node: each["digest"] for node, each in before.items()
+    }
 
 
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.xdist_group("drill")
 def test_an_interrupted_drill_undoes_its_fault(staging: Cluster) -> None:
-    command = [sys.executable, "-P", "-m", "node", "-C", str(staging.home), "drill", "--yes", "--only", "pause", "--hold", "50"]
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        "node",
+        "-C",
+        str(staging.home),
+        "drill",
+        "--yes",
+        "--only",
+        "pause",
+        "--hold",
+        "50",
+    ]
     victim = psutil.Process(staging.pid(1))
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as drill:
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    ) as drill:
         wait(lambda: victim.status() == psutil.STATUS_STOPPED, PATIENCE_S, "node-1 is paused")
         other = staging.cli("drill", "--yes", "--only", "pause", ok=False)
         assert other.code == Exit.UNAVAILABLE, other.said
@@ -93,7 +140,9 @@ def test_an_interrupted_drill_undoes_its_fault(staging: Cluster) -> None:
     assert "gitquorum-drill" not in staging.cli("repo", "list", "--json").out
 
 
-def test_a_drill_is_refused_if_drills_are_disabled_or_the_cluster_is_unhealthy(direct: Cluster) -> None:
+def test_a_drill_is_refused_if_drills_are_disabled_or_the_cluster_is_unhealthy(
+    direct: Cluster,
+) -> None:
     refused = direct.cli("drill", "--yes", "--only", "partition", ok=False)
     assert refused.code == Exit.USAGE, refused.said
     assert "drills = true" in refused.err

@@ -1,8 +1,9 @@
 """Kills nodes and the broker at the worst moments (node/protocol/RULES.md C3–C8, R1, V6).
 
-To leave a push in doubt, the tests use git's ``pre-push`` hook, which runs after git has read the refs and before it sends
-anything. A fault point (node/common/fault_points.py) kills the coordinator between the votes and the decision. The tests count
-the fault point's log lines, and fail if the fault was never triggered.
+To leave a push in doubt, the tests use git's ``pre-push`` hook, which runs after git has read the
+refs and before it sends anything. A fault point (node/common/fault_points.py) kills the coordinator
+between the votes and the decision. The tests count the fault point's log lines, and fail if the
+fault was never triggered.
 """
 
 import re
@@ -17,7 +18,18 @@ from pathlib import Path
 import pytest
 
 from tests.cluster import over
-from tests.support.cluster.harness import ABORT_S, DEADLINE_S, NODES, PATIENCE_S, Cluster, Ran, Work, git, timed, txns_of
+from tests.support.cluster.harness import (
+    ABORT_S,
+    DEADLINE_S,
+    NODES,
+    PATIENCE_S,
+    Cluster,
+    Ran,
+    Work,
+    git,
+    timed,
+    txns_of,
+)
 from tests.support.values.git import LARGE_BYTES
 from tests.support.waiting import wait
 
@@ -28,21 +40,31 @@ GIT_S = 1.0
 
 
 def clear(ran: Ran) -> str:
-    """Returns the line that explains a refused push. Asserts that this line exists and that there is no traceback."""
+    """Returns the line that explains a refused push.
+    Asserts that this line exists and that there is no traceback."""
     assert ran.code != 0, ran.said
     assert "Traceback" not in ran.said
-    lines = [line for line in ran.err.splitlines() if "remote rejected" in line or line.startswith("remote: ")]
+    lines = [
+        line
+        for line in ran.err.splitlines()
+        if "remote rejected" in line or line.startswith("remote: ")
+    ]
     assert lines, f"no line says why:\n{ran.said}"
     return lines[-1]
 
 
 def refused_push(work: Work, url: str) -> tuple[Ran, float]:
-    """Runs a push that may fail. Also returns how many seconds git waited for the node's responses, according to git's trace.
-    Git's own work before and between the requests is excluded, because it takes seconds on a busy machine."""
+    """Runs a push that may fail. Also returns how many seconds git waited for the node's responses,
+    according to git's trace. Git's own work before and between the requests is excluded, because it
+    takes seconds on a busy machine."""
     trace = work.path / ".git" / "curl-trace"
     trace.unlink(missing_ok=True)
     ran = work.git("push", url, "HEAD:main", ok=False, GIT_TRACE_CURL=str(trace))
-    steps = re.findall(rb"^(\d\d):(\d\d):([\d.]+) +\S+ +(=> Send header: (?:GET|POST) |<= Recv )", trace.read_bytes(), re.M)
+    steps = re.findall(
+        rb"^(\d\d):(\d\d):([\d.]+) +\S+ +(=> Send header: (?:GET|POST) |<= Recv )",
+        trace.read_bytes(),
+        re.M,
+    )
     waited_s = last_at = 0.0
     for hours, minutes, seconds, what in steps:
         at = 3600 * int(hours) + 60 * int(minutes) + float(seconds)
@@ -69,7 +91,9 @@ def where(cluster: Cluster, name: str, oid: str) -> set[int]:
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_a_push_needs_two_of_three_nodes_and_restarted_nodes_catch_up(cluster: Cluster, work: Work) -> None:
+def test_a_push_needs_two_of_three_nodes_and_restarted_nodes_catch_up(
+    cluster: Cluster, work: Work
+) -> None:
     name = cluster.create()
     url = cluster.url(1, name)
     work.commit()
@@ -98,7 +122,10 @@ def test_a_push_needs_two_of_three_nodes_and_restarted_nodes_catch_up(cluster: C
     cluster.start(3)
     with timed() as seconds:
         cluster.agree(name, timeout_s=10)
-        print(f"\n{cluster.broker}: refused after {waited_s:.2f} s; equal {seconds():.2f} s after both served again")  # noqa: T201
+        print(
+            f"\n{cluster.broker}: refused after {waited_s:.2f} s; "
+            f"equal {seconds():.2f} s after both served again"
+        )  # noqa: T201
         assert seconds() < 10
     for node in NODES:
         assert cluster.refs(node, name)["refs/heads/main"] in (second, third)
@@ -114,8 +141,11 @@ def test_a_push_needs_two_of_three_nodes_and_restarted_nodes_catch_up(cluster: C
 
 
 @over("rabbitmq")
-def test_a_push_fails_at_its_deadline_if_the_peers_do_not_respond(cluster: Cluster, work: Work) -> None:
-    """The peers are paused before git reads the refs. Reading the refs must not extend the total wait beyond the deadline."""
+def test_a_push_fails_at_its_deadline_if_the_peers_do_not_respond(
+    cluster: Cluster, work: Work
+) -> None:
+    """The peers are paused before git reads the refs.
+    Reading the refs must not extend the total wait beyond the deadline."""
     name = cluster.create()
     url = cluster.url(1, name)
     work.commit()
@@ -137,7 +167,8 @@ def test_a_push_fails_at_its_deadline_if_the_peers_do_not_respond(cluster: Clust
 @pytest.mark.slow
 @over("rabbitmq")
 def test_a_push_does_not_hang_when_the_quorum_is_lost(cluster: Cluster, work: Work) -> None:
-    """Node 2 dies after git has read the refs. The coordinator may send a prepare before it notices the failure."""
+    """Node 2 dies after git has read the refs.
+    The coordinator may send a prepare before it notices the failure."""
     name = cluster.create()
     url = cluster.url(1, name)
     first = work.commit()
@@ -151,7 +182,9 @@ def test_a_push_does_not_hang_when_the_quorum_is_lost(cluster: Cluster, work: Wo
     assert re.search(r"quorum not reached|outcome unknown|nothing was sent", line), line
     assert "node-2" in line
     cluster.start(2, 3)
-    shown = settled(cluster, refused.transaction, 1) if "outcome unknown, transaction" in line else None
+    shown = (
+        settled(cluster, refused.transaction, 1) if "outcome unknown, transaction" in line else None
+    )
     cluster.wait_ready()
     cluster.agree(name)
     held = where(cluster, name, doubtful)
@@ -164,7 +197,8 @@ def test_a_push_does_not_hang_when_the_quorum_is_lost(cluster: Cluster, work: Wo
 
 
 def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
-    """Waits until ``tx show`` reports "committed" or "aborted". Until then, all replicas may still show the old version."""
+    """Waits until ``tx show`` reports "committed" or "aborted". Until then, all replicas may still
+    show the old version."""
 
     def certain() -> dict[str, object] | None:
         shown = cluster.tx_show(txn, node)
@@ -175,8 +209,11 @@ def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
 
 @over("rabbitmq")
 @pytest.mark.slow
-def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Cluster, work: Work) -> None:
-    """Node 1 sends its prepare message while both peers are paused. The peers are then restarted."""
+def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(
+    cluster: Cluster, work: Work
+) -> None:
+    """Node 1 sends its prepare message while both peers are paused.
+    The peers are then restarted."""
     name = cluster.create()
     url = cluster.url(1, name)
     first = work.commit()
@@ -206,8 +243,12 @@ def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Clu
     cluster.agree(name)
     shown = settled(cluster, refused.transaction, 1)
     cluster.agree(name)
-    settled_s = datetime.fromisoformat(str(shown["settled_at"])).timestamp() - back_at  # excludes the command's startup time
-    print(f"\n{cluster.broker}: unknown after {waited_s:.2f} s, {shown['outcome']} after {settled_s:.2f} s")  # noqa: T201
+    # Excludes the command's startup time.
+    settled_s = datetime.fromisoformat(str(shown["settled_at"])).timestamp() - back_at
+    print(
+        f"\n{cluster.broker}: unknown after {waited_s:.2f} s, "
+        f"{shown['outcome']} after {settled_s:.2f} s"
+    )  # noqa: T201
     assert settled_s < 12
     assert shown["settled_by"], shown
     held = where(cluster, name, doubtful)
@@ -222,8 +263,11 @@ def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Clu
 
 
 @pytest.mark.slow
-def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: Cluster, work: Work) -> None:
-    """A quorum has accepted the change, so the node that settles it must commit it, never abort it (C3)."""
+def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(
+    cluster: Cluster, work: Work
+) -> None:
+    """A quorum has accepted the change, so the node that settles it must commit it, never abort it
+    (C3)."""
     name = cluster.create()
     fault = "before-decision"
     first = work.commit()
@@ -235,9 +279,16 @@ def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: C
     died_at = time.time()
     assert cut.code != 0
     assert cluster.fired(1, fault) == 1, "the fault did not fire"
-    wait(lambda: all(len(cluster.history(node, name)) == 3 for node in (2, 3)), PATIENCE_S, "the others settle")
-    learned = [datetime.fromisoformat(cluster.history(node, name)[2]["committed_at"]) for node in (2, 3)]
-    settled_s = max(learned).timestamp() - died_at  # use the nodes' timestamps, since this process may poll late
+    wait(
+        lambda: all(len(cluster.history(node, name)) == 3 for node in (2, 3)),
+        PATIENCE_S,
+        "the others settle",
+    )
+    learned = [
+        datetime.fromisoformat(cluster.history(node, name)[2]["committed_at"]) for node in (2, 3)
+    ]
+    # Use the nodes' timestamps, since this process may poll late.
+    settled_s = max(learned).timestamp() - died_at
     print(f"\n{cluster.broker}, {fault}: settled {settled_s:.2f} s after the coordinator's death")  # noqa: T201
     assert settled_s < 2 * DEADLINE_S
     cluster.agree(name, 2, 3)
@@ -251,13 +302,18 @@ def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: C
         assert shown["outcome"] == "committed"
         assert shown["version"] == 3
         assert shown["node_id"] == "node-1"
-    assert re.search(r"decided by node-[123] at ballot|found in history", str(told[1]["settled_by"])), told[1]
+    assert re.search(
+        r"decided by node-[123] at ballot|found in history", str(told[1]["settled_by"])
+    ), told[1]
 
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_an_in_doubt_push_is_settled_when_both_dead_voters_restart(rabbitmq: Cluster, work: Work) -> None:
-    """Both peers accept durably but never reply. The coordinator must not report an abort, and all three nodes must agree."""
+def test_an_in_doubt_push_is_settled_when_both_dead_voters_restart(
+    rabbitmq: Cluster, work: Work
+) -> None:
+    """Both peers accept durably but never reply.
+    The coordinator must not report an abort, and all three nodes must agree."""
     cluster = rabbitmq
     name = cluster.create()
     first = work.commit()
@@ -268,7 +324,11 @@ def test_an_in_doubt_push_is_settled_when_both_dead_voters_restart(rabbitmq: Clu
     refused = work.git("push", cluster.url(1, name), "HEAD:main", ok=False)
     line = clear(refused)
     assert "outcome unknown" in line, line
-    wait(lambda: cluster.fired(2, "after-accept") == cluster.fired(3, "after-accept") == 1, PATIENCE_S, "both faults fire")
+    wait(
+        lambda: cluster.fired(2, "after-accept") == cluster.fired(3, "after-accept") == 1,
+        PATIENCE_S,
+        "both faults fire",
+    )
     cluster.start(2, 3)
     shown = settled(cluster, refused.transaction, 1)
     cluster.wait_ready()
@@ -282,7 +342,8 @@ def test_an_in_doubt_push_is_settled_when_both_dead_voters_restart(rabbitmq: Clu
 
 
 class Pusher(threading.Thread):
-    """Pushes one commit after another to its own branch until it is stopped, and records the outcome of each push."""
+    """Pushes one commit after another to its own branch until it is stopped, and records the
+    outcome of each push."""
 
     def __init__(self, cluster: Cluster, node: int, name: str, work: Work) -> None:
         super().__init__(name=f"pusher to node-{node}")
@@ -319,7 +380,11 @@ def test_no_push_fails_when_the_broker_is_killed(own_rabbitmq: Cluster, tmp_path
 
     def wait_for_pushes(what):
         before = {pusher: len(pusher.acknowledged) for pusher in pushers}
-        wait(lambda: all(len(pusher.acknowledged) >= before[pusher] + 3 for pusher in pushers), PATIENCE_S, what)
+        wait(
+            lambda: all(len(pusher.acknowledged) >= before[pusher] + 3 for pusher in pushers),
+            PATIENCE_S,
+            what,
+        )
 
     for pusher in pushers:
         pusher.start()
@@ -343,7 +408,9 @@ def test_no_push_fails_when_the_broker_is_killed(own_rabbitmq: Cluster, tmp_path
         assert not pusher.refused
         for node in NODES:
             tip = cluster.refs(node, name)[pusher.branch]
-            lost = {oid for _, oid in pusher.acknowledged} - set(pusher.work.git("rev-list", tip).out.split())
+            lost = {oid for _, oid in pusher.acknowledged} - set(
+                pusher.work.git("rev-list", tip).out.split()
+            )
             assert not lost, f"node-{node} lost {lost}"
             git("fsck", "--strict", cwd=cluster.bare(node, name))
 
@@ -353,7 +420,9 @@ def test_no_push_fails_when_the_broker_is_killed(own_rabbitmq: Cluster, tmp_path
 
 @pytest.mark.slow
 @over("rabbitmq")
-def test_acknowledged_pushes_survive_a_crash_of_all_nodes(cluster: Cluster, work: Work, tmp_path: Path) -> None:
+def test_acknowledged_pushes_survive_a_crash_of_all_nodes(
+    cluster: Cluster, work: Work, tmp_path: Path
+) -> None:
     names = [cluster.create(node) for node in NODES]
     expected: dict[str, dict[str, str]] = {name: {} for name in names}
     for number in range(9):
@@ -367,25 +436,35 @@ def test_acknowledged_pushes_survive_a_crash_of_all_nodes(cluster: Cluster, work
     cluster.wait_ready()
     for name in names:
         for node in NODES:
-            assert cluster.ls_remote(node, name) == expected[name]  # this read waits until the last push is settled (J1)
+            # This read waits until the last push is settled (J1).
+            assert cluster.ls_remote(node, name) == expected[name]
             assert cluster.refs(node, name) == expected[name]
             assert cluster.disk_refs(node, name) == expected[name]
             git("fsck", "--strict", cwd=cluster.bare(node, name))
 
 
 def synced_version(cluster: Cluster, node: int, name: str, copy: Path) -> int:
-    """Returns the synced version from a copy of a dead node's journal. Opening the original would trigger a checkpoint."""
+    """Returns the synced version from a copy of a dead node's journal.
+    Opening the original would trigger a checkpoint."""
     shutil.copytree(cluster.home / f"node-{node}" / "data" / ".journal", copy)
     with closing(sqlite3.connect(copy / "journal.sqlite")) as journal:
-        return int(journal.execute("SELECT synced FROM registers WHERE repository = ?", (name,)).fetchone()[0])
+        return int(
+            journal.execute(
+                "SELECT synced FROM registers WHERE repository = ?", (name,)
+            ).fetchone()[0]
+        )
 
 
-def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster, work: Work, tmp_path: Path) -> None:
-    """Simulates a power cut: the node is killed before it synced the repository, and the repository's files are lost."""
+def test_a_push_that_was_not_synced_is_replayed_from_the_journal(
+    direct: Cluster, work: Work, tmp_path: Path
+) -> None:
+    """Simulates a power cut: the node is killed before it synced the repository, and the
+    repository's files are lost."""
     name = direct.create()
     first = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
-    for version in range(3, 8):  # retry, because on a busy machine the node may sync before it is killed
+    # Retry, because on a busy machine the node may sync before it is killed.
+    for version in range(3, 8):
         synced = set((direct.bare(1, name) / "objects" / "pack").iterdir())
         second = work.commit()
         work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/new")
@@ -404,14 +483,20 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
     for ref in [path for path in (bare / "refs").rglob("*") if path.is_file()]:
         ref.unlink()
     direct.start(1)
-    assert direct.disk_refs(1, name) == direct.refs(1, name) == {"refs/heads/main": second, "refs/heads/new": second}
+    assert (
+        direct.disk_refs(1, name)
+        == direct.refs(1, name)
+        == {"refs/heads/main": second, "refs/heads/new": second}
+    )
     git("fsck", "--strict", cwd=bare)
     assert direct.agree(name) == version, first
 
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_an_acknowledged_push_survives_an_immediate_kill_of_its_node(rabbitmq: Cluster, work: Work) -> None:
+def test_an_acknowledged_push_survives_an_immediate_kill_of_its_node(
+    rabbitmq: Cluster, work: Work
+) -> None:
     cluster = rabbitmq
     name = cluster.create()
     for _ in range(2):
@@ -420,13 +505,16 @@ def test_an_acknowledged_push_survives_an_immediate_kill_of_its_node(rabbitmq: C
         cluster.kill(1)
         cluster.start(1)
         cluster.wait_ready()
-        assert cluster.ls_remote(1, name) == {"refs/heads/main": oid}  # node 1 may have died before applying the push (J1)
+        # Node 1 may have died before applying the push (J1).
+        assert cluster.ls_remote(1, name) == {"refs/heads/main": oid}
         assert cluster.disk_refs(1, name) == cluster.refs(1, name) == {"refs/heads/main": oid}
         git("fsck", "--strict", cwd=cluster.bare(1, name))
     cluster.agree(name)
 
 
-def test_a_lagging_node_catches_up_on_pushes_of_any_size_and_on_deletions(direct: Cluster, work: Work) -> None:
+def test_a_lagging_node_catches_up_on_pushes_of_any_size_and_on_deletions(
+    direct: Cluster, work: Work
+) -> None:
     name = direct.create()
     doomed = direct.create()
     work.commit()
@@ -444,5 +532,9 @@ def test_a_lagging_node_catches_up_on_pushes_of_any_size_and_on_deletions(direct
     direct.agree(fresh)
     assert direct.disk_refs(3, name) == {"refs/heads/main": work.tip(), "refs/tags/v1": work.tip()}
     git("fsck", "--strict", cwd=direct.bare(3, name))
-    wait(lambda: direct.local(3, f"/repos/{doomed}").status == 404, PATIENCE_S, "node-3 learns of the deletion")
+    wait(
+        lambda: direct.local(3, f"/repos/{doomed}").status == 404,
+        PATIENCE_S,
+        "node-3 learns of the deletion",
+    )
     wait(lambda: not direct.folder_of(3, doomed).exists(), 20, "node-3 removes the folder")

@@ -1,4 +1,5 @@
-"""Tests strong reads on real nodes during a coordinator takeover, on a lagging node, and under a partition (R5)."""
+"""Tests strong reads on real nodes during a coordinator takeover, on a lagging node, and under a
+partition (R5)."""
 
 import time
 from collections.abc import Iterator
@@ -20,7 +21,12 @@ LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 
 def get(cluster: Cluster, node: int, path: str, *headers: dict[str, str]) -> Reply:
-    return call(cluster.url(node), "GET", path, headers={name: value for each in headers for name, value in each.items()})
+    return call(
+        cluster.url(node),
+        "GET",
+        path,
+        headers={name: value for each in headers for name, value in each.items()},
+    )
 
 
 def refs(reply: Reply) -> dict[str, str]:
@@ -29,7 +35,8 @@ def refs(reply: Reply) -> dict[str, str]:
 
 
 def main(cluster: Cluster, node: int, name: str) -> str | None:
-    """Returns the branch's tip from a strong read, or ``None`` if there is no majority. Any other error fails the test."""
+    """Returns the branch's tip from a strong read, or ``None`` if there is no majority.
+    Any other error fails the test."""
     answer = get(cluster, node, f"/repos/{name}/refs")
     if answer.status == 503:
         assert answer.json["type"] == "/problems/read-unavailable", answer
@@ -39,7 +46,8 @@ def main(cluster: Cluster, node: int, name: str) -> str | None:
 
 
 def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S) -> str:
-    """Retries a strong read until it is served. A read is refused if the peers stall for a second."""
+    """Retries a strong read until it is served.
+    A read is refused if the peers stall for a second."""
     return wait(lambda: main(cluster, node, name), timeout_s, f"node-{node} serves a strong read")
 
 
@@ -50,16 +58,20 @@ def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S
     [("rabbitmq", "before-decision"), ("direct", "before-commit-sent")],
     indirect=["cluster"],
 )
-def test_strong_reads_are_monotonic_during_a_takeover(cluster: Cluster, work: Work, fault: str) -> None:
-    """The coordinator dies after collecting a quorum of votes. During the takeover, a read may return either the old value or
-    the new value. Once any node has returned the new value, no node may return the old value."""
+def test_strong_reads_are_monotonic_during_a_takeover(
+    cluster: Cluster, work: Work, fault: str
+) -> None:
+    """The coordinator dies after collecting a quorum of votes. During the takeover, a read may
+    return either the old value or the new value. Once any node has returned the new value, no node
+    may return the old value."""
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(2, name), f"HEAD:{MAIN}")
     cluster.agree(name)
     cluster.arm(fault, 1)
     doubtful = work.commit()
-    # Read the old value before the push. Later reads may block until the takeover ends, and see only the new value.
+    # Read the old value before the push. Later reads may block until the takeover ends, and see
+    # only the new value.
     seen = [served(cluster, 2, name)]
     assert seen == [first]
     with ThreadPoolExecutor(1) as pool:
@@ -76,7 +88,9 @@ def test_strong_reads_are_monotonic_during_a_takeover(cluster: Cluster, work: Wo
     assert {served(cluster, node, name) for node in (1, 2, 3)} == {doubtful}
 
 
-def test_strong_reads_on_a_resumed_node_include_all_missed_pushes(cluster: Cluster, work: Work) -> None:
+def test_strong_reads_on_a_resumed_node_include_all_missed_pushes(
+    cluster: Cluster, work: Work
+) -> None:
     """The node is frozen during five pushes, and receives the reads at the moment it resumes."""
     name = cluster.create()
     work.commit()
@@ -96,16 +110,25 @@ def test_strong_reads_on_a_resumed_node_include_all_missed_pushes(cluster: Clust
                 pool.submit(get, cluster, 3, path, *headers)
                 for headers in ((LOCAL,), (), (LOCAL, {"X-Gitquorum-Min-Version": str(version)}))
             ]
-            wait(lambda: cluster.unread_connections(3) == 3, PATIENCE_S, "the reads wait at the frozen node")
+            wait(
+                lambda: cluster.unread_connections(3) == 3,
+                PATIENCE_S,
+                "the reads wait at the frozen node",
+            )
             cluster.resume(3)
             local, strong, mine = (each.result() for each in asked)
-            while strong.status == 503:  # the resumed node briefly suspects all peers, because its heartbeats timed out
+            # The resumed node briefly suspects all peers, because its heartbeats timed out.
+            while strong.status == 503:
                 assert strong.json["type"] == "/problems/read-unavailable", strong
                 time.sleep(0.05)
                 strong = get(cluster, 3, path)
         behind += int(local.headers["x-gitquorum-version"]) < version
         assert refs(strong) == refs(mine) == {MAIN: new}
-        assert strong.headers["x-gitquorum-version"] == mine.headers["x-gitquorum-version"] == str(version)
+        assert (
+            strong.headers["x-gitquorum-version"]
+            == mine.headers["x-gitquorum-version"]
+            == str(version)
+        )
         marks = [each.headers["x-gitquorum-consistency"] for each in (local, strong, mine)]
         assert marks == ["local", "linearizable", "local"]
         cluster.wait_ready()
@@ -116,7 +139,9 @@ def test_strong_reads_on_a_resumed_node_include_all_missed_pushes(cluster: Clust
 @contextmanager
 def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
     """Isolates a node from its peers in both directions. Clients can still reach it."""
-    begun = request(cluster.url(node), "PUT", "/drill/isolation", body={"seconds": 60.0}, timeout_s=30)
+    begun = request(
+        cluster.url(node), "PUT", "/drill/isolation", body={"seconds": 60.0}, timeout_s=30
+    )
     assert begun.ok, begun
     try:
         yield
@@ -126,13 +151,16 @@ def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
 
 @pytest.mark.slow
 @over("rabbitmq")
-def test_a_partitioned_node_refuses_strong_reads_but_serves_local_reads(cluster: Cluster, work: Work) -> None:
+def test_a_partitioned_node_refuses_strong_reads_but_serves_local_reads(
+    cluster: Cluster, work: Work
+) -> None:
     """Checks git and REST, both before and after the isolated node suspects its peers."""
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(1, name), f"HEAD:{MAIN}")
     cluster.start_with({"GITQUORUM_DRILLS": "true"}, 3)
-    version = cluster.agree(name)  # check after the restart: the node may have died before writing its commit (J1)
+    # Check after the restart: the node may have died before writing its commit (J1).
+    version = cluster.agree(name)
     git_local = ("-c", "http.extraHeader=X-Gitquorum-Consistency: local")
     with cut_off(cluster, 3):
         second = work.commit()
@@ -149,11 +177,15 @@ def test_a_partitioned_node_refuses_strong_reads_but_serves_local_reads(cluster:
             assert refs(stale) == {MAIN: first}
             assert stale.headers["x-gitquorum-consistency"] == "local"
             assert stale.headers["x-gitquorum-version"] == str(version)
-            assert served(cluster, 1, name, 10) == served(cluster, 2, name, 10) == second, "the majority reads on"
+            assert served(cluster, 1, name, 10) == served(cluster, 2, name, 10) == second, (
+                "the majority reads on"
+            )
             time.sleep(0.5)
         assert work.git("ls-remote", cluster.url(3, name), ok=False).code != 0
         assert first in work.git(*git_local, "ls-remote", cluster.url(3, name)).out
-        ahead = get(cluster, 3, f"/repos/{name}", LOCAL, {"X-Gitquorum-Min-Version": str(version + 1)})
+        ahead = get(
+            cluster, 3, f"/repos/{name}", LOCAL, {"X-Gitquorum-Min-Version": str(version + 1)}
+        )
         assert ahead.status == 503, ahead
         assert ahead.json["type"] == "/problems/version-not-reached", ahead
         assert "retry-after" in ahead.headers

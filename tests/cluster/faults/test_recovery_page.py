@@ -1,4 +1,5 @@
-"""Simulates each failure that has an ``sh`` block in docs/run, and then runs the documented commands verbatim.
+"""Simulates each failure that has an ``sh`` block in docs/run, and then runs the documented
+commands verbatim.
 
 ``tests/containers/`` follows the blocks that name their machines.
 """
@@ -38,7 +39,13 @@ class Operator:
         self.port = free_port_range(6)
         (folder / ".gitconfig").write_text(GITCONFIG)
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-        environment = {"PATH": path, "LC_ALL": "C.UTF-8", "HOME": str(folder), "LOGNAME": "ada", "GIT_CONFIG_NOSYSTEM": "1"}
+        environment = {
+            "PATH": path,
+            "LC_ALL": "C.UTF-8",
+            "HOME": str(folder),
+            "LOGNAME": "ada",
+            "GIT_CONFIG_NOSYSTEM": "1",
+        }
         self._shell = Shell(folder, environment | {"GITQUORUM_BROKER": "direct", "COLUMNS": "200"})
 
     def close(self):
@@ -60,7 +67,10 @@ class Operator:
         self.run("git init -q -b main work && git -C work commit -q --allow-empty -m first")
 
     def create(self, name, options=""):
-        self.run(f"gitquorum repo create {name} {options} && git -C work push -q http://127.0.0.1:3001/{name}.git main")
+        self.run(
+            f"gitquorum repo create {name} {options} && git -C work push -q "
+            f"http://127.0.0.1:3001/{name}.git main"
+        )
 
     def lose_disks(self, *nodes):
         for node in nodes:
@@ -69,10 +79,17 @@ class Operator:
             (self.home / node / "data").mkdir()
 
     def doctor_says(self, words):
-        wait(lambda: words in self.run("gitquorum doctor", (0, 1)).output, 60, f"doctor says: {words}", 2)
+        wait(
+            lambda: words in self.run("gitquorum doctor", (0, 1)).output,
+            60,
+            f"doctor says: {words}",
+            2,
+        )
 
     def is_healthy(self, name="acme/web", ref="main"):
-        wait(lambda: self.run("gitquorum doctor", (0, 1)).code == 0, 60, "doctor finds no problem", 2)
+        wait(
+            lambda: self.run("gitquorum doctor", (0, 1)).code == 0, 60, "doctor finds no problem", 2
+        )
         self.run(f"git ls-remote --exit-code http://127.0.0.1:3001/{name}.git {ref}")
 
 
@@ -123,7 +140,10 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.run("gitquorum down && for n in 1 2 3; do mv .gitquorum/node-$n/data volume-$n; done")
     operator.run("gitquorum up", (1, 4))
     operator.doctor_says("the data directories of all nodes are empty")
-    mount = "for n in 1 2 3; do rm -r .gitquorum/node-$n/data; mv volume-$n .gitquorum/node-$n/data; done"
+    mount = (
+        "for n in 1 2 3; do rm -r .gitquorum/node-$n/data; mv volume-$n .gitquorum/node-$n/data; "
+        "done"
+    )
     operator.run(f"gitquorum down && {mount} && gitquorum up")
     operator.is_healthy("acme/web-restored")
 
@@ -132,7 +152,9 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.follow("All data is lost")
     operator.is_healthy()
 
-    operator.run("gitquorum kill node-1 && rm -r .gitquorum/node-1/data && mv old .gitquorum/node-1/data")
+    operator.run(
+        "gitquorum kill node-1 && rm -r .gitquorum/node-1/data && mv old .gitquorum/node-1/data"
+    )
     operator.run("gitquorum start node-1", (0, 1, 4))
     operator.doctor_says("the nodes belong to different clusters")
     operator.run("gitquorum verify", (1,))
@@ -140,7 +162,9 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.is_healthy()
     operator.doctor_says(".former")
     operator.follow("Data that was kept aside")
-    operator.run("gitquorum repo import .gitquorum/node-1/data/.former/*/acme/web.git acme/web-former")
+    operator.run(
+        "gitquorum repo import .gitquorum/node-1/data/.former/*/acme/web.git acme/web-former"
+    )
     operator.is_healthy("acme/web-former")
 
 
@@ -152,7 +176,9 @@ def test_recovery_from_lost_voters(operator):
         for number in range(40):
             name = f"acme/web-{number}"
             operator.create(name)
-            if set(voters) <= set(json.loads(operator.run(f"gitquorum repo where {name} --json").output)["voters"]):
+            if set(voters) <= set(
+                json.loads(operator.run(f"gitquorum repo where {name} --json").output)["voters"]
+            ):
                 return name
         pytest.fail(f"no repository has the voters {voters}")
 
@@ -193,5 +219,7 @@ def test_recovery_from_lost_regions(operator):
 
     operator.run("for n in 1 2 3; do gitquorum kill node-$n; done")
     operator.follow("The home region is lost")
-    assert "acme/web" in "".join(path.read_text() for path in (operator.folder / "saved/backups").iterdir())
+    assert "acme/web" in "".join(
+        path.read_text() for path in (operator.folder / "saved/backups").iterdir()
+    )
     operator.run("gitquorum backup verify saved")

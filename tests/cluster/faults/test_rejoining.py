@@ -1,5 +1,6 @@
-"""Erases, rolls back and clones the disks of real nodes. The nodes must detect and repair this without an operator, unless a
-majority is gone (R4). The tests assert each fault's effect, such as a new incarnation, to prove that the fault took place.
+"""Erases, rolls back and clones the disks of real nodes. The nodes must detect and repair this
+without an operator, unless a majority is gone (R4). The tests assert each fault's effect, such as a
+new incarnation, to prove that the fault took place.
 """
 
 import shutil
@@ -48,7 +49,9 @@ def test_a_wiped_node_rejoins_and_its_vote_counts_again(cluster: Cluster, work: 
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_a_rolled_back_data_directory_is_detected(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_a_rolled_back_data_directory_is_detected(
+    direct: Cluster, work: Work, tmp_path: Path
+) -> None:
     name = direct.create()
     pushed(direct, work, name)
     direct.kill(3)
@@ -62,22 +65,35 @@ def test_a_rolled_back_data_directory_is_detected(direct: Cluster, work: Work, t
     shutil.rmtree(data(direct, 3))
     shutil.copytree(tmp_path / "old", data(direct, 3), symlinks=True)
     direct.start(3)
-    wait(lambda: incarnation(direct, 3) > before or None, REJOIN_S, "node-3 is in a newer incarnation")
+    wait(
+        lambda: incarnation(direct, 3) > before or None,
+        REJOIN_S,
+        "node-3 is in a newer incarnation",
+    )
     whole(direct, name)
 
 
 @contextmanager
 def double(cluster: Cluster, folder: Path, copy: Path) -> Iterator[str]:
-    """Runs a duplicate of node-3. The duplicate uses a copy of node-3's data and listens on another port."""
+    """Runs a duplicate of node-3. The duplicate uses a copy of node-3's data and listens on another
+    port."""
     port = free_port_range(1)
-    shutil.copytree(cluster.home / "node-3", folder, symlinks=True, ignore=shutil.ignore_patterns("data"))
+    shutil.copytree(
+        cluster.home / "node-3", folder, symlinks=True, ignore=shutil.ignore_patterns("data")
+    )
     shutil.copytree(copy, folder / "data", symlinks=True)
     config = folder / "node.toml"
-    lines = [f"port = {port}" if line.startswith("port = ") else line for line in config.read_text().splitlines()]
+    lines = [
+        f"port = {port}" if line.startswith("port = ") else line
+        for line in config.read_text().splitlines()
+    ]
     config.write_text("\n".join(line for line in lines if not line.startswith("metrics_port = ")))
     log = (folder / "log").open("w")
     process = subprocess.Popen(
-        [sys.executable, "-P", "-m", "node", "serve", "--config", str(config)], stdout=log, stderr=log, cwd=folder
+        [sys.executable, "-P", "-m", "node", "serve", "--config", str(config)],
+        stdout=log,
+        stderr=log,
+        cwd=folder,
     )
     try:
         yield f"http://127.0.0.1:{port}"
@@ -89,7 +105,9 @@ def double(cluster: Cluster, folder: Path, copy: Path) -> Iterator[str]:
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_only_one_process_survives_when_a_data_directory_is_cloned(
+    direct: Cluster, work: Work, tmp_path: Path
+) -> None:
     name = direct.create()
     pushed(direct, work, name)
     direct.kill(3)
@@ -97,9 +115,14 @@ def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Clust
     direct.start(3)
     direct.tainted(3)
     before = incarnation(direct, 3)
-    for start in ("first", "second"):  # the second start of the copy has a higher number than that of the node
+    # The second start of the copy has a higher number than that of the node.
+    for start in ("first", "second"):
         with double(direct, tmp_path / start, tmp_path / "copy") as url:
-            wait(lambda url=url: health(url)["standing"] == "stopped" or None, 120.0, "the copy has stopped")
+            wait(
+                lambda url=url: health(url)["standing"] == "stopped" or None,
+                120.0,
+                "the copy has stopped",
+            )
             assert "another process uses the identity node-3" in health(url)["problem"]
             pushed(direct, work, name)
         shutil.rmtree(tmp_path / "copy")
@@ -111,15 +134,22 @@ def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Clust
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_a_wiped_majority_refuses_pushes_until_an_operator_accepts_the_loss(direct: Cluster, work: Work) -> None:
+def test_a_wiped_majority_refuses_pushes_until_an_operator_accepts_the_loss(
+    direct: Cluster, work: Work
+) -> None:
     name = direct.create()
     tip = pushed(direct, work, name)
     direct.agree(name, 1, 2, 3)
     direct.kill(2, 3)
     for node in (2, 3):
         shutil.rmtree(data(direct, node))
-        processes.start(Home(direct.home).load().node(str(node)))  # do not wait, because this node will not become ready
-    wait(lambda: {standing(direct, 2), standing(direct, 3)} == {"rejoining"} or None, REJOIN_S, "both wait")
+        # Do not wait, because this node will not become ready.
+        processes.start(Home(direct.home).load().node(str(node)))
+    wait(
+        lambda: {standing(direct, 2), standing(direct, 3)} == {"rejoining"} or None,
+        REJOIN_S,
+        "both wait",
+    )
     work.commit()
     assert work.git("push", direct.url(1, name), "HEAD:main", ok=False).code != 0
     refused = direct.cli("rejoin", "--node", "2", "--from", "node-1", ok=False)
@@ -131,5 +161,7 @@ def test_a_wiped_majority_refuses_pushes_until_an_operator_accepts_the_loss(dire
     whole(direct, name)  # node-3 now finds a majority, and rejoins by itself
     assert direct.ls_remote(3, name)["refs/heads/main"] == tip
     pushed(direct, work, name)
-    healthy = direct.cli("rejoin", "--node", "1", "--from", "none", "--accept-loss", "--yes", ok=False)
+    healthy = direct.cli(
+        "rejoin", "--node", "1", "--from", "none", "--accept-loss", "--yes", ok=False
+    )
     assert "is a member" in healthy.err

@@ -1,4 +1,5 @@
-"""Tests on real nodes that an interrupted ``up`` can be rerun, and that no request fails during a rolling restart."""
+"""Tests on real nodes that an interrupted ``up`` can be rerun, and that no request fails during a
+rolling restart."""
 
 import itertools
 import os
@@ -38,11 +39,13 @@ defaults
   timeout client 1m
   timeout server 1m
 """
-"""The HAProxy configuration from docs/run/scaling.md. Health checks are removed, so that a stopping node still gets
-connections."""
+"""The HAProxy configuration from docs/run/scaling.md. Health checks are removed, so that a stopping
+node still gets connections."""
 
 
-@pytest.mark.parametrize("wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"])
+@pytest.mark.parametrize(
+    "wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"]
+)
 def test_rerunning_an_interrupted_up_command_adds_the_missing_nodes(tmp_path, wanted):
     home = Home(tmp_path / "home")
     usual = {"base_port": free_port_range(2), "broker": "direct", "access": "open"}
@@ -58,10 +61,15 @@ def test_rerunning_an_interrupted_up_command_adds_the_missing_nodes(tmp_path, wa
     with ExitStack() as stack, acting_with(CredentialStore(home)):
         stack.callback(down, home, Recorder())
         for _ in killed_at_each_step(run, prepare=prepare, files=False):
-            if (home.folder / "node-2" / "log").exists() and processes.running(home.load().node("2")):
+            if (home.folder / "node-2" / "log").exists() and processes.running(
+                home.load().node("2")
+            ):
                 wait_ready((home.load().node("2"),), 30, "/livez")
             run()
-            assert [each["state"] for each in nodes.survey(home.load().nodes[0].url)["nodes"]] == ["active", "active"]
+            assert [each["state"] for each in nodes.survey(home.load().nodes[0].url)["nodes"]] == [
+                "active",
+                "active",
+            ]
 
 
 @pytest.mark.alone
@@ -70,7 +78,16 @@ def test_no_request_fails_during_a_rolling_restart(tmp_path, record_property):
     settings = {"GITQUORUM_ACCESS": "tokens", "LOGNAME": "ada"}
     cluster = Cluster(tmp_path, "direct", base_port=free_port_range(5), settings=settings)
     with closing(cluster), ExitStack() as stack:
-        cluster.cli("up", "--nodes", "4", "--broker", "direct", "--base-port", str(cluster.base_port), timeout_s=180)
+        cluster.cli(
+            "up",
+            "--nodes",
+            "4",
+            "--broker",
+            "direct",
+            "--base-port",
+            str(cluster.base_port),
+            timeout_s=180,
+        )
         places = Home(cluster.home).load().nodes
         load = Load(cluster, cluster.base_port + 4)
         stack.callback(stack.enter_context(balancer(tmp_path, load.port, places)).kill)
@@ -100,7 +117,9 @@ def balancer(folder, port, places):
         for above in (0, SSH_ABOVE)
     ]
     (folder / "haproxy.cfg").write_text(BALANCER + "".join(sections))
-    return subprocess.Popen(["haproxy", "-db", "-f", folder / "haproxy.cfg"], stderr=subprocess.DEVNULL)
+    return subprocess.Popen(
+        ["haproxy", "-db", "-f", folder / "haproxy.cfg"], stderr=subprocess.DEVNULL
+    )
 
 
 class Load:
@@ -112,13 +131,23 @@ class Load:
         self.done = Counter()
         self.failures = []
         self.ended = Event()
-        self.clients = (self.small_push, self.large_push, self.ssh_push, self.clone, self.large_file, self.pages, self.rest)
+        self.clients = (
+            self.small_push,
+            self.large_push,
+            self.ssh_push,
+            self.clone,
+            self.large_file,
+            self.pages,
+            self.rest,
+        )
         self._token = git_credentials.secrets(Home(cluster.home))[0]
         self._works = {name: Work.init(self.folder / name) for name in ("small", "large", "ssh")}
         new_key(self.folder / "id")
         cluster.cli("key", "add", "id.pub")
         known = cluster.cli("ssh", "known-hosts").out.splitlines()
-        (self.folder / "known_hosts").write_text("".join(f"* {line.partition(' ')[2]}\n" for line in known))
+        (self.folder / "known_hosts").write_text(
+            "".join(f"* {line.partition(' ')[2]}\n" for line in known)
+        )
         for name in self._works:
             cluster.cli("repo", "create", f"ada/{name}")
         self._works["small"].commit()
@@ -134,7 +163,11 @@ class Load:
 
     def await_round(self):
         before = self.done.copy()
-        wait(lambda: len(self.done - before) == len(self.clients), 120, "every client has made a request")
+        wait(
+            lambda: len(self.done - before) == len(self.clients),
+            120,
+            "every client has made a request",
+        )
 
     def small_push(self, _):
         self._push("small", self._url("small"), 200)
@@ -159,7 +192,12 @@ class Load:
         self._request("GET", "/api/v3/repos/ada/small/contents/file")
 
     def rest(self, number):
-        self._request("POST", "/repos", b'{"repo_id": "ada/r%d"}' % number, {"Content-Type": "application/json"})
+        self._request(
+            "POST",
+            "/repos",
+            b'{"repo_id": "ada/r%d"}' % number,
+            {"Content-Type": "application/json"},
+        )
         self._request("GET", f"/repos/ada/r{number}/refs")
         self._request("DELETE", f"/repos/ada/r{number}")
 
@@ -172,7 +210,9 @@ class Load:
 
     def _request(self, method, path, body=None, headers=None):
         with closing(HTTPConnection("127.0.0.1", self.port, timeout=60)) as connection:
-            connection.request(method, path, body, {"Authorization": f"Bearer {self._token}", **(headers or {})})
+            connection.request(
+                method, path, body, {"Authorization": f"Bearer {self._token}", **(headers or {})}
+            )
             response = connection.getresponse()
             content = response.read()
         assert response.status in (200, 201), (method, path, response.status, content[:300])

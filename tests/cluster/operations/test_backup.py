@@ -1,4 +1,5 @@
-"""Tests ``gitquorum backup``, ``backup verify`` and ``restore``. The cluster has access control, and loses all its disks."""
+"""Tests ``gitquorum backup``, ``backup verify`` and ``restore``.
+The cluster has access control, and loses all its disks."""
 
 import json
 import re
@@ -48,7 +49,14 @@ class ClosedCluster:
         self.wallet = CredentialStore(Home(self.cluster.home))
 
     def up(self, admin: str) -> None:
-        options = ("--base-port", str(self.cluster.base_port), "--broker", "direct", "--admin", admin)
+        options = (
+            "--base-port",
+            str(self.cluster.base_port),
+            "--broker",
+            "direct",
+            "--admin",
+            admin,
+        )
         self.cluster.cli("up", *options, timeout_s=120, env={"GITQUORUM_ACCESS": "tokens"})
 
     def do(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
@@ -89,14 +97,21 @@ def state_at(site: ClosedCluster, name: str, version: int) -> dict[str, str]:
     refs: dict[str, str] = {}
     since = 0
     while since < version:
-        for change in site.do("GET", f"/repos/{name}/history?since={since}&limit={min(200, version - since)}")["changes"]:
-            refs |= {update["ref"]: update["new"] for each in change["requests"] for update in each["updates"]}
+        for change in site.do(
+            "GET", f"/repos/{name}/history?since={since}&limit={min(200, version - since)}"
+        )["changes"]:
+            refs |= {
+                update["ref"]: update["new"]
+                for each in change["requests"]
+                for update in each["updates"]
+            }
             since += 1
     return refs
 
 
 def fill(site: ClosedCluster, tmp_path: Path) -> tuple[Work, dict[str, str]]:
-    """Creates accounts and repositories. Returns the working copy of ``acme/Web``, and the tokens by account."""
+    """Creates accounts and repositories.
+    Returns the working copy of ``acme/Web``, and the tokens by account."""
     people = {name: {"kind": "user"} for name in ("bob", "eve", "left")}
     site.do("PATCH", "/access", {**people, "acme": {"kind": "group"}})
     for name in (*BUSY, "acme/Web", "acme/empty", "bob/own", "acme/gone"):
@@ -108,16 +123,24 @@ def fill(site: ClosedCluster, tmp_path: Path) -> tuple[Work, dict[str, str]]:
     work.git("notes", "add", "-m", "noted")
     branches = [f"HEAD:refs/heads/{name}" for name in ("trunk", "main", "a", "b")]
     work.git("push", site.address("acme/Web"), *branches, "v1", "refs/notes/commits")
-    rules = {"grants": {"bob": "write", "left": "read"}, "protect": {"refs/heads/a": {"push": ["bob"]}}, "archived": True}
+    rules = {
+        "grants": {"bob": "write", "left": "read"},
+        "protect": {"refs/heads/a": {"push": ["bob"]}},
+        "archived": True,
+    }
     site.do("PATCH", "/access", {"acme/web": rules, "acme/empty": {"grants": {"left": "read"}}})
     site.do("PATCH", "/access", {"left": None})
     return work, {
-        name: site.do("POST", "/tokens", {"for": name, "name": "t", "may": "all"})["token"] for name in ("bob", "eve")
+        name: site.do("POST", "/tokens", {"for": name, "name": "t", "may": "all"})["token"]
+        for name in ("bob", "eve")
     }
 
 
-def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[str, dict[str, str]]:
-    """Makes a backup while clients push. Returns each busy repository's refs as of the backed-up version."""
+def while_clients_push(
+    site: ClosedCluster, tmp_path: Path, path: Path
+) -> dict[str, dict[str, str]]:
+    """Makes a backup while clients push.
+    Returns each busy repository's refs as of the backed-up version."""
     stop = threading.Event()
     pushes = [0] * CLIENTS
     copy = Source.copy
@@ -128,7 +151,9 @@ def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[
         while not stop.is_set():
             work.commit()
             address = site.address(BUSY[number % len(BUSY)], 1 + number // 4)
-            pushes[number] += work.git("push", address, f"HEAD:refs/heads/c{number}", ok=False).code == 0
+            pushes[number] += (
+                work.git("push", address, f"HEAD:refs/heads/c{number}", ok=False).code == 0
+            )
 
     def slowly(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
         if not waited:
@@ -153,7 +178,9 @@ def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[
             each.result()
     assert after != before, "nobody has pushed meanwhile"
     at = [saved(path, name).position.version for name in BUSY]
-    assert all(first <= moment <= last for first, moment, last in zip(before, at, after, strict=True))
+    assert all(
+        first <= moment <= last for first, moment, last in zip(before, at, after, strict=True)
+    )
     return {name: state_at(site, name, version) for name, version in zip(BUSY, at, strict=True)}
 
 
@@ -166,7 +193,10 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
     _, tokens = fill(site, tmp_path)
     desk = {"keys": {"desk": {"key": public_line()}}}
     site.do("PATCH", "/access", {"bob": {"keys": {"own": {"key": public_line()}}}, "eve": desk})
-    expected = while_clients_push(site, tmp_path, path) | {"acme/Web": site.refs("acme/Web"), "acme/empty": {}}
+    expected = while_clients_push(site, tmp_path, path) | {
+        "acme/Web": site.refs("acme/Web"),
+        "acme/empty": {},
+    }
     rights = site.do("GET", "/access")["records"]
     assert site.status_for(tokens["bob"], "/snapshots/acme/web") == 403
     assert {each.stat().st_mode & 0o777 for each in (path, *path.rglob("*"))} == {0o700, 0o600}
@@ -178,13 +208,15 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
     site.wallet = CredentialStore(Home(site.cluster.home))
     with acting_with(site.wallet):
         site.do("PATCH", "/access", {"new": desk})
-        del rights["eve"]["keys"]  # the new admin has this key, and a key can belong to only one account (S3)
+        # The new admin has this key, and a key can belong to only one account (S3).
+        del rights["eve"]["keys"]
         with pytest.raises(CommandError, match="that this cluster never had"):
             backup(site.url, path, 1, output)
 
         def interrupted(*arguments: Any, **options: Any) -> Iterator[None]:
             yield from ref_batches.written(*arguments, **options)
-            if len(arguments[2]) == 2:  # skip the first push, which only marks the repository as incomplete
+            # Skip the first push, which only marks the repository as incomplete.
+            if len(arguments[2]) == 2:
                 raise KeyboardInterrupt
 
         with monkeypatch.context() as changed:
@@ -201,14 +233,31 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
 
         for number, (name, refs) in enumerate(expected.items()):
             copy = tmp_path / f"copy-{number}.git"
-            git("clone", "--quiet", "--mirror", site.address(name, 1 + number % 3), str(copy), cwd=tmp_path)
+            git(
+                "clone",
+                "--quiet",
+                "--mirror",
+                site.address(name, 1 + number % 3),
+                str(copy),
+                cwd=tmp_path,
+            )
             git("fsck", "--strict", "--full", cwd=copy)
             assert Work(copy).refs() == refs
-        assert {site.do("GET", f"/repos/{name}")["head"] for name in ("acme/Web", "acme/empty")} == {"refs/heads/trunk"}
-        assert {name: each for name, each in site.do("GET", "/access")["records"].items() if name != "new"} == rights
-        assert [site.status_for(tokens[name], "/repos/acme/Web") for name in ("bob", "eve")] == [200, 404]
+        assert {
+            site.do("GET", f"/repos/{name}")["head"] for name in ("acme/Web", "acme/empty")
+        } == {"refs/heads/trunk"}
+        assert {
+            name: each
+            for name, each in site.do("GET", "/access")["records"].items()
+            if name != "new"
+        } == rights
+        assert [site.status_for(tokens[name], "/repos/acme/Web") for name in ("bob", "eve")] == [
+            200,
+            404,
+        ]
 
-        head = site.do("GET", "/repos/acme/r0")["head"]  # the first branch pushed became HEAD, and cannot be deleted
+        # The first branch pushed became HEAD, and cannot be deleted.
+        head = site.do("GET", "/repos/acme/r0")["head"]
         deleted = max(set(expected["acme/r0"]) - {head, "HEAD"})
         git("push", site.address("acme/r0"), f":{deleted}", cwd=copy)
         site.do("PATCH", "/access", {"acme/web": None})
@@ -216,7 +265,9 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
         # It knows its own records.
         assert again["restored"] == []
         assert again["rights"].split()[0] == "0"
-        assert "acme/web" not in site.do("GET", "/access")["records"], "it was removed after the restore"
+        assert "acme/web" not in site.do("GET", "/access")["records"], (
+            "it was removed after the restore"
+        )
         assert deleted not in site.refs("acme/r0"), "it was deleted after the restore"
 
         site.do("DELETE", "/repos/bob/own")
@@ -228,7 +279,10 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
 
 
 def test_later_backups_copy_only_the_missing_packs(
-    site: ClosedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    site: ClosedCluster,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     path = tmp_path / "backups"
     output = Recorder(as_json=True)
@@ -239,7 +293,9 @@ def test_later_backups_copy_only_the_missing_packs(
     work.commit("more")
     work.git("push", site.address("acme/r0"), "HEAD:refs/heads/trunk")
     assert backup(site.url, path, None, output)["packs_copied"] == 1
-    assert re.search(r'"what": ?"GET /snapshots/[^"]*".*"repository": ?"acme/web"', site.cluster.log(1))
+    assert re.search(
+        r'"what": ?"GET /snapshots/[^"]*".*"repository": ?"acme/web"', site.cluster.log(1)
+    )
 
     pack, index = files_of(saved(path, "acme/r0").needs(0).packs[-1])
     snapshot = file_of(Folder(path).backup(3).repositories[RepoId("acme/web")].snapshot, "snapshot")
@@ -262,12 +318,14 @@ def test_later_backups_copy_only_the_missing_packs(
     (path / pack).unlink()
     assert backup(site.url, path, None, output)["packs_copied"] == 1
 
-    # A restore into a running cluster recreates a deleted repository, but does not restore its access rights.
+    # A restore into a running cluster recreates a deleted repository, but does not restore its
+    # access rights.
     site.do("DELETE", "/repos/acme/Web")
     assert restore(site.url, path, output)["restored"] == ["acme/web"]
     assert site.status_for(tokens["bob"], "/repos/acme/Web") == 404
 
-    # During the backup, the private acme/r0 is recreated as a public repository, and the pack being copied is replaced.
+    # During the backup, the private acme/r0 is recreated as a public repository, and the pack being
+    # copied is replaced.
     copy = Source.copy
     struck = []
 
@@ -291,7 +349,8 @@ def test_later_backups_copy_only_the_missing_packs(
     assert not (path / pack).exists()
     verify(path, output)
 
-    # If a pack is unavailable, the backup misses only that pack's repository. Old backups are then not pruned.
+    # If a pack is unavailable, the backup misses only that pack's repository. Old backups are then
+    # not pruned.
     work.git("push", site.address("acme/r2"), "HEAD:refs/heads/newer")
     monkeypatch.setattr(Source, "copy", lambda *_: False)
     with pytest.raises(CommandError, match="backup 6 missed 1") as missed:

@@ -1,4 +1,5 @@
-"""Tests a cluster with access control, as created by ``gitquorum up``. Commands work for the operator, but not anonymously."""
+"""Tests a cluster with access control, as created by ``gitquorum up``.
+Commands work for the operator, but not anonymously."""
 
 import re
 from collections.abc import Iterator
@@ -15,7 +16,12 @@ from tests.support.waiting import wait
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("closed")]
 
-CLOSED = {"GITQUORUM_ACCESS": "tokens", "GITQUORUM_DRILLS": "true", "GITQUORUM_ACCESS_MAX_AGE_S": "2", "LOGNAME": "ada"}
+CLOSED = {
+    "GITQUORUM_ACCESS": "tokens",
+    "GITQUORUM_DRILLS": "true",
+    "GITQUORUM_ACCESS_MAX_AGE_S": "2",
+    "LOGNAME": "ada",
+}
 
 
 @pytest.fixture(scope="module")
@@ -36,16 +42,40 @@ def closed(started: Cluster) -> Cluster:
 def test_commands_require_the_operators_credentials(closed: Cluster) -> None:
     closed.cli("selfcheck")
     assert closed.status()["ready"]
-    for command in ("doctor", "verify", "dataloss", "repo list", "user list", "repair gitquorum/selfcheck --node 2"):
+    for command in (
+        "doctor",
+        "verify",
+        "dataloss",
+        "repo list",
+        "user list",
+        "repair gitquorum/selfcheck --node 2",
+    ):
         closed.cli(*command.split())
     rejoin = closed.cli("rejoin", "--node", "2", "--from", "node-1", ok=False)
     assert "has lost nothing" in rejoin.err
-    drilled = closed.cli("drill", "--yes", "--only", "partition", "--rounds", "1", "--hold", "2", ok=False, timeout_s=240)
+    drilled = closed.cli(
+        "drill",
+        "--yes",
+        "--only",
+        "partition",
+        "--rounds",
+        "1",
+        "--hold",
+        "2",
+        ok=False,
+        timeout_s=240,
+    )
     assert "acknowledged pushes: all on every node" in drilled.out
 
     folder = closed.folder / "nobody"
     folder.mkdir()
-    for command in ("repo show gitquorum/selfcheck", "repo create ada/new", "user add eve", "tx show x", "access export"):
+    for command in (
+        "repo show gitquorum/selfcheck",
+        "repo create ada/new",
+        "user add eve",
+        "tx show x",
+        "access export",
+    ):
         refused = closed.cli("-C", str(folder), *command.split(), "--node", closed.url(1), ok=False)
         assert refused.code in (Exit.FAILED, Exit.NOT_FOUND), refused.said
         assert "Traceback" not in refused.err
@@ -79,7 +109,9 @@ def test_git_discards_a_stored_password_only_if_the_password_is_wrong(closed: Cl
     work = Work.init(closed.folder / "work")
     work.commit("first")
     refused = work.git("push", url, "HEAD:main", ok=False)
-    assert "could not read Username" in refused.err, "a public repository takes no pushes from strangers"
+    assert "could not read Username" in refused.err, (
+        "a public repository takes no pushes from strangers"
+    )
 
     store.write_text(f"http://bob:wrong@{address}\n")
     assert "Authentication failed" in work.git(*helper, "push", url, "HEAD:main", ok=False).err
@@ -91,17 +123,26 @@ def test_git_discards_a_stored_password_only_if_the_password_is_wrong(closed: Cl
 
     closed.kill(2, 3)
     wait(
-        lambda: "503" in work.git(*helper, "push", url, "HEAD:other", ok=False).err, 60, "node 1 knows no rights any more", 1.0
+        lambda: "503" in work.git(*helper, "push", url, "HEAD:other", ok=False).err,
+        60,
+        "node 1 knows no rights any more",
+        1.0,
     )
     assert token in store.read_text()
     closed.start(2, 3)
-    wait(lambda: work.git(*helper, "push", url, "HEAD:other", ok=False).code == 0, 60, "it is accepted again", 0.5)
+    wait(
+        lambda: work.git(*helper, "push", url, "HEAD:other", ok=False).code == 0,
+        60,
+        "it is accepted again",
+        0.5,
+    )
 
 
 @pytest.mark.long
 @pytest.mark.slow
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
-    """Mirroring works after the node's cached permissions expire. Plain git fails, as it sends a password only after a 401."""
+    """Mirroring works after the node's cached permissions expire.
+    Plain git fails, as it sends a password only after a 401."""
     closed.cli("repo", "create", "ada/app")
     work = Work.init(closed.folder / "app")
     copy = closed.folder / "app.git"
@@ -121,7 +162,10 @@ def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster)
     closed.kill(3)
 
     def unknown() -> bool:
-        return "cannot confirm access rights" in git("ls-remote", closed.url(1, "ada/app"), cwd=closed.folder, ok=False).err
+        return (
+            "cannot confirm access rights"
+            in git("ls-remote", closed.url(1, "ada/app"), cwd=closed.folder, ok=False).err
+        )
 
     wait(unknown, 60, "node-1 no longer knows who may do what", 0.5)
     one = ("repo", "mirror", "ada/app", str(copy), "--node", "1")

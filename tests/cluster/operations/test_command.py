@@ -1,4 +1,5 @@
-"""Tests the commands ``up``, ``status``, ``kill``, ``start``, ``down`` and ``doctor`` on a local cluster."""
+"""Tests the commands ``up``, ``status``, ``kill``, ``start``, ``down`` and ``doctor`` on a local
+cluster."""
 
 import json
 import os
@@ -17,7 +18,17 @@ import pytest
 from broker.topology import OPERATOR
 from node.__main__ import main
 from node.client.errors import Exit
-from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, run, timed, txns_of
+from tests.support.cluster.harness import (
+    NODES,
+    UP_TIMEOUT_S,
+    Cluster,
+    Ran,
+    Work,
+    free_port_range,
+    run,
+    timed,
+    txns_of,
+)
 from tests.support.processes import is_alive
 from tests.support.waiting import wait
 
@@ -33,7 +44,8 @@ with socket.create_server(("127.0.0.1", int(sys.argv[1]))):
 
 
 def told(ran: Ran, code: Exit) -> str:
-    """Returns the error line of a failed command, after checking that there is no traceback and nothing on stdout."""
+    """Returns the error line of a failed command, after checking that there is no traceback and
+    nothing on stdout."""
     assert ran.code == code, ran.said
     assert ran.out == ""
     assert "Traceback" not in ran.err
@@ -114,10 +126,14 @@ def test_a_cluster_can_be_started_stopped_restarted_and_purged(own: Cluster, wor
     assert own.cli("down", "--purge").code == 0, "nothing to do is no error"
 
 
-def test_the_up_command_names_the_process_that_occupies_its_port(direct: Cluster, own: Cluster) -> None:
+def test_the_up_command_names_the_process_that_occupies_its_port(
+    direct: Cluster, own: Cluster
+) -> None:
     """The shared cluster occupies the ports."""
     own.folder.mkdir()
-    line = told(_cli(own, "up", "--base-port", str(direct.base_port - 1), "--broker", "direct"), Exit.FAILED)
+    line = told(
+        _cli(own, "up", "--base-port", str(direct.base_port - 1), "--broker", "direct"), Exit.FAILED
+    )
     assert f"{direct.base_port}" in line
     assert str(direct.pid(1)) in line, "the process is named"
     assert "--base-port" in line, "and a way out"
@@ -136,7 +152,11 @@ def test_start_and_doctor_name_the_process_that_occupies_a_nodes_port(direct: Cl
         line = told(_cli(direct, "start", "node-3"), Exit.FAILED)
         assert port in line
         assert str(stranger.pid) in line
-        (port_problem,) = [each for each in findings(_cli(direct, "doctor", "--json"))["problem"] if each["check"] == "ports"]
+        (port_problem,) = [
+            each
+            for each in findings(_cli(direct, "doctor", "--json"))["problem"]
+            if each["check"] == "ports"
+        ]
         assert port_problem["fix"] == f"kill {stranger.pid}"
         assert stranger.is_running()
     finally:
@@ -150,11 +170,15 @@ def test_start_and_doctor_name_the_process_that_occupies_a_nodes_port(direct: Cl
 
 
 @pytest.mark.slow
-def test_the_status_and_doctor_commands_notice_when_a_node_dies_and_returns(rabbitmq: Cluster, work: Work) -> None:
+def test_the_status_and_doctor_commands_notice_when_a_node_dies_and_returns(
+    rabbitmq: Cluster, work: Work
+) -> None:
     name = rabbitmq.create(label="command")
     well = rabbitmq.cli("doctor", "--json")
     assert "problem" not in findings(well)
-    assert {"git", "broker", "configuration", "nodes", "broker in use"} <= {each["check"] for each in well.json()}
+    assert {"git", "broker", "configuration", "nodes", "broker in use"} <= {
+        each["check"] for each in well.json()
+    }
 
     killed = rabbitmq.cli("kill", "3", "--json")
     rabbitmq.tainted(3)
@@ -195,11 +219,22 @@ def test_status_text_and_json_agree(own_rabbitmq: Cluster) -> None:
     assert json.loads(Path(state["broker"]["passwords"]).read_text())[OPERATOR]
 
 
-def test_a_second_server_on_the_same_data_directory_fails_with_a_one_line_error(direct: Cluster) -> None:
-    """The second process uses another port, so that the refusal comes from the data directory's lock."""
+def test_a_second_server_on_the_same_data_directory_fails_with_a_one_line_error(
+    direct: Cluster,
+) -> None:
+    """The second process uses another port, so that the refusal comes from the data directory's
+    lock."""
     name = direct.create(label="command")
     environment = {**os.environ, "GITQUORUM_PORT": str(free_port_range(1))}
-    command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(direct.home / "node-2" / "node.toml")]
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        "node",
+        "serve",
+        "--config",
+        str(direct.home / "node-2" / "node.toml"),
+    ]
     ran = run(command, environment, direct.folder, ok=False)
     assert ran.code == Exit.FAILED
     (line,) = ran.err.strip().splitlines()
@@ -210,7 +245,7 @@ def test_a_second_server_on_the_same_data_directory_fails_with_a_one_line_error(
     assert direct.agree(name) == 1
 
 
-# ---------------------------------------------------------------- repositories, transactions, exit codes
+# ----------------------------------------------------------- repositories, transactions, exit codes
 
 
 @pytest.mark.slow
@@ -224,19 +259,26 @@ def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, wo
     work.commit()
     pushed = work.git("push", rabbitmq.url(1, name), "HEAD:main")
     rabbitmq.agree(name)
-    listed = {each["repo_id"]: each for each in rabbitmq.cli("repo", "list", "--node", "3", "--json").json()}
+    listed = {
+        each["repo_id"]: each
+        for each in rabbitmq.cli("repo", "list", "--node", "3", "--json").json()
+    }
     assert listed[name]["version"] == 2
     assert re.search(rf"{name} +2 +refs/heads/main", rabbitmq.cli("repo", "list").out)
     shown = rabbitmq.cli("repo", "show", name, "--json").json()
     assert shown["version"] == 2
-    assert {(each["state"], each["digest"]) for each in shown["replicas"]} == {("current", shown["digest"])}
+    assert {(each["state"], each["digest"]) for each in shown["replicas"]} == {
+        ("current", shown["digest"])
+    }
     for node in NODES:
         found = rabbitmq.tx_show(pushed.transaction, node)
         assert found["outcome"] == "committed"
         assert found["version"] == 2
         assert found["node_id"] == "node-1"
     assert "committed" in rabbitmq.cli("tx", "show", pushed.transaction).out
-    assert "to delete without confirmation, use --yes" in told_last(_cli(rabbitmq, "repo", "delete", name), Exit.USAGE)
+    assert "to delete without confirmation, use --yes" in told_last(
+        _cli(rabbitmq, "repo", "delete", name), Exit.USAGE
+    )
     assert rabbitmq.agree(name) == 2
     deleted = rabbitmq.cli("repo", "delete", name, "--yes", "--json").json()
     assert deleted["deleted"] is True
@@ -246,7 +288,8 @@ def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, wo
 
 
 def told_last(ran: Ran, code: Exit) -> str:
-    """Checks the exit code, and returns the last line of stderr. Use this for commands that print a prompt first."""
+    """Checks the exit code, and returns the last line of stderr.
+    Use this for commands that print a prompt first."""
     assert ran.code == code, ran.said
     return ran.err.strip().splitlines()[-1]
 
@@ -275,18 +318,35 @@ def test_errors_are_reported_in_one_line_with_the_right_exit_code(
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_an_unknown_outcome_has_its_own_exit_code(direct: Cluster, work: Work, capsys: pytest.CaptureFixture[str]) -> None:
-    """Exit code 5 means that the outcome is unknown; ``tx show`` reports it later. Exit code 4 means that nothing changed.
+def test_an_unknown_outcome_has_its_own_exit_code(
+    direct: Cluster, work: Work, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Exit code 5 means that the outcome is unknown; ``tx show`` reports it later. Exit code 4
+    means that nothing changed.
 
-    Node 1 owns the ballot from an earlier write (C2). It therefore sends its prepare message at once, but gets no reply.
+    Node 1 owns the ballot from an earlier write (C2). It therefore sends its prepare message at
+    once, but gets no reply.
     """
     name = f"command/doubt-{time.monotonic_ns()}"
 
     def edit_here() -> Ran:
-        """Runs the command in this process. A new process starts so slowly that node 1 might suspect its peers and not send."""
+        """Runs the command in this process.
+        A new process starts so slowly that node 1 might suspect its peers and not send."""
         capsys.readouterr()
         with timed() as seconds:
-            code = main(["-C", str(direct.home), "repo", "edit", name, "--default-branch", "main", "--node", "1"])
+            code = main(
+                [
+                    "-C",
+                    str(direct.home),
+                    "repo",
+                    "edit",
+                    name,
+                    "--default-branch",
+                    "main",
+                    "--node",
+                    "1",
+                ]
+            )
             said = capsys.readouterr()
             return Ran(code, said.out, said.err, seconds())
 
@@ -301,7 +361,11 @@ def test_an_unknown_outcome_has_its_own_exit_code(direct: Cluster, work: Work, c
     line = told(doubtful, Exit.UNKNOWN)
     assert f"gitquorum tx show {doubtful.transaction} --repo {name} --base " in line
     assert doubtful.seconds < 6
-    wait(lambda: direct.get(1, "/readyz?role=write").status == 503, 60, "node-1 knows that it is alone")
+    wait(
+        lambda: direct.get(1, "/readyz?role=write").status == 503,
+        60,
+        "node-1 knows that it is alone",
+    )
     refused = told(_cli(direct, "repo", "create", f"{name}-2", "--node", "1"), Exit.UNAVAILABLE)
     assert re.search("node-2.*node-3", refused)
     _resume(direct)

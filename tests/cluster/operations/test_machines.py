@@ -1,4 +1,5 @@
-"""Tests three nodes that share only the network, as ``init --url`` creates them. Clients and peers use TLS."""
+"""Tests three nodes that share only the network, as ``init --url`` creates them.
+Clients and peers use TLS."""
 
 import json
 import os
@@ -38,8 +39,12 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_nodes_on_separate_machines_replicate_a_push_over_tls(machines: Machines, tmp_path: Path) -> None:
-    assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/project"}).status == 201
+def test_nodes_on_separate_machines_replicate_a_push_over_tls(
+    machines: Machines, tmp_path: Path
+) -> None:
+    assert (
+        request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/project"}).status == 201
+    )
     machines.stop(2)
     work = tmp_path / "work"
     trusted = {"GIT_SSL_CAINFO": str(tmp_path / "cert.pem")}
@@ -51,14 +56,28 @@ def test_nodes_on_separate_machines_replicate_a_push_over_tls(machines: Machines
     assert "committed on 2/3" in pushed.err
     machines.start(2)
     wait(machines.ready, 60, "the third is back")
-    git("clone", "--quiet", f"{machines.urls[2]}/alice/project.git", "clone", cwd=tmp_path, **trusted)
+    git(
+        "clone",
+        "--quiet",
+        f"{machines.urls[2]}/alice/project.git",
+        "clone",
+        cwd=tmp_path,
+        **trusted,
+    )
     assert (tmp_path / "clone" / "large").read_bytes() == (work / "large").read_bytes()
-    assert request(machines.urls[0], "POST", "/replicate/ping", body={}).status == 403, "a client is no node"
+    assert request(machines.urls[0], "POST", "/replicate/ping", body={}).status == 403, (
+        "a client is no node"
+    )
 
     assert request(machines.urls[0], "PATCH", "/-/nodes", body={"replicas": 1}, timeout_s=60).ok
-    assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/single"}).status == 201
+    assert (
+        request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/single"}).status == 201
+    )
     for number, url in enumerate(machines.urls):  # two of the nodes forward the request
-        assert "committed on 1/1" in git("push", f"{url}/alice/single.git", f"HEAD:b{number}", cwd=work, **trusted).err
+        assert (
+            "committed on 1/1"
+            in git("push", f"{url}/alice/single.git", f"HEAD:b{number}", cwd=work, **trusted).err
+        )
 
 
 @pytest.mark.long
@@ -69,7 +88,12 @@ def test_mutual_tls_is_optional_unless_strict_mode_is_on(machines: Machines) -> 
     machines.start(1, GITQUORUM_MUTUAL_TLS="permissive")
     wait(machines.ready, 60, "both are ready")
     for number in (0, 1):
-        assert request(machines.urls[number], "POST", "/repos", body={"repo_id": f"alice/r{number}"}).status == 201
+        assert (
+            request(
+                machines.urls[number], "POST", "/repos", body={"repo_id": f"alice/r{number}"}
+            ).status
+            == 201
+        )
 
 
 @pytest.mark.long
@@ -83,11 +107,15 @@ def test_a_node_with_an_untrusted_certificate_is_not_reported_as_down(
     assert [node["running"] for node in status(home, Recorder())["nodes"]] == [True, True, False]
     with pytest.raises(CommandError, match="its certificate is not accepted"):
         verify(home, None, Recorder())
-    assert main(["-C", str(home.folder), "repo", "create", "alice/project"]) == 0, "the command trusts the folder's own CA"
+    assert main(["-C", str(home.folder), "repo", "create", "alice/project"]) == 0, (
+        "the command trusts the folder's own CA"
+    )
 
 
 @pytest.mark.slow
-def test_a_first_node_restored_from_an_old_copy_is_fenced_under_strict_mutual_tls(tmp_path, monkeypatch, capsys) -> None:
+def test_a_first_node_restored_from_an_old_copy_is_fenced_under_strict_mutual_tls(
+    tmp_path, monkeypatch, capsys
+) -> None:
     def gitquorum(*words):
         capsys.readouterr()
         assert main(["-C", str(founder), *words, "--json"]) == 0
@@ -107,12 +135,20 @@ def test_a_first_node_restored_from_an_old_copy_is_fenced_under_strict_mutual_tl
         gitquorum("node", "join", invitation, "--folder", str(second))
         machines.folders.append(second)
         machines.start(1)
-        wait(lambda: (nodes := load_nodes(second / "data")) and "node-2" in nodes.having("active"), 60, "node-2 is active")
+        wait(
+            lambda: (nodes := load_nodes(second / "data")) and "node-2" in nodes.having("active"),
+            60,
+            "node-2 is active",
+        )
         assert DiskFolder.of_key(second / "key.pem").read()[0].vouchers
 
         machines.stop(0)
         shutil.rmtree(founder)
         shutil.copytree(tmp_path / "snapshot", founder)
         machines.start(0)
-        wait(lambda: (nodes := load_nodes(founder / "data")) and nodes.grown, 60, "the founder knows the second node")
+        wait(
+            lambda: (nodes := load_nodes(founder / "data")) and nodes.grown,
+            60,
+            "the founder knows the second node",
+        )
         assert gitquorum("status")["nodes"][0]["health"]["standing_reason"] == FORGOTTEN

@@ -34,16 +34,32 @@ def test_client_input_never_appears_in_metric_labels(direct: Cluster) -> None:
         for _ in range(10_000):
             word = quote(f"chosen{chance.getrandbits(40):x}{chance.choice(('', '', 'ü', ' '))}")
             method = chance.choice(("GET", "GET", "POST", "PUT", "OPTIONS", "PROPFIND"))
-            headers = {f"X-{word}": word, "User-Agent": word, "X-Request-Id": word, "X-Gitquorum-Consistency": "local"}
-            connection.request(method, chance.choice(paths).format(word, word, word), headers=headers)
+            headers = {
+                f"X-{word}": word,
+                "User-Agent": word,
+                "X-Request-Id": word,
+                "X-Gitquorum-Consistency": "local",
+            }
+            connection.request(
+                method, chance.choice(paths).format(word, word, word), headers=headers
+            )
             connection.getresponse().read()
     after = scraped(
-        direct, 1, lambda now: now("requests_total", told="refused") >= before("requests_total", told="refused") + 10_000
+        direct,
+        1,
+        lambda now: (
+            now("requests_total", told="refused")
+            >= before("requests_total", told="refused") + 10_000
+        ),
     )
-    assert [(each.name, each.labels) for each in after.samples] == [(each.name, each.labels) for each in before.samples]
+    assert [(each.name, each.labels) for each in after.samples] == [
+        (each.name, each.labels) for each in before.samples
+    ]
     assert len(after.samples) <= 800
     assert "chosen" not in after.text
-    assert after("dropped_total", what="log lines") > before("dropped_total", what="log lines"), "W4"
+    assert after("dropped_total", what="log lines") > before("dropped_total", what="log lines"), (
+        "W4"
+    )
 
 
 @pytest.mark.long
@@ -58,13 +74,19 @@ def test_an_overloaded_and_isolated_node_still_serves_metrics(direct: Cluster) -
             direct,
             1,
             lambda now: (
-                now("behind_seconds") > 0 and not now("peer_up") and now("gate_refused_total", gate="connections") >= 12
+                now("behind_seconds") > 0
+                and not now("peer_up")
+                and now("gate_refused_total", gate="connections") >= 12
             ),
         )
     finally:
         for each in crowd:
             each.close()
-    assert now("gate_refused_total", gate="connections") == now("requests_total", route="unread", told="failed") >= 12
+    assert (
+        now("gate_refused_total", gate="connections")
+        == now("requests_total", route="unread", told="failed")
+        >= 12
+    )
     assert now("peer_up") == 0
     assert now("ready", role="read") == 1
     assert now("ready", role="write") == 0
@@ -83,5 +105,10 @@ def test_all_three_nodes_log_the_transaction_id_of_a_push(direct: Cluster, work:
         found = map(json.loads, direct.cli("logs", "--tx", txn, "--json").out.splitlines())
         return {(line["node"], line["event"]) for line in found}
 
-    wanted = {("node-1", "voted"), ("node-3", "voted"), ("node-2", "transaction ended"), ("node-2", "request")}
+    wanted = {
+        ("node-1", "voted"),
+        ("node-3", "voted"),
+        ("node-2", "transaction ended"),
+        ("node-2", "request"),
+    }
     wait(lambda: lines() == wanted, PATIENCE_S, f"the logs have {wanted}")

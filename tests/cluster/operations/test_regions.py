@@ -1,4 +1,5 @@
-"""Tests all kinds of reads from a read replica in a real two-region cluster. Also runs ``tests.longruns.regions`` briefly.
+"""Tests all kinds of reads from a read replica in a real two-region cluster. Also runs
+``tests.longruns.regions`` briefly.
 
 Clients read while the link is cut, so their answers cannot have come from the home region.
 """
@@ -40,7 +41,11 @@ def regions(shared):
 
 
 def header_options(headers):
-    return [word for name, value in headers.items() for word in ("-c", f"http.extraHeader={name}: {value}")]
+    return [
+        word
+        for name, value in headers.items()
+        for word in ("-c", f"http.extraHeader={name}: {value}")
+    ]
 
 
 @pytest.mark.long
@@ -59,14 +64,30 @@ def test_a_partitioned_read_replica_serves_clones_large_files_and_web_pages(regi
     replica = regions.read_replica(name)
     sha256 = file_of(logo).sha256
     assert get(replica.url, f"/repos/{name}/refs").body["refs"][0]["oid"] == tip
-    wait((replica.data / ".lfs" / sha256[:2] / sha256).exists, PATIENCE_S, "the read replica has the large file")
+    wait(
+        (replica.data / ".lfs" / sha256[:2] / sha256).exists,
+        PATIENCE_S,
+        "the read replica has the large file",
+    )
     settings.edit(regions.at_home[0].url, name, Output(as_json=True), {"public": True}, None)
     for node in regions.far:
-        wait(lambda url=node.url: request(url, "GET", f"/repos/{name}", unknown=True).ok, PATIENCE_S, f"{name} is public")
+        wait(
+            lambda url=node.url: request(url, "GET", f"/repos/{name}", unknown=True).ok,
+            PATIENCE_S,
+            f"{name} is public",
+        )
     with regions.cut():
         for node in regions.far:  # a node without a replica forwards requests to the read replica
             url, into = f"{node.url}/{name}.git", tmp_path / node.id
-            git(*header_options(regions.headers | LOCAL), "clone", "-q", url, str(into), cwd=tmp_path, **FILTER)
+            git(
+                *header_options(regions.headers | LOCAL),
+                "clone",
+                "-q",
+                url,
+                str(into),
+                cwd=tmp_path,
+                **FILTER,
+            )
             assert Work(into).tip() == tip
             assert (into / "logo.psd").read_bytes() == logo
             page = Request(f"{node.url}/{name}", headers={"Accept": "text/html"})
@@ -91,7 +112,9 @@ def test_a_read_replica_supports_reads_and_pushes_over_ssh(regions, tmp_path):
     before = bytes_to_europe(regions)
     git("clone", "-q", url, "copy", cwd=tmp_path, **ssh)
     assert Work(tmp_path / "copy").tip() == tip
-    assert before > 1_000_000 > bytes_to_europe(regions) - before, "the pack has crossed the link once, and not again"
+    assert before > 1_000_000 > bytes_to_europe(regions) - before, (
+        "the pack has crossed the link once, and not again"
+    )
 
 
 def bytes_to_europe(regions):

@@ -1,4 +1,5 @@
-"""Runs the transcript in docs/start/two-regions.md verbatim, except that the cluster gets free ports."""
+"""Runs the transcript in docs/start/two-regions.md verbatim, except that the cluster gets free
+ports."""
 
 import os
 import sys
@@ -38,7 +39,9 @@ def test_the_regions_tutorial_prints_the_documented_output(tmp_path):
     shell = Shell(tmp_path, environment)
     try:
         for step in found:
-            command = comparer.command(step).replace("gitquorum up ", f"gitquorum up --base-port {base_port} ")
+            command = comparer.command(step).replace(
+                "gitquorum up ", f"gitquorum up --base-port {base_port} "
+            )
             comparer.check(step, shell.run(command, UP_TIMEOUT_S))
     finally:
         shell.close()

@@ -1,4 +1,5 @@
-"""Tests rotating the shared keys after a node is removed, while git pushes over TLS. Each node has its own folder."""
+"""Tests rotating the shared keys after a node is removed, while git pushes over TLS. Each node has
+its own folder."""
 
 import json
 import shutil
@@ -40,8 +41,18 @@ class Machines:
 
     def start(self, number):
         log = self._stack.enter_context((self.folders[number] / "log").open("ab"))
-        command = [sys.executable, "-P", "-m", "node", "serve", "--config", self.folders[number] / "node.toml"]
-        self.processes[number] = self._stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
+        command = [
+            sys.executable,
+            "-P",
+            "-m",
+            "node",
+            "serve",
+            "--config",
+            self.folders[number] / "node.toml",
+        ]
+        self.processes[number] = self._stack.enter_context(
+            subprocess.Popen(command, stdout=log, stderr=log)
+        )
         self._stack.callback(self.processes[number].kill)
 
     def stop(self, number):
@@ -72,7 +83,9 @@ def test_all_keys_are_rotated_after_a_removal_and_no_push_fails(tmp_path, capsys
     def git(*arguments, ca=trusted):
         command = ["git", "-C", work, *arguments]
         environment = git_environment(GIT_SSL_CAINFO=str(ca))
-        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
+        return subprocess.run(
+            command, env=environment, capture_output=True, text=True, timeout=60, check=False
+        )
 
     def remote(number):
         return machines.urls[number].replace("://", f"://ada:{token}@") + "/ada/web.git"
@@ -85,7 +98,11 @@ def test_all_keys_are_rotated_after_a_removal_and_no_push_fails(tmp_path, capsys
         return pushes
 
     def verifies(number, secret):
-        wait(lambda: machines.run(number, f"hook test ci --node {number}") == Exit.OK, 30, "a test event")
+        wait(
+            lambda: machines.run(number, f"hook test ci --node {number}") == Exit.OK,
+            30,
+            "a test event",
+        )
         posted = receiver.posted[-1]
         try:
             return bool(Webhook(secret).verify(posted.body, dict(posted.headers)))
@@ -115,12 +132,19 @@ def test_all_keys_are_rotated_after_a_removal_and_no_push_fails(tmp_path, capsys
         assert [machines.run(1, f"{kind} rotate") for kind in KINDS] == [Exit.UNAVAILABLE] * 3
         assert machines.run(2, "ca rotate --finish") == Exit.UNAVAILABLE
         machines.start(3)
-        wait(lambda: [each["state"] for each in machines.findings(2)] == ["problem"] * 3, 60, "node-3", 1)
+        wait(
+            lambda: [each["state"] for each in machines.findings(2)] == ["problem"] * 3,
+            60,
+            "node-3",
+            1,
+        )
         assert len(machines.do(3, "ca rotate")["clients"]) == 1
         machines.do(2, "ssh rotate")
         (hook,) = machines.do(2, "hook rotate")["hooks"]
         assert [each["state"] for each in machines.findings(3)] == ["note"] * 3
-        assert all(verifies(number, secret) for number in (1, 3) for secret in (old_secret, hook["secret"]))
+        assert all(
+            verifies(number, secret) for number in (1, 3) for secret in (old_secret, hook["secret"])
+        )
         shutil.copy(machines.folders[3] / "ca.pem", tmp_path / "both.pem").replace(trusted)
 
         for kind in KINDS:
@@ -128,12 +152,18 @@ def test_all_keys_are_rotated_after_a_removal_and_no_push_fails(tmp_path, capsys
         assert machines.findings(1) == []
         assert verifies(3, old_secret) is False
         assert verifies(3, hook["secret"]) is True
-        wait(lambda: not set(old_hosts) & set(machines.do(3, "ssh known-hosts --node 1")), 30, "the new host keys")
+        wait(
+            lambda: not set(old_hosts) & set(machines.do(3, "ssh known-hosts --node 1")),
+            30,
+            "the new host keys",
+        )
         done.set()
         pushes = pushing.result()
         assert len(pushes) > 5
         assert [push.stderr for push in pushes if push.returncode] == []
         for number in (1, 2, 3):
-            assert git("ls-remote", remote(number), ca=machines.folders[1] / "ca.pem").returncode == 0
+            assert (
+                git("ls-remote", remote(number), ca=machines.folders[1] / "ca.pem").returncode == 0
+            )
             assert "certificate" in git("ls-remote", remote(number), ca=old_ca).stderr
         assert {file: file.read_bytes() for file in machines.folders[4].glob("*.key*")} == removed

@@ -1,4 +1,5 @@
-"""Tests ``gitquorum setup`` with real nodes, each on a machine of its own (``service_machine.py``)."""
+"""Tests ``gitquorum setup`` with real nodes, each on a machine of its own
+(``service_machine.py``)."""
 
 import json
 import select
@@ -33,7 +34,10 @@ def machines():
     """Three machines on their own loopback addresses, and a user's laptop."""
     port = base_port(2)
     with ExitStack() as stack:
-        yield [stack.enter_context(closing(ServiceMachine(f"https://127.0.0.{number}:{port}"))) for number in (1, 2, 3, 4)]
+        yield [
+            stack.enter_context(closing(ServiceMachine(f"https://127.0.0.{number}:{port}")))
+            for number in (1, 2, 3, 4)
+        ]
 
 
 def printed(text: str, start: str) -> list[str]:
@@ -48,7 +52,9 @@ def push(laptop: ServiceMachine, url: str, message: str) -> str:
     return git("push", f"{url}/ada/web.git", "HEAD:main", cwd=laptop.home / "web", **settings).err
 
 
-def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first_machine(machines) -> None:
+def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first_machine(
+    machines,
+) -> None:
     first, second, third, laptop = machines
     ssh_port = str(int(first.url.rpartition(":")[2]) + 1)
     founded = first.run("setup", "--url", first.url, "--admin", "ada", "--ssh-port", ssh_port)
@@ -60,10 +66,17 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
     assert list(laptop.home.iterdir()) == []
     assert laptop.run(*printed(founded.out, "gitquorum login"), stdin=token).code == 0
     assert laptop.run(*printed(founded.out, "gitquorum repo create")).code == 0
-    git(*printed(founded.out, "git clone"), cwd=laptop.home, GIT_CONFIG_GLOBAL=str(laptop.home / ".gitconfig"))
+    git(
+        *printed(founded.out, "git clone"),
+        cwd=laptop.home,
+        GIT_CONFIG_GLOBAL=str(laptop.home / ".gitconfig"),
+    )
     assert "committed on 1/1" in push(laptop, first.url, "alone")
 
-    invited = [first.run("node", "add", f"node-{n}", "--url", each.url).out for n, each in ((2, second), (3, third))]
+    invited = [
+        first.run("node", "add", f"node-{n}", "--url", each.url).out
+        for n, each in ((2, second), (3, third))
+    ]
     before = second.files()
     assert second.run(*printed(invited[0], "gitquorum setup"), "--dry-run").code == 0
     assert second.files() == before
@@ -76,10 +89,26 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
 
     assert "--join differs" in second.run(*printed(invited[1], "gitquorum setup")).err
     assert first.run("setup", "--json").json["token"] is None
-    assert third.run("renew-certificate").code == third.run("ssh", "rotate", "--yes").code == third.run("audit").code == 0
+    assert (
+        third.run("renew-certificate").code
+        == third.run("ssh", "rotate", "--yes").code
+        == third.run("audit").code
+        == 0
+    )
     for machine in (first, second, third):
-        assert {path.lstat().st_uid for path in (machine.folder, *machine.folder.glob("*"))} == {UID}
-    assert len({(each.folder / name).read_bytes() for each in machines[:3] for name in ("key.pem", "tls.pem")}) == 6
+        assert {path.lstat().st_uid for path in (machine.folder, *machine.folder.glob("*"))} == {
+            UID
+        }
+    assert (
+        len(
+            {
+                (each.folder / name).read_bytes()
+                for each in machines[:3]
+                for name in ("key.pem", "tls.pem")
+            }
+        )
+        == 6
+    )
     for name in ("ada/web", "gitquorum/access"):
         assert len(third.run("repo", "where", name, "--json").json["voters"]) == 3
     assert laptop.run(*printed(last.out, "gitquorum login"), stdin=token).code == 0
@@ -106,7 +135,10 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     invitation = first.run("node", "add", "node-2", "--url", second.url).out
     assert "add --force" in second.run(*printed(invitation, "gitquorum setup")).err
     join_as_printed(f"{invitation.strip()} --force", second)
-    assert "still count this machine's node" in second.run("setup", "--url", second.url, "--admin", "bob", "--force").err
+    assert (
+        "still count this machine's node"
+        in second.run("setup", "--url", second.url, "--admin", "bob", "--force").err
+    )
     assert first.run("repo", "create", "ada/web").code == 0
 
     with as_owner_of(first.folder):
@@ -114,7 +146,9 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
         rescued.path.mkdir(parents=True)
         rescued.create(ObjectFormat.SHA1)
         tree = rescued.run("mktree")
-        commit = rescued.run("-c", "user.name=a", "-c", "user.email=a@example.org", "commit-tree", "-m", "lost", tree)
+        commit = rescued.run(
+            "-c", "user.name=a", "-c", "user.email=a@example.org", "commit-tree", "-m", "lost", tree
+        )
         rescued.run("update-ref", "refs/rescued/node-1-1/heads/main", commit)
     assert "repo rescue --yes" in first.run("doctor").out
     (saved,) = first.run("repo", "rescue", "--yes", "--json").json["rescued"]
@@ -123,10 +157,14 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert first.run("repo", "rescue", "--json").json["rescued"] == []
     (rescued.path / SAVED).rename(aside := first.home / SAVED)
     assert first.run("group", "add", "rescued").code == 0
-    assert first.run("repo", "rescue", "--yes").code == 2, "the group's members could read the pushes"
+    assert first.run("repo", "rescue", "--yes").code == 2, (
+        "the group's members could read the pushes"
+    )
     aside.rename(rescued.path / SAVED)
 
-    (first.folder / "node.toml").write_text(f"metrics_port = {metrics_port}\n" + (first.folder / "node.toml").read_text())
+    (first.folder / "node.toml").write_text(
+        f"metrics_port = {metrics_port}\n" + (first.folder / "node.toml").read_text()
+    )
     assert first.run("set-public-url", "https://git.example.org").code == 0
     assert first.run("schedule-backup", str(backup), "--keep", "2").code == 0
     with urlopen(f"http://127.0.0.1:{metrics_port}/metrics") as scraped:
@@ -136,12 +174,15 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     record.write_text(json.dumps(schedule | {"good_at_s": schedule["good_at_s"] - 27 * 3600}))
     advice = "# on 127.0.0.1: systemctl start gitquorum-backup"
     wait(lambda: advice in second.run("doctor").out, 60, "doctor reports the overdue backup", 2)
-    settings = (first.folder / "node.toml").read_text().partition("\n")[2]  # the machines would share the metrics port
+    # The machines would share the metrics port.
+    settings = (first.folder / "node.toml").read_text().partition("\n")[2]
     (first.folder / "node.toml").write_text(settings)
     run(advice.partition(": ")[2].split(), first.environment, first.root)
     assert json.loads(record.read_text())["good_at_s"] >= schedule["good_at_s"]
 
-    shared = {name: (first.folder / name).read_bytes() for name in ("ssh.key", "hook.key", "ca.key")}
+    shared = {
+        name: (first.folder / name).read_bytes() for name in ("ssh.key", "hook.key", "ca.key")
+    }
     for machine in (first, second):
         machine.kill()
         shutil.rmtree(machine.folder / "data")
@@ -157,14 +198,19 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert second.run("uninstall", "--yes").code == 2
     assert second.unit.exists()
     assert second.run("uninstall", "--yes", "--force").code == 0
-    left = [path.exists() for path in (second.unit, second.root / "opt/gitquorum", second.folder / "data/ada/web.git")]
+    left = [
+        path.exists()
+        for path in (second.unit, second.root / "opt/gitquorum", second.folder / "data/ada/web.git")
+    ]
     assert left == [False, False, True]
     assert second.run("uninstall", "--yes", "--purge", "--force").code == 0
     assert not second.folder.exists()
 
 
 @pytest.mark.long
-def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines, monkeypatch) -> None:
+def test_reruns_finish_what_was_interrupted_after_the_node_had_started(
+    machines, monkeypatch
+) -> None:
     def interrupt(*_):
         raise KeyboardInterrupt
 
@@ -173,7 +219,8 @@ def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines,
 
     first, second, *_ = machines
     with monkeypatch.context() as patched:
-        patched.setattr(summary, "_text", interrupt)  # the admin and the token exist, but nothing was printed
+        # The admin and the token exist, but nothing was printed.
+        patched.setattr(summary, "_text", interrupt)
         assert first.run("setup", "--url", first.url, "--admin", "ada").code != 0
     token = first.run("setup", "--url", first.url, "--admin", "ada", "--json").json["token"]
     assert first.run("whoami", "--json", GITQUORUM_TOKEN=token).json["account"] == "ada"
@@ -181,7 +228,10 @@ def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines,
     invitation = invite()
     before = second.files()
     now = time.time()
-    with socket.create_server(("127.0.0.2", urlsplit(second.url).port)), monkeypatch.context() as patched:
+    with (
+        socket.create_server(("127.0.0.2", urlsplit(second.url).port)),
+        monkeypatch.context() as patched,
+    ):
         patched.setattr(time, "time", lambda: now + 600)
         assert "checks failed: port, clock\n" in second.run("setup", "--join", invitation).err
     assert second.files() == before
@@ -191,7 +241,10 @@ def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines,
         with monkeypatch.context() as patched:
             patched.setattr(module, step, interrupt)
             assert second.run("setup", "--join", invitation).code != 0
-        assert [node["state"] for node in first.run("node", "list", "--json").json["nodes"]] == ["active", "joining"]
+        assert [node["state"] for node in first.run("node", "list", "--json").json["nodes"]] == [
+            "active",
+            "joining",
+        ]
     with monkeypatch.context() as patched:
         patched.setattr(service, "start", lambda: None)
         patched.setattr(waiting, "JOIN_TIMEOUT_S", 0)
@@ -213,7 +266,9 @@ def behind_tls(broker, folder):
                 context.wrap_socket(self.request, server_side=True) as outer,
                 socket.create_connection((broker.host, broker.amqp_port)) as inner,
             ):
-                while (ready := select.select([outer, inner], [], [], 20)[0]) and (data := ready[0].recv(65_536)):
+                while (ready := select.select([outer, inner], [], [], 20)[0]) and (
+                    data := ready[0].recv(65_536)
+                ):
                     (inner if ready[0] is outer else outer).sendall(data)
 
     with ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
@@ -226,10 +281,22 @@ def behind_tls(broker, folder):
 
 
 @pytest.mark.long
-def test_a_joining_node_learns_the_broker_and_its_private_ca(machines, killable_broker, tmp_path) -> None:
+def test_a_joining_node_learns_the_broker_and_its_private_ca(
+    machines, killable_broker, tmp_path
+) -> None:
     def found(machine, *more, password="p@ss,/word"):
         url = f"amqps://shared@localhost:{port}/own"
-        result = machine.run("setup", "--url", machine.url, "--admin", "ada", "--broker", url, *more, stdin=f"{password}\n")
+        result = machine.run(
+            "setup",
+            "--url",
+            machine.url,
+            "--admin",
+            "ada",
+            "--broker",
+            url,
+            *more,
+            stdin=f"{password}\n",
+        )
         assert "word" not in (result.out + result.err).replace("password", "")
         return result
 
@@ -254,6 +321,9 @@ def test_a_joining_node_learns_the_broker_and_its_private_ca(machines, killable_
         assert "a vhost of its own" in found(other, *trusted).err
         invitation = first.run("node", "add", "node-2", "--url", second.url).out
         assert second.run("setup", "--join", "-", "--json", stdin=invitation).json["notes"] == []
-        assert [node["health"]["broker"]["state"] for node in second.run("status", "--json").json["nodes"]] == ["up", "up"]
+        assert [
+            node["health"]["broker"]["state"]
+            for node in second.run("status", "--json").json["nodes"]
+        ] == ["up", "up"]
         first.kill()
         second.kill()

@@ -1,4 +1,5 @@
-"""Runs the transcripts of "A push is slow" in docs/run/troubleshooting.md, after causing the problems described there."""
+"""Runs the transcripts of "A push is slow" in docs/run/troubleshooting.md, after causing the
+problems described there."""
 
 import re
 import sys
@@ -14,9 +15,15 @@ from tests.support.transcript import Comparer, Shell, steps
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (ROOT / "docs/run/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
+PAGE = (
+    (ROOT / "docs/run/troubleshooting.md")
+    .read_text()
+    .partition("### A push is slow")[2]
+    .partition("\n#")[0]
+)
 TRIES = 8
-"""The maximum number of attempts. On a busy machine, ``tx show`` may correctly report a different node as the slowest."""
+"""The maximum number of attempts.
+On a busy machine, ``tx show`` may correctly report a different node as the slowest."""
 
 
 @pytest.mark.long
@@ -25,8 +32,15 @@ TRIES = 8
 def test_tx_show_identifies_a_slow_disk_a_slow_link_and_a_full_disk(work: Work) -> None:
     blocks = re.findall(r"```console\n.*?```", PAGE, re.DOTALL)
     with lab() as cluster, closing(Shell(work.path, git_environment(LC_ALL="C.UTF-8"))) as shell:
-        shell.run(f'gitquorum() {{ {sys.executable} -P -m node -C {cluster.home.folder} "$@"; }}', 10)
-        work.git("remote", "add", "origin", f"{cluster.node(1).url}/{cluster.create('alice/project')}.git")
+        shell.run(
+            f'gitquorum() {{ {sys.executable} -P -m node -C {cluster.home.folder} "$@"; }}', 10
+        )
+        work.git(
+            "remote",
+            "add",
+            "origin",
+            f"{cluster.node(1).url}/{cluster.create('alice/project')}.git",
+        )
         for block, (trouble, _) in zip(blocks, TROUBLES.values(), strict=True):
             with trouble(cluster):
                 failures = []
@@ -36,7 +50,8 @@ def test_tx_show_identifies_a_slow_disk_a_slow_link_and_a_full_disk(work: Work) 
 
 
 def typed(shell: Shell, block: str) -> str:
-    """Runs a transcript and returns any differences from the expected output. Ignores the version, which varies."""
+    """Runs a transcript and returns any differences from the expected output.
+    Ignores the version, which varies."""
     comparer = Comparer()
     try:
         for step in steps(re.sub(r"version \d+ committed", "version … committed", block)):

@@ -1,12 +1,16 @@
-"""Runs the tutorial's transcript verbatim, and compares the output word for word (tests/support/transcript.py).
+"""Runs the tutorial's transcript verbatim, and compares the output word for word
+(tests/support/transcript.py).
 
 The test differs from a first run only in these ways:
 
-- The clone is a temporary folder with links to everything in this repository. So ``make up`` can run there exactly as
-  written, and the developer's own cluster is neither found nor disturbed.
-- Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and the ports in the commands are replaced.
-- The test has its own home and temporary folders. Git is configured with a name and an email address, and the user is ada.
-- The user has an SSH key. ``ssh`` looks up the home folder in /etc/passwd, so a wrapper points it to the test's folder.
+- The clone is a temporary folder with links to everything in this repository. So ``make up`` can
+  run there exactly as written, and the developer's own cluster is neither found nor disturbed.
+- Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and the ports in the
+  commands are replaced.
+- The test has its own home and temporary folders. Git is configured with a name and an email
+  address, and the user is ada.
+- The user has an SSH key. ``ssh`` looks up the home folder in /etc/passwd, so a wrapper points it
+  to the test's folder.
 """
 
 import os
@@ -29,7 +33,9 @@ pytestmark = pytest.mark.cluster
 def clone(tmp_path: Path) -> Iterator[Path]:
     """Yields a folder that mirrors the checkout, and always stops the cluster started from it."""
     up_to_date = run(["make", "-q", ".venv/.installed"], _environment(tmp_path, 0), ROOT, ok=False)
-    assert up_to_date.code == 0, "requirements.lock or pyproject.toml changed since the environment was made: make setup"
+    assert up_to_date.code == 0, (
+        "requirements.lock or pyproject.toml changed since the environment was made: make setup"
+    )
     folder = tmp_path / "gitquorum"
     for made in (folder, tmp_path / "home", tmp_path / "tmp"):
         made.mkdir()
@@ -53,7 +59,10 @@ def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
     need("ssh", "git-lfs")
     base_port = free_port_range(3)
     comparer = Comparer(
-        {str(3001 + above): str(base_port + above) for above in (0, 1, 2, SSH_ABOVE, SSH_ABOVE + 1, METRICS_ABOVE)}
+        {
+            str(3001 + above): str(base_port + above)
+            for above in (0, 1, 2, SSH_ABOVE, SSH_ABOVE + 1, METRICS_ABOVE)
+        }
     )
     shell = Shell(clone, _environment(clone.parent, base_port))
     try:
@@ -64,7 +73,8 @@ def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
 
 
 def test_the_tutorials_transcript_includes_expected_output() -> None:
-    """Without expected output, the test that runs the tutorial would pass without comparing anything."""
+    """Without expected output, the test that runs the tutorial would pass without comparing
+    anything."""
     found = steps((ROOT / "docs/start/tutorial.md").read_text())
     commands = [step.command for step in found]
     assert commands[0] == "make up"

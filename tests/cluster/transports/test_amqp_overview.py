@@ -1,4 +1,5 @@
-"""Tests that the management UI shows a cluster's queues, connections and users under the names of its nodes."""
+"""Tests that the management UI shows a cluster's queues, connections and users under the names of
+its nodes."""
 
 from collections import Counter
 from typing import Any
@@ -28,28 +29,42 @@ def test_broker_has_only_the_expected_queues(own_rabbitmq: Cluster) -> None:
     of_nodes = {queue(node) for node in NAMES for queue in (inbox, replies)}
     assert set(queues) == of_nodes | {INSPECT_QUEUE, DEAD_QUEUE}
     once = Counter(dict.fromkeys(of_nodes, 1))
-    wait(lambda: +consumers(own_rabbitmq) == once, 60, f"each is consumed once; seen: {consumers(own_rabbitmq)}")
+    wait(
+        lambda: +consumers(own_rabbitmq) == once,
+        60,
+        f"each is consumed once; seen: {consumers(own_rabbitmq)}",
+    )
 
 
 def consumers(cluster: Cluster) -> Counter[str]:
-    return Counter({each["name"]: each.get("consumers", 0) for each in rows(Management(cluster), f"queues/{VHOST}")})
+    return Counter(
+        {
+            each["name"]: each.get("consumers", 0)
+            for each in rows(Management(cluster), f"queues/{VHOST}")
+        }
+    )
 
 
 @pytest.mark.slow
-def test_every_node_opens_two_named_connections_as_its_own_user(own_rabbitmq: Cluster, work: Work) -> None:
+def test_every_node_opens_two_named_connections_as_its_own_user(
+    own_rabbitmq: Cluster, work: Work
+) -> None:
     name = own_rabbitmq.create(label="overview")
     work.commit()
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main")
 
     def named() -> Counter[tuple[str, str]]:
         found = rows(Management(own_rabbitmq), "connections")
-        # Only gitquorum's connections are counted. The UI opens unnamed connections while a user inspects a queue.
+        # Only gitquorum's connections are counted. The UI opens unnamed connections while a user
+        # inspects a queue.
         return Counter(
             (each["client_properties"]["connection_name"], each["user"])
             for each in found
             if each.get("client_properties", {}).get("product") == "gitquorum"
         )
 
-    wanted = Counter((f"gitquorum {node} {half}", str(node)) for node in NAMES for half in ("publish", "consume"))
+    wanted = Counter(
+        (f"gitquorum {node} {half}", str(node)) for node in NAMES for half in ("publish", "consume")
+    )
     wait(lambda: named() == wanted, 60, f"two connections per node; seen: {named()}")
     assert OPERATOR not in {user for _, user in named()}

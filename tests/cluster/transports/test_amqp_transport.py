@@ -1,4 +1,5 @@
-"""Tests behavior specific to RabbitMQ: permissions, dead letters, the inspect queue, and broker restarts."""
+"""Tests behavior specific to RabbitMQ: permissions, dead letters, the inspect queue, and broker
+restarts."""
 
 import asyncio
 import json
@@ -15,15 +16,47 @@ import pytest_asyncio
 from broker.amqp import AmqpTransport
 from broker.codec import Codec
 from broker.kinds import REPLIES, REQUESTS
-from broker.topology import DEAD_EXCHANGE, DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, OPERATOR, VHOST, inbox, routing_key
+from broker.topology import (
+    DEAD_EXCHANGE,
+    DEAD_QUEUE,
+    EXCHANGE,
+    INSPECT_QUEUE,
+    OPERATOR,
+    VHOST,
+    inbox,
+    routing_key,
+)
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import Refused
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import JournalEpoch
-from tests.support.cluster.amqp import connect, consumer, counters, dead_lettered, publish, publisher
-from tests.support.cluster.brokers import ADMIN, ONE, PASSWORDS, THREE, TWO, Broker, broker_definitions
-from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, MessagingNode, amqp_cluster, codec, seen, yes
+from tests.support.cluster.amqp import (
+    connect,
+    consumer,
+    counters,
+    dead_lettered,
+    publish,
+    publisher,
+)
+from tests.support.cluster.brokers import (
+    ADMIN,
+    ONE,
+    PASSWORDS,
+    THREE,
+    TWO,
+    Broker,
+    broker_definitions,
+)
+from tests.support.cluster.transports import (
+    PATIENCE_S,
+    AmqpCluster,
+    MessagingNode,
+    amqp_cluster,
+    codec,
+    seen,
+    yes,
+)
 from tests.support.values.broker import REPO, claim, prepare, tag_all
 from tests.support.waiting import until
 
@@ -36,8 +69,11 @@ async def cluster(broker: Broker) -> AsyncIterator[AmqpCluster]:
         yield started
 
 
-async def test_a_prepare_message_can_be_read_from_the_inspect_queue_repeatedly(cluster: AmqpCluster) -> None:
-    """The headers describe the message for inspection, and a reply identifies the request that it answers (M6)."""
+async def test_a_prepare_message_can_be_read_from_the_inspect_queue_repeatedly(
+    cluster: AmqpCluster,
+) -> None:
+    """The headers describe the message for inspection, and a reply identifies the request that it
+    answers (M6)."""
     one = await cluster.start(ONE)
     _ = await cluster.start(TWO)
     await one.ask(TWO, prepare(pack_bytes=100))
@@ -74,7 +110,8 @@ def of(message: dict[str, Any]) -> tuple[list[dict[str, Any]], str]:
 
 
 async def test_envelope_with_several_messages_has_readable_headers(cluster: AmqpCluster) -> None:
-    """The headers count the message kinds, and list the repositories and the answered requests (M6)."""
+    """The headers count the message kinds, and list the repositories and the answered requests
+    (M6)."""
     one = await cluster.start(ONE)
     _ = await cluster.start(TWO)
     others = [replace(claim(), repository=RepoId(f"alice/number-{number}")) for number in range(20)]
@@ -96,7 +133,9 @@ async def test_envelope_with_several_messages_has_readable_headers(cluster: Amqp
     assert answered["properties"]["headers"]["refused"] == 23
 
 
-async def test_malformed_message_is_dead_lettered_and_traffic_continues(cluster: AmqpCluster) -> None:
+async def test_malformed_message_is_dead_lettered_and_traffic_continues(
+    cluster: AmqpCluster,
+) -> None:
     one = await cluster.start(ONE)
     two = await cluster.start(TWO)
     key = routing_key(ONE, TWO, "prepare")
@@ -108,7 +147,9 @@ async def test_malformed_message_is_dead_lettered_and_traffic_continues(cluster:
     assert dead["properties"]["headers"]["x-first-death-reason"] == "rejected"
 
 
-async def test_valid_message_published_by_another_broker_user_is_rejected(cluster: AmqpCluster) -> None:
+async def test_valid_message_published_by_another_broker_user_is_rejected(
+    cluster: AmqpCluster,
+) -> None:
     two = await cluster.start(TWO)
     sealed = codec(ONE).seal(TWO, TaggedMessage("1", claim()))
     await asyncio.to_thread(publish, cluster.broker, "node-3", "node-3.node%2E2.claim", sealed.data)
@@ -118,7 +159,9 @@ async def test_valid_message_published_by_another_broker_user_is_rejected(cluste
 
 async def test_message_from_an_older_epoch_is_not_dead_lettered(cluster: AmqpCluster) -> None:
     """A correct node may send a message and restart before it arrives (R4)."""
-    before, now = (codec(ONE, epoch=JournalEpoch(1, "journal", boot, f"start-{boot}", 5, 5)) for boot in (1, 2))
+    before, now = (
+        codec(ONE, epoch=JournalEpoch(1, "journal", boot, f"start-{boot}", 5, 5)) for boot in (1, 2)
+    )
     one = await cluster.start(ONE, its_codec=now)
     two = await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, claim()), Refused)
@@ -154,13 +197,22 @@ async def test_a_deleted_queue_is_declared_again(cluster: AmqpCluster) -> None:
 
 
 async def test_nodes_declare_the_full_topology_when_they_share_a_user(cluster: AmqpCluster) -> None:
-    """When only a broker's URL is configured, no definitions are loaded, so the nodes must declare the topology."""
+    """When only a broker's URL is configured, no definitions are loaded, so the nodes must declare
+    the topology."""
 
     def shape() -> tuple[dict[str, Any], set[tuple[str, str, str]], dict[str, str]]:
         queues = {q["name"]: q["arguments"] for q in cluster.broker.api(f"queues/{VHOST}")}
         bindings = cluster.broker.api(f"bindings/{VHOST}")
-        exchanges = {e["name"]: e["type"] for e in cluster.broker.api(f"exchanges/{VHOST}") if "gitquorum" in e["name"]}
-        return queues, {(b["source"], b["destination"], b["routing_key"]) for b in bindings if b["source"]}, exchanges
+        exchanges = {
+            e["name"]: e["type"]
+            for e in cluster.broker.api(f"exchanges/{VHOST}")
+            if "gitquorum" in e["name"]
+        }
+        return (
+            queues,
+            {(b["source"], b["destination"], b["routing_key"]) for b in bindings if b["source"]},
+            exchanges,
+        )
 
     data = broker_definitions()
     said = (
@@ -172,9 +224,13 @@ async def test_nodes_declare_the_full_topology_when_they_share_a_user(cluster: A
     for queue in said[0]:
         await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{queue}", method="DELETE")
     for exchange in said[2]:
-        await asyncio.to_thread(cluster.broker.api, f"exchanges/{VHOST}/{exchange}", method="DELETE")
+        await asyncio.to_thread(
+            cluster.broker.api, f"exchanges/{VHOST}/{exchange}", method="DELETE"
+        )
     assert await asyncio.to_thread(shape) == ({}, set(), {})
-    one, *_ = [await cluster.start(node, url=cluster.broker.url(ADMIN)) for node in (ONE, TWO, THREE)]
+    one, *_ = [
+        await cluster.start(node, url=cluster.broker.url(ADMIN)) for node in (ONE, TWO, THREE)
+    ]
     assert await asyncio.to_thread(shape) == said
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
@@ -183,13 +239,18 @@ async def test_nodes_work_when_the_dead_letter_queue_is_missing(cluster: AmqpClu
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{DEAD_QUEUE}", method="DELETE")
     one = await cluster.start(ONE)
     two = await cluster.start(TWO)
-    await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
+    await asyncio.to_thread(
+        publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope"
+    )
     await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
-    await asyncio.to_thread(cluster.broker.purge)  # recreates the queue, which the next test may need
+    # Recreates the queue, which the next test may need.
+    await asyncio.to_thread(cluster.broker.purge)
 
 
-async def test_the_inspect_queue_is_resized_when_its_length_setting_changes(cluster: AmqpCluster) -> None:
+async def test_the_inspect_queue_is_resized_when_its_length_setting_changes(
+    cluster: AmqpCluster,
+) -> None:
     def lengths() -> list[int]:
         queues = cluster.broker.api(f"queues/{VHOST}")
         return [q["arguments"]["x-max-length"] for q in queues if q["name"] == INSPECT_QUEUE]
@@ -207,30 +268,48 @@ async def test_the_inspect_queue_keeps_only_the_latest_messages(cluster: AmqpClu
         await one.ask(TWO, claim(round_=number))
 
     def newest(messages: list[dict[str, Any]]) -> bool:
-        rounds = [each["properties"]["headers"].get("ballot", "").split(".")[0] for each in messages]
+        rounds = [
+            each["properties"]["headers"].get("ballot", "").split(".")[0] for each in messages
+        ]
         return len(messages) == 5 and rounds[-2] == "20"
 
     assert len(await seen(cluster.broker, INSPECT_QUEUE, newest)) == 5
     await cluster.start(NodeId("node-3"))
 
 
-async def test_valid_deliveries_are_acknowledged_even_when_mixed_with_invalid_ones(cluster: AmqpCluster) -> None:
-    """One acknowledgement covers several deliveries; an invalid delivery between them is rejected separately."""
+async def test_valid_deliveries_are_acknowledged_even_when_mixed_with_invalid_ones(
+    cluster: AmqpCluster,
+) -> None:
+    """One acknowledgement covers several deliveries; an invalid delivery between them is rejected
+    separately."""
     two = await cluster.start(TWO)
-    good = [codec(ONE).seal(TWO, tagged).data for tagged in tag_all(*(claim(round_=number) for number in range(1, 601)))]
+    good = [
+        codec(ONE).seal(TWO, tagged).data
+        for tagged in tag_all(*(claim(round_=number) for number in range(1, 601)))
+    ]
 
     def publish_all() -> None:
         with closing(connect(cluster.broker, ONE)) as connection:
             channel = connection.channel()
             for number, body in enumerate(good):
                 for each in (body, b"bad") if number % 100 == 50 else (body,):
-                    channel.basic_publish(EXCHANGE, routing_key(ONE, TWO, "claim"), each, pika.BasicProperties(user_id=ONE))
+                    channel.basic_publish(
+                        EXCHANGE,
+                        routing_key(ONE, TWO, "claim"),
+                        each,
+                        pika.BasicProperties(user_id=ONE),
+                    )
 
     await asyncio.to_thread(publish_all)
     await until(lambda: len(two.requests) == 600, PATIENCE_S, 0.02)
     assert dead_lettered(two) == 6
     await two.transport.stop()
-    assert await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{inbox(TWO)}/get", method="POST", body=LOOK) == []
+    assert (
+        await asyncio.to_thread(
+            cluster.broker.api, f"queues/{VHOST}/{inbox(TWO)}/get", method="POST", body=LOOK
+        )
+        == []
+    )
 
 
 LOOK = {"count": 10, "ackmode": "ack_requeue_true", "encoding": "auto"}
@@ -242,7 +321,13 @@ async def test_lost_connection_is_reopened_and_messages_flow_again(cluster: Amqp
     for link in (consumer(two), publisher(two), consumer(one), publisher(one)):
         before = link.reconnects
         link.session.lose("a test")
-        await until(lambda link=link, n=before: link.reconnects > n and one.transport.up and two.transport.up, PATIENCE_S, 0.02)
+        await until(
+            lambda link=link, n=before: (
+                link.reconnects > n and one.transport.up and two.transport.up
+            ),
+            PATIENCE_S,
+            0.02,
+        )
         assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
@@ -276,7 +361,9 @@ async def test_a_blocked_publisher_fails_fast_and_says_why(cluster: AmqpCluster)
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
-async def test_publisher_stops_when_the_broker_does_not_read(cluster: AmqpCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_publisher_stops_when_the_broker_does_not_read(
+    cluster: AmqpCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("broker.publisher.UNSENT_BYTES_MAX", 1024 * 1024)
     one = await cluster.start(ONE)
     _ = await cluster.start(TWO)
@@ -308,7 +395,11 @@ async def test_wrong_broker_password_is_reported(broker: Broker) -> None:
     url = broker.url(ONE).replace("password%20of", "wrong")
     transport = AmqpTransport(codec(ONE), url=url, members=[ONE, TWO], inspect_length=10)
     await transport.start(MessagingNode(ONE, transport, yes))
-    await until(lambda: "ACCESS_REFUSED" in transport.detail or "uthentication" in transport.detail, PATIENCE_S, 0.02)
+    await until(
+        lambda: "ACCESS_REFUSED" in transport.detail or "uthentication" in transport.detail,
+        PATIENCE_S,
+        0.02,
+    )
     await transport.stop()
 
 

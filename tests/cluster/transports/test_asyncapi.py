@@ -30,7 +30,8 @@ SAMPLES: dict[Any, Any] = {BY_MESSAGE[type(message)]: message for message in EVE
 
 
 def checked(messages: list[dict[str, Any]]) -> Counter[str]:
-    """Validates the messages against the document, and counts them by the last word of their routing keys."""
+    """Validates the messages against the document, and counts them by the last word of their
+    routing keys."""
     page = document()
     found = Counter[str]()
     for each in messages:
@@ -40,14 +41,19 @@ def checked(messages: list[dict[str, Any]]) -> Counter[str]:
         payload = json.loads(each["payload"])
         validator(word, "payload").validate(payload)
         validator(word, "headers").validate(properties["headers"])
-        assert properties["type"] == described["bindings"]["amqp"]["messageType"] == described["name"]
+        assert (
+            properties["type"] == described["bindings"]["amqp"]["messageType"] == described["name"]
+        )
         assert properties["content_type"] == described["contentType"]
         assert properties["correlation_id"] == payload["letters"][0]["id"]
         sent = page["operations"][f"send{word.capitalize()}"]["bindings"]["amqp"]
         assert properties.get("delivery_mode", 1) == sent["deliveryMode"]
         assert properties["expiration"] == str(sent["expiration"])
         assert properties["timestamp"] > 0
-        assert max(len(json.dumps(tagged["body"])) for tagged in payload["letters"]) <= described["x-bytes-max"]
+        assert (
+            max(len(json.dumps(tagged["body"])) for tagged in payload["letters"])
+            <= described["x-bytes-max"]
+        )
         found[word] += 1
     return found
 
@@ -58,24 +64,34 @@ async def cluster(request: pytest.FixtureRequest, broker: Broker) -> AsyncIterat
         yield started
 
 
-async def test_every_message_kind_matches_the_document_through_a_real_broker(cluster: AmqpCluster) -> None:
+async def test_every_message_kind_matches_the_document_through_a_real_broker(
+    cluster: AmqpCluster,
+) -> None:
     answers = cycle(SAMPLES[kind] for kind in TRANSPORT_REPLIES)
     one = await cluster.start(ONE)
-    await cluster.start(TWO, lambda sender, message: None if isinstance(message, Commit) else next(answers))
+    await cluster.start(
+        TWO, lambda sender, message: None if isinstance(message, Commit) else next(answers)
+    )
     requests: list[Any] = [SAMPLES[kind] for kind in TRANSPORT_REQUESTS]
     for message in requests:
-        await asyncio.wait(one.post(TWO, message), timeout=0.5 if isinstance(message, Commit) else 5)
+        await asyncio.wait(
+            one.post(TWO, message), timeout=0.5 if isinstance(message, Commit) else 5
+        )
     await asyncio.wait(one.post(TWO, *requests), timeout=5, return_when=asyncio.FIRST_COMPLETED)
     messages = len(REQUEST_WORDS + REPLY_WORDS)
     for _ in range(2):
         looked = await seen(cluster.broker, INSPECT_QUEUE, lambda looked: len(looked) >= messages)
         assert checked(looked) == dict.fromkeys(REQUEST_WORDS + REPLY_WORDS, 1)
-    added = {name for each in looked for name in each["properties"]["headers"] if name.startswith("x-")}
+    added = {
+        name for each in looked for name in each["properties"]["headers"] if name.startswith("x-")
+    }
     print(f"\n{cluster.queue_type}: headers that RabbitMQ added: {sorted(added)}")  # noqa: T201
     assert ("x-delivery-count" in added) == (cluster.queue_type == "quorum")
 
 
-async def test_dead_lettering_adds_headers_and_keeps_the_original_ones(cluster: AmqpCluster) -> None:
+async def test_dead_lettering_adds_headers_and_keeps_the_original_ones(
+    cluster: AmqpCluster,
+) -> None:
     one = await cluster.start(ONE, its_codec=codec(ONE, "another cluster"))
     _ = await cluster.start(TWO)
     one.post(TWO, claim())
@@ -87,8 +103,11 @@ async def test_dead_lettering_adds_headers_and_keeps_the_original_ones(cluster: 
         validator(word, "payload").validate(json.loads(tagged["payload"]))
 
 
-def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster, work: Work) -> None:
-    """To produce every checked message kind reliably, the test pushes through each node, and again with two nodes paused."""
+def test_messages_of_a_running_cluster_match_the_document(
+    own_rabbitmq: Cluster, work: Work
+) -> None:
+    """To produce every checked message kind reliably, the test pushes through each node, and again
+    with two nodes paused."""
     name = own_rabbitmq.create(label="asyncapi")
     for node in (1, 2, 3, 1):
         work.commit()
@@ -102,7 +121,8 @@ def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster,
         own_rabbitmq.resume(3)
         if "nothing was sent" not in refused.err:
             break
-        # Git was slow, so node 1 noticed that its peers were paused and had nothing to abort. Try again.
+        # Git was slow, so node 1 noticed that its peers were paused and had nothing to abort. Try
+        # again.
         own_rabbitmq.wait_ready()
     own_rabbitmq.agree(name, timeout_s=60)
     messages = Management(own_rabbitmq).messages()

@@ -1,5 +1,5 @@
-"""Tests what is specific to the direct HTTP transport: messages in responses, queries, streamed packs, refusals as
-problem+json, and misbehaving peers."""
+"""Tests what is specific to the direct HTTP transport: messages in responses, queries, streamed
+packs, refusals as problem+json, and misbehaving peers."""
 
 import asyncio
 import json
@@ -18,10 +18,26 @@ from broker.http_peer import CONNECTIONS
 from broker.kinds import BY_MESSAGE, Kind
 from node.ports.errors import Busy, NoAnswer, PeerUnreachable
 from node.ports.transport import DirectAnswer, TaggedMessage
-from node.protocol.messages import Download, History, HistoryEntry, HistoryPage, Message, Ping, Pong, Query
+from node.protocol.messages import (
+    Download,
+    History,
+    HistoryEntry,
+    HistoryPage,
+    Message,
+    Ping,
+    Pong,
+    Query,
+)
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.brokers import GHOST, ONE, TWO
-from tests.support.cluster.transports import PATIENCE_S, DirectCluster, codec, direct_cluster, nothing, pong
+from tests.support.cluster.transports import (
+    PATIENCE_S,
+    DirectCluster,
+    codec,
+    direct_cluster,
+    nothing,
+    pong,
+)
 from tests.support.fakes.fakes import Answering
 from tests.support.values.broker import CHANGE, PACK, REPO, claim, prepare, refused, tag_all
 from tests.support.waiting import until
@@ -56,7 +72,9 @@ def serving(chunks: list[bytes], pause_s: float = 0.0) -> Any:
     return download
 
 
-async def drained(peers: HttpPeers, message: Download = DOWNLOAD, stall_s: float = PATIENCE_S) -> bytes:
+async def drained(
+    peers: HttpPeers, message: Download = DOWNLOAD, stall_s: float = PATIENCE_S
+) -> bytes:
     return b"".join([chunk async for chunk in peers.download(TWO, message, stall_s=stall_s)])
 
 
@@ -92,21 +110,28 @@ async def test_a_late_vote_is_sent_in_its_own_request(cluster: DirectCluster) ->
     assert not one.lost + two.lost
 
 
-async def test_unanswered_messages_do_not_block_heartbeats(cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unanswered_messages_do_not_block_heartbeats(
+    cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(CONNECTIONS, "quick", HELD_MAX + 1)
     one = await cluster.start(ONE)
     two = await cluster.start(TWO, lambda sender, message: None)
     for number in range(1, 51):
         one.post(TWO, claim(round_=number))
         await asyncio.sleep(0)
-    await until(lambda: len(two.requests) == 50, PATIENCE_S, 0.02)  # finishes before any pending response times out
-    assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
+    # Finishes before any pending response times out.
+    await until(lambda: len(two.requests) == 50, PATIENCE_S, 0.02)
+    assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong(
+        "journal", 1, 0, True
+    )
 
 
 async def test_queries_are_answered_by_the_direct_handler(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
-    assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
+    assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong(
+        "journal", 1, 0, True
+    )
 
 
 async def test_an_answer_of_the_wrong_kind_is_rejected(cluster: DirectCluster) -> None:
@@ -138,7 +163,9 @@ async def test_a_pack_download_starts_at_the_requested_offset(cluster: DirectClu
     assert await drained(cluster.peers[ONE], Download(REPO, PACK, False, 300)) == BYTES[300:1000]
 
 
-async def test_a_timeout_on_an_idle_connection_does_not_break_the_next_download(cluster: DirectCluster) -> None:
+async def test_a_timeout_on_an_idle_connection_does_not_break_the_next_download(
+    cluster: DirectCluster,
+) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:1000]]))
     await drained(cluster.peers[ONE])
@@ -148,18 +175,27 @@ async def test_a_timeout_on_an_idle_connection_does_not_break_the_next_download(
     assert await drained(cluster.peers[ONE]) == BYTES[:1000]
 
 
-async def test_a_stream_that_stalls_or_has_the_wrong_length_raises_an_error(cluster: DirectCluster) -> None:
+async def test_a_stream_that_stalls_or_has_the_wrong_length_raises_an_error(
+    cluster: DirectCluster,
+) -> None:
     await cluster.start(ONE)
-    await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]], pause_s=2 * PATIENCE_S))
+    await cluster.start(
+        TWO, download=serving([BYTES[:400], BYTES[400:1000]], pause_s=2 * PATIENCE_S)
+    )
     with pytest.raises(NoAnswer):
         await asyncio.wait_for(drained(cluster.peers[ONE], stall_s=0.3), PATIENCE_S)
-    for chunks, words in (([BYTES[:400]], "600 bytes are missing"), ([BYTES[:1001]], "more bytes of")):
+    for chunks, words in (
+        ([BYTES[:400]], "600 bytes are missing"),
+        ([BYTES[:1001]], "more bytes of"),
+    ):
         cluster.servers[TWO]._respondent.on_download = serving(chunks)
         with pytest.raises(NoAnswer, match=words):
             await drained(cluster.peers[ONE])
 
 
-async def test_a_missing_pack_or_an_unknown_peer_raises_peer_unreachable(cluster: DirectCluster) -> None:
+async def test_a_missing_pack_or_an_unknown_peer_raises_peer_unreachable(
+    cluster: DirectCluster,
+) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
     with pytest.raises(PeerUnreachable, match="404"):
@@ -168,7 +204,9 @@ async def test_a_missing_pack_or_an_unknown_peer_raises_peer_unreachable(cluster
         await anext(aiter(cluster.peers[ONE].download(GHOST, DOWNLOAD, stall_s=1)))
 
 
-async def test_closing_a_stream_early_does_not_affect_the_next_download(cluster: DirectCluster) -> None:
+async def test_closing_a_stream_early_does_not_affect_the_next_download(
+    cluster: DirectCluster,
+) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]]))
     stream = cluster.peers[ONE].download(TWO, DOWNLOAD, stall_s=PATIENCE_S)
@@ -194,8 +232,13 @@ async def test_an_oversized_history_page_is_truncated_to_its_first_entries(
     assert page.entries == entries[: len(page.entries)]
 
 
-@pytest.mark.parametrize(("kind", "status"), [("mail", 404), ("claim", 404), ("nonsense", 404), ("pong", 404), ("ping", 400)])
-async def test_a_node_that_has_no_direct_transport_refuses_protocol_messages_over_http(kind: str, status: int) -> None:
+@pytest.mark.parametrize(
+    ("kind", "status"),
+    [("mail", 404), ("claim", 404), ("nonsense", 404), ("pong", 404), ("ping", 400)],
+)
+async def test_a_node_that_has_no_direct_transport_refuses_protocol_messages_over_http(
+    kind: str, status: int
+) -> None:
     server = DirectServer(codec(TWO), Answering(pong, nothing), transport=None)
     answer = await server.serve(kind, sealed(claim()))
     assert answer.status == status
@@ -326,7 +369,10 @@ async def test_slow_bulk_queries_do_not_delay_protocol_messages(
     one = await cluster.start(ONE)
     await cluster.start(TWO, direct=slow)
     question = History(REPO, 0)
-    asking = [asyncio.create_task(cluster.peers[ONE].request(TWO, question, timeout_s=2 * PATIENCE_S)) for _ in range(10)]
+    asking = [
+        asyncio.create_task(cluster.peers[ONE].request(TWO, question, timeout_s=2 * PATIENCE_S))
+        for _ in range(10)
+    ]
     await asyncio.sleep(0.1)
     assert await one.ask(TWO, claim(round_=3)) == refused(3)
     release.set()

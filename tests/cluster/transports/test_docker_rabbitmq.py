@@ -1,4 +1,5 @@
-"""Tests the broker container on a real Docker engine: it binds to loopback, keeps its ports after a kill, and is removed."""
+"""Tests the broker container on a real Docker engine: it binds to loopback, keeps its ports after a
+kill, and is removed."""
 
 import subprocess
 from collections.abc import Iterator
@@ -31,30 +32,39 @@ def container(tmp_path: Path) -> Iterator[Container]:
 
 
 def ports_of(container: Container) -> set[str]:
-    done = subprocess.run(["docker", "port", container.name], capture_output=True, text=True, timeout=20, check=True)
+    done = subprocess.run(
+        ["docker", "port", container.name], capture_output=True, text=True, timeout=20, check=True
+    )
     return {line.split(" -> ")[1] for line in done.stdout.splitlines()}
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(3 * START_TIMEOUT_S)
 @pytest.mark.long
-def test_a_killed_container_keeps_its_ports_users_and_durable_messages(container: Container) -> None:
+def test_a_killed_container_keeps_its_ports_users_and_durable_messages(
+    container: Container,
+) -> None:
     amqp, management = free_ports(2)
     defined = definitions([ONE], {ONE: "secret", OPERATOR: "look"}, 10)
     for queue in defined["queues"]:
-        del queue["arguments"]["x-message-ttl"]  # on a busy machine the restart takes longer than the TTL
+        # On a busy machine the restart takes longer than the TTL.
+        del queue["arguments"]["x-message-ttl"]
     container.create(defined, amqp, management)
     container.wait(amqp)
     assert ports_of(container) == {f"127.0.0.1:{amqp}", f"127.0.0.1:{management}"}
 
     def count(queue: str) -> int:
-        connection = pika.BlockingConnection(pika.URLParameters(f"amqp://node-1:secret@127.0.0.1:{amqp}/gitquorum"))
+        connection = pika.BlockingConnection(
+            pika.URLParameters(f"amqp://node-1:secret@127.0.0.1:{amqp}/gitquorum")
+        )
         channel = connection.channel()
         found = channel.queue_declare(queue, passive=True).method.message_count
         if queue == inbox(ONE) and not found:
             channel.confirm_delivery()
             properties = pika.BasicProperties(delivery_mode=2)
-            channel.basic_publish("gitquorum", "node-1.node-1.prepare", b"durable", properties, mandatory=True)
+            channel.basic_publish(
+                "gitquorum", "node-1.node-1.prepare", b"durable", properties, mandatory=True
+            )
         connection.close()
         return int(found)
 

@@ -22,21 +22,33 @@ def management(own_rabbitmq: Cluster) -> Management:
 def of(messages: list[dict[str, Any]], name: str, kind: str) -> list[dict[str, Any]]:
     """Returns the messages that have the given kind and refer to the given repository."""
     kept = [each for each in messages if each["properties"].get("type") == kind]
-    return [each for each in kept if each["properties"]["headers"].get("repository") == name.lower()]
+    return [
+        each for each in kept if each["properties"]["headers"].get("repository") == name.lower()
+    ]
 
 
-def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
+def test_a_prepare_stays_in_the_queue_after_it_is_read(
+    own_rabbitmq: Cluster, management: Management, work: Work
+) -> None:
     name = own_rabbitmq.create(label="inspect")
     oid = work.commit("seen by people")
     txn = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
 
     def of_both() -> list[dict[str, Any]]:
-        """Returns the prepare messages, or an empty list until both peers have one. Messages may be late or duplicated."""
-        found = [each for each in of(management.messages(), name, "gitquorum.prepare.v1") if txn in each["payload"]]
+        """Returns the prepare messages, or an empty list until both peers have one.
+        Messages may be late or duplicated."""
+        found = [
+            each
+            for each in of(management.messages(), name, "gitquorum.prepare.v1")
+            if txn in each["payload"]
+        ]
         return found if len({each["routing_key"] for each in found}) > 1 else []
 
     prepares = wait(of_both, 60, "the push's prepares are in the inspect queue")
-    assert {each["routing_key"] for each in prepares} == {"node-1.node-2.prepare", "node-1.node-3.prepare"}
+    assert {each["routing_key"] for each in prepares} == {
+        "node-1.node-2.prepare",
+        "node-1.node-3.prepare",
+    }
     properties = prepares[0]["properties"]
     (tagged,) = json.loads(prepares[0]["payload"])["letters"]
     assert prepares[0]["exchange"] == "gitquorum"
@@ -47,7 +59,9 @@ def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, ma
     assert properties["app_id"] == "gitquorum"
     assert properties["user_id"] == "node-1"
     sent_at = datetime.fromtimestamp(properties["timestamp"], UTC)
-    assert abs(datetime.now(UTC) - sent_at) < timedelta(minutes=5), "a POSIX timestamp in seconds, as AMQP wants it"
+    assert abs(datetime.now(UTC) - sent_at) < timedelta(minutes=5), (
+        "a POSIX timestamp in seconds, as AMQP wants it"
+    )
     headers = properties["headers"]
     assert headers["repository"] == name
     assert headers["sender"] == "node-1"
@@ -65,15 +79,22 @@ def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, ma
     )
 
 
-def test_all_messages_of_a_push_can_be_inspected(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
+def test_all_messages_of_a_push_can_be_inspected(
+    own_rabbitmq: Cluster, management: Management, work: Work
+) -> None:
     name = own_rabbitmq.create(label="inspect")
     work.commit()
     work.git("push", own_rabbitmq.url(2, name), "HEAD:main")
     own_rabbitmq.agree(name)
-    wait(lambda: len(of(management.messages(), name, "gitquorum.commit.v1")) >= 2, 60, "commits are seen, too")
+    wait(
+        lambda: len(of(management.messages(), name, "gitquorum.commit.v1")) >= 2,
+        60,
+        "commits are seen, too",
+    )
 
     def yeses() -> list[tuple[dict[str, Any], dict[str, Any]]]:
-        """Pairs each prepare message with its yes vote. Late votes may be batched, and a resent prepare gets two votes."""
+        """Pairs each prepare message with its yes vote.
+        Late votes may be batched, and a resent prepare gets two votes."""
         messages = management.messages()
         return [
             (prepare, vote)
@@ -84,15 +105,24 @@ def test_all_messages_of_a_push_can_be_inspected(own_rabbitmq: Cluster, manageme
         ]
 
     for prepare, vote in wait(yeses, 60, "a vote correlates with its prepare"):
-        assert vote["routing_key"].split(".")[1::-1] == prepare["routing_key"].split(".")[:2], "it goes the other way"
+        assert vote["routing_key"].split(".")[1::-1] == prepare["routing_key"].split(".")[:2], (
+            "it goes the other way"
+        )
         assert vote["properties"]["user_id"] == prepare["routing_key"].split(".")[1]
 
 
-def test_the_inspecting_user_cannot_change_anything_or_read_inboxes(own_rabbitmq: Cluster, management: Management) -> None:
+def test_the_inspecting_user_cannot_change_anything_or_read_inboxes(
+    own_rabbitmq: Cluster, management: Management
+) -> None:
     published = management.ask(
         "POST",
         f"/api/exchanges/{VHOST}/gitquorum/publish",
-        {"properties": {}, "routing_key": "node-1.node-2.prepare", "payload": "{}", "payload_encoding": "string"},
+        {
+            "properties": {},
+            "routing_key": "node-1.node-2.prepare",
+            "payload": "{}",
+            "payload_encoding": "string",
+        },
     )
     assert published.status in (400, 401, 403), published
     for method, path in (("DELETE", QUEUE), ("PUT", QUEUE), ("PUT", f"/api/queues/{VHOST}/mine")):
@@ -108,12 +138,19 @@ def test_the_inspecting_user_cannot_change_anything_or_read_inboxes(own_rabbitmq
 
 
 @pytest.mark.slow
-def test_a_sweep_empties_the_queue_without_disabling_it(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
-    """Messages in the inspect queue could otherwise still contain a password that the sweep removed (K3)."""
+def test_a_sweep_empties_the_queue_without_disabling_it(
+    own_rabbitmq: Cluster, management: Management, work: Work
+) -> None:
+    """Messages in the inspect queue could otherwise still contain a password that the sweep removed
+    (K3)."""
     name = own_rabbitmq.create(label="swept")
 
     def receivers(txn: str) -> set[str]:
-        return {each["routing_key"].split(".")[1] for each in management.messages() if txn in each["payload"]}
+        return {
+            each["routing_key"].split(".")[1]
+            for each in management.messages()
+            if txn in each["payload"]
+        }
 
     work.commit("a password")
     before = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
@@ -124,6 +161,9 @@ def test_a_sweep_empties_the_queue_without_disabling_it(own_rabbitmq: Cluster, m
 
     def copied() -> bool:
         work.commit()
-        return receivers(work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction) >= {"node-2", "node-3"}
+        return receivers(work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction) >= {
+            "node-2",
+            "node-3",
+        }
 
     wait(copied, 60, "every node has bound the new queue", 1.0)

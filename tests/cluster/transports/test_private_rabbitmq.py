@@ -1,4 +1,5 @@
-"""Tests that a later process can find and stop the private broker, and that no other process is ever touched."""
+"""Tests that a later process can find and stop the private broker, and that no other process is
+ever touched."""
 
 import json
 import os
@@ -36,17 +37,28 @@ def answers(port: int) -> bool:
 
 
 @pytest.mark.long
-def test_another_process_can_stop_and_restart_the_broker_on_the_same_ports(server: PrivateRabbitmq) -> None:
+def test_another_process_can_stop_and_restart_the_broker_on_the_same_ports(
+    server: PrivateRabbitmq,
+) -> None:
     first = server.start(DEFINITIONS)
     assert PrivateRabbitmq(server.folder).endpoints() == first
     assert server.start(DEFINITIONS) == first
     for name in ("definitions.json", "place.json", "home/.erlang.cookie"):
         assert (server.folder / name).stat().st_mode & 0o077 == 0, "it has a secret"
-    listening = {c.laddr for c in psutil.Process(first.pid).net_connections() if c.status == psutil.CONN_LISTEN}
+    listening = {
+        c.laddr
+        for c in psutil.Process(first.pid).net_connections()
+        if c.status == psutil.CONN_LISTEN
+    }
     assert {address.ip for address in listening} == {"127.0.0.1"}
     # Kill epmd. The broker would then start its own epmd, which has to be stopped too.
     os.kill(int((server.folder / "epmd.pid").read_text()), signal.SIGKILL)
-    subprocess.run([shutil.which("epmd") or "epmd", "-daemon"], env=psutil.Process(first.pid).environ(), check=True, timeout=10)
+    subprocess.run(
+        [shutil.which("epmd") or "epmd", "-daemon"],
+        env=psutil.Process(first.pid).environ(),
+        check=True,
+        timeout=10,
+    )
     place = json.loads((server.folder / "place.json").read_text())
     imports = "from pathlib import Path; from node.command.local.rabbitmq import PrivateRabbitmq"
     code = f"{imports}; PrivateRabbitmq(Path({str(server.folder)!r})).stop()"
@@ -60,8 +72,11 @@ def test_another_process_can_stop_and_restart_the_broker_on_the_same_ports(serve
     assert again.pid != first.pid
 
 
-def test_a_failed_broker_start_is_explained_and_leaves_no_process(server: PrivateRabbitmq, tmp_path, monkeypatch) -> None:
-    """A script takes the place of RabbitMQ, which would boot for many seconds before it failed. The port mapper is real."""
+def test_a_failed_broker_start_is_explained_and_leaves_no_process(
+    server: PrivateRabbitmq, tmp_path, monkeypatch
+) -> None:
+    """A script takes the place of RabbitMQ, which would boot for many seconds before it failed.
+    The port mapper is real."""
     script = tmp_path / "rabbitmq-server"
     script.write_text("#!/bin/sh\necho 'Error: invalid definitions'\nexit 3\n")
     script.chmod(0o755)
@@ -74,7 +89,9 @@ def test_a_failed_broker_start_is_explained_and_leaves_no_process(server: Privat
     assert not mine
 
 
-def test_an_unrelated_process_that_reuses_the_saved_pid_is_not_touched(server: PrivateRabbitmq) -> None:
+def test_an_unrelated_process_that_reuses_the_saved_pid_is_not_touched(
+    server: PrivateRabbitmq,
+) -> None:
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"]) as stranger:
         server.folder.mkdir()
         (server.folder / "broker.pid").write_text(str(stranger.pid))

@@ -21,7 +21,9 @@ pytestmark = pytest.mark.cluster
 
 
 @pytest_asyncio.fixture(params=["rabbitmq", "direct"])
-async def cluster(request: pytest.FixtureRequest, brokers: Callable[[], Broker]) -> AsyncIterator[Any]:
+async def cluster(
+    request: pytest.FixtureRequest, brokers: Callable[[], Broker]
+) -> AsyncIterator[Any]:
     before = set(asyncio.all_tasks())
     if request.param == "rabbitmq":
         async with amqp_cluster(await asyncio.to_thread(brokers)) as started:
@@ -60,7 +62,9 @@ async def test_messages_posted_together_arrive_in_batches_of_up_to_64(cluster: A
     one = await cluster.start(ONE)
     two = await cluster.start(TWO)
     async with asyncio.timeout(PATIENCE_S):
-        answers = await asyncio.gather(*one.post(TWO, *(claim(round_=number) for number in range(1, 101))))
+        answers = await asyncio.gather(
+            *one.post(TWO, *(claim(round_=number) for number in range(1, 101)))
+        )
     assert [answer.promised.round for answer in answers] == list(range(1, 101))
     assert sorted(two.deliveries) == sorted(one.deliveries) == [36, 64]
 
@@ -106,7 +110,9 @@ async def test_a_forged_reply_is_never_delivered(cluster: Any) -> None:
     one = await cluster.start(ONE)
     _ = await cluster.start(TWO, its_codec=liar)
     assert isinstance(await one.ask(TWO, claim()), Refused)
-    liar._signer = type("Wrong", (), {"node": TWO, "sign": RINGS[THREE].sign, "verify": RINGS[TWO].verify})()
+    liar._signer = type(
+        "Wrong", (), {"node": TWO, "sign": RINGS[THREE].sign, "verify": RINGS[TWO].verify}
+    )()
     (reply,) = one.post(TWO, claim())
     await until(lambda: cluster.received(ONE).refused, PATIENCE_S, 0.02)
     assert cluster.received(ONE).refused == {"bad signature": 1}
@@ -124,7 +130,9 @@ async def test_a_message_can_carry_a_megabyte_of_inline_packs(cluster: Any) -> N
     assert (ONE, message) in two.requests
 
 
-async def test_an_oversized_message_is_dropped_and_the_rest_of_its_batch_is_sent(cluster: Any) -> None:
+async def test_an_oversized_message_is_dropped_and_the_rest_of_its_batch_is_sent(
+    cluster: Any,
+) -> None:
     one = await cluster.start(ONE)
     two = await cluster.start(TWO)
     before, too_large, after = one.post(TWO, claim(), prepare(pack_bytes=12 * 1024 * 1024), claim())
@@ -159,7 +167,8 @@ async def test_messages_posted_before_stop_are_still_sent(cluster: Any) -> None:
     """A node's last votes must not be lost when it shuts down."""
     one = await cluster.start(ONE)
     two = await cluster.start(TWO, silent)
-    ignore_stalls()  # A stall must not use up the half second for which a stopping transport still sends.
+    # A stall must not use up the half second for which a stopping transport still sends.
+    ignore_stalls()
     one.post(TWO, claim())
     await one.transport.stop()
     await until(lambda: two.requests, PATIENCE_S, 0.02)

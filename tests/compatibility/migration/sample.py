@@ -1,4 +1,5 @@
-"""Provides a sample data directory from release c5eb477. Its node was killed while the outcome of a push was unknown.
+"""Provides a sample data directory from release c5eb477. Its node was killed while the outcome of a
+push was unknown.
 
 To record it again: python -m tests.compatibility.migration.sample OLD/.venv/bin/gitquorum
 """
@@ -41,24 +42,45 @@ def select(database, query):
 
 def preserved(database):
     """Returns everything that the migration must not change."""
-    tables = "accepted", "refs", "history", "history_txns", "history_keys", "inline_packs", "pack_uses", "transactions"
+    tables = (
+        "accepted",
+        "refs",
+        "history",
+        "history_txns",
+        "history_keys",
+        "inline_packs",
+        "pack_uses",
+        "transactions",
+    )
     queries = (
         *(f"* FROM {table}" for table in tables),
         "node, cluster, journal, incarnation FROM identity",
         "state, founders, writes FROM life",
-        "repository, promised_round, version, digest, in_doubt, sequence, present, name, head, synced, sum FROM registers",
+        (
+            "repository, promised_round, version, digest, in_doubt, sequence, present, name, head, "
+            "synced, sum FROM registers"
+        ),
     )
     return {query: select(database, f"SELECT {query}") for query in queries}
 
 
 class OldCluster(Cluster):
-    """A cluster that runs ``program`` without inheriting any ``GITQUORUM_`` environment variables."""
+    """A cluster that runs ``program`` without inheriting any ``GITQUORUM_`` environment
+    variables."""
 
     program = ()
 
     def cli(self, *arguments, ok=True, timeout_s=300.0, env=None):
-        kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
-        return run([*self.program, "-C", str(self.home), *arguments], kept | (env or {}), self.folder, timeout_s, ok)
+        kept = {
+            name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")
+        }
+        return run(
+            [*self.program, "-C", str(self.home), *arguments],
+            kept | (env or {}),
+            self.folder,
+            timeout_s,
+            ok,
+        )
 
     def _wish(self):
         return "--broker", self.broker
@@ -67,7 +89,13 @@ class OldCluster(Cluster):
 def record(cluster):
     cluster.cli("up", "--nodes", "1", "--base-port", str(cluster.base_port), "--broker", "direct")
     work = Work.init(cluster.folder / "work")
-    for name, deleted in ((AGAIN, True), ("gitquorum/access", True), (AGAIN, False), (BUSY, False), (DOUBT, False)):
+    for name, deleted in (
+        (AGAIN, True),
+        ("gitquorum/access", True),
+        (AGAIN, False),
+        (BUSY, False),
+        (DOUBT, False),
+    ):
         cluster.cli("repo", "create", name)
         for _ in range(2):
             work.commit()
@@ -80,7 +108,9 @@ def record(cluster):
     work.commit()
     work.git("push", cluster.url(1, DOUBT), "main", ok=False)
     assert cluster.fired(1, "before-decision") == 1
-    subprocess.run(["tar", "-cJf", ARCHIVE, "-C", cluster.home / "node-1", "data", "node.toml"], check=True)
+    subprocess.run(
+        ["tar", "-cJf", ARCHIVE, "-C", cluster.home / "node-1", "data", "node.toml"], check=True
+    )
 
 
 if __name__ == "__main__":

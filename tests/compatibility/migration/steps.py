@@ -1,6 +1,8 @@
-"""Interrupts the migration at each system call that changes the disk, and checks that the node can start afterwards.
+"""Interrupts the migration at each system call that changes the disk, and checks that the node can
+start afterwards.
 
-Usage: python -m tests.compatibility.migration.steps [N]. If N is given, only every N-th page write is interrupted.
+Usage: python -m tests.compatibility.migration.steps [N]. If N is given, only every N-th page write
+is interrupted.
 """
 
 import asyncio
@@ -14,7 +16,14 @@ import structlog
 
 from node.ports.errors import StorageError
 from node.storage.journal.startup.migration import COPY_NAME
-from tests.compatibility.migration.sample import JOURNAL, VOTERS, open_journal, preserved, select, unpack
+from tests.compatibility.migration.sample import (
+    JOURNAL,
+    VOTERS,
+    open_journal,
+    preserved,
+    select,
+    unpack,
+)
 from tests.longruns.crash import watch
 
 
@@ -56,7 +65,9 @@ def main(folder, every):
         assert seen.fired, fault
         assert seen.code == (-9 if fault.kind == "kill" else 0), (fault, seen.told)
         assert asyncio.run(values_after_start(data)) == values, fault
-        assert preserved(data / JOURNAL) == preserved(data / ".journal" / COPY_NAME) == before, fault
+        assert preserved(data / JOURNAL) == preserved(data / ".journal" / COPY_NAME) == before, (
+            fault
+        )
     print(f"nothing lost: {dict(Counter(fault.kind for fault in faults))}")  # noqa: T201
 
 

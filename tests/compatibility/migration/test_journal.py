@@ -21,7 +21,14 @@ from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.startup.migration import COPY_NAME, stored_format
 from node.storage.journal.tables.rows import row_sum
-from tests.compatibility.migration.sample import JOURNAL, VOTERS, open_journal, preserved, select, unpack
+from tests.compatibility.migration.sample import (
+    JOURNAL,
+    VOTERS,
+    open_journal,
+    preserved,
+    select,
+    unpack,
+)
 from tests.support.marks import needs_seccomp
 
 BUSY = "repository = 'alice/busy'"
@@ -49,16 +56,28 @@ def edit(data, script):
 
 
 async def replayed(journal, name):
-    return reduce(Register.applied, (entry.change for entry in await journal.history(name, 0, 99)), Register(name, VOTERS))
+    return reduce(
+        Register.applied,
+        (entry.change for entry in await journal.history(name, 0, 99)),
+        Register(name, VOTERS),
+    )
 
 
 async def test_migration_preserves_the_rows_of_the_journal(data):
     before = preserved(data / JOURNAL)
     async with opened(data) as journal:
         assert list(await journal.in_doubt()) == ["alice/doubt"]
-        for name, packs in {"alice/busy": 2, "alice/again": 2, "alice/doubt": 2, "gitquorum/access": 0}.items():
+        for name, packs in {
+            "alice/busy": 2,
+            "alice/again": 2,
+            "alice/doubt": 2,
+            "gitquorum/access": 0,
+        }.items():
             register = (await journal.load(name, VOTERS)).register
-            assert (register.value, len(register.packs)) == ((await replayed(journal, name)).value, packs)
+            assert (register.value, len(register.packs)) == (
+                (await replayed(journal, name)).value,
+                packs,
+            )
     copy = data / ".journal" / COPY_NAME
     assert preserved(data / JOURNAL) == preserved(copy) == before
     assert stored_format(data / JOURNAL) == 10
@@ -135,8 +154,15 @@ async def test_a_node_rejoins_if_essential_journal_data_is_damaged(data, damage)
     ],
 )
 async def test_a_stopped_replica_stays_out_of_service_after_migration(data, stopped, aside):
-    columns = f"repository, sequence, present, name, head, voters, floor, refs_sum, applied, synced, '{stopped}'"
-    edit(data, f"UPDATE registers SET stopped = '{stopped}', value_sum = row_sum('registers value', {columns})")
+    columns = (
+        "repository, sequence, present, name, head, voters, floor, refs_sum, applied, synced, "
+        f"'{stopped}'"
+    )
+    edit(
+        data,
+        f"UPDATE registers SET stopped = '{stopped}', value_sum = row_sum('registers value', "
+        f"{columns})",
+    )
     async with opened(data) as journal:
         assert (await journal.load("alice/busy", VOTERS)).aside == aside
 
@@ -161,5 +187,7 @@ def test_the_journal_of_another_node_is_not_migrated(data):
 @pytest.mark.long
 def test_migration_loses_no_data_if_it_is_killed_or_the_disk_is_full():
     subprocess.run(
-        [sys.executable, "-m", "tests.compatibility.migration.steps", "7"], cwd=Path(__file__).parents[3], check=True
+        [sys.executable, "-m", "tests.compatibility.migration.steps", "7"],
+        cwd=Path(__file__).parents[3],
+        check=True,
     )

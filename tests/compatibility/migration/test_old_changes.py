@@ -1,4 +1,5 @@
-"""Release c5eb477 wrote changes without a ``value`` field, so those changes cannot be used to verify a snapshot."""
+"""Release c5eb477 wrote changes without a ``value`` field, so those changes cannot be used to
+verify a snapshot."""
 
 from node.protocol.model.register import Register
 from node.protocol.recovery import snapshot

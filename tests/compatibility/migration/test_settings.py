@@ -1,4 +1,5 @@
-"""Tests that settings and clients from release c5eb477 still work, and that no node is exposed to the network implicitly."""
+"""Tests that settings and clients from release c5eb477 still work, and that no node is exposed to
+the network implicitly."""
 
 import json
 import subprocess
@@ -33,7 +34,11 @@ def files(folder):
 
 
 def cluster_in(*folders):
-    return Cluster("gitquorum", tuple(ClusterNode(folder.name, 0, folder) for folder in folders), BrokerChoice())
+    return Cluster(
+        "gitquorum",
+        tuple(ClusterNode(folder.name, 0, folder) for folder in folders),
+        BrokerChoice(),
+    )
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -44,7 +49,9 @@ def test_migration_keeps_access_open_if_the_node_listens_on_loopback(config, enc
     assert config.stat().st_mode & 0o777 == 0o600
 
 
-async def test_migration_does_not_open_access_if_access_is_configured_or_the_journal_is_new(config, monkeypatch):
+async def test_migration_does_not_open_access_if_access_is_configured_or_the_journal_is_new(
+    config, monkeypatch
+):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     assert not migrate_settings(config)
     await open_journal(config.with_name("data")).close()
@@ -59,7 +66,11 @@ def test_the_migration_error_for_an_exposed_node_suggests_valid_settings(config,
     with pytest.raises(JournalRefused) as refused:
         migrate_settings(config)
     assert files(config.parent) == before
-    lines = [line for line in str(refused.value).splitlines() if line.startswith(" ") and "tokens" not in line]
+    lines = [
+        line
+        for line in str(refused.value).splitlines()
+        if line.startswith(" ") and "tokens" not in line
+    ]
     config.write_text("\n".join([*lines, config.read_text()]))
     assert not migrate_settings(config)
     assert "git.example.org" in Config.from_file(config).hosts
@@ -74,7 +85,9 @@ def test_the_up_command_configures_open_access_even_if_the_node_has_no_data(conf
     assert STAYS_OPEN in output.said
 
 
-def test_the_up_command_changes_nothing_if_a_repository_has_the_reserved_access_name(config, tmp_path):
+def test_the_up_command_changes_nothing_if_a_repository_has_the_reserved_access_name(
+    config, tmp_path
+):
     (tmp_path / "data/GitQuorum/Access.git").mkdir(parents=True)
     before = files(tmp_path)
     with pytest.raises(CommandError, match="git clone --mirror"):
@@ -93,7 +106,9 @@ async def test_drills_require_the_drill_token_even_with_open_access(tmp_path):
     async with site(tmp_path, **settings) as running:
         app = create_app(running.service, running.cluster.config(A), isolation=Isolation())
         for token, status in (("", 404), ("t" * 16, 404), ("s" * 16, 200)):
-            assert (await ask(app, "GET", "/drill/isolation", headers={"X-Gitquorum-Drill": token})).status == status
+            assert (
+                await ask(app, "GET", "/drill/isolation", headers={"X-Gitquorum-Drill": token})
+            ).status == status
         health = (await ask(app, "GET", "/health")).json
     (check,) = open_to_network({ClusterNode(A, 0, tmp_path): {"health": health}})
     assert "anyone who can reach node-1" in check.detail
@@ -105,12 +120,19 @@ async def test_only_cluster_admins_see_the_path_of_a_repository(tmp_path):
         admin = await running.account("bob", admin=True)
         await running.create("ada/Web")
         for caller, path in ((owner, ""), (admin, "/nowhere/ada/Web.git")):
-            shown = await ask(caller.app, "GET", "/repos/ada/Web", headers={"Authorization": f"Bearer {caller.token}"})
+            shown = await ask(
+                caller.app,
+                "GET",
+                "/repos/ada/Web",
+                headers={"Authorization": f"Bearer {caller.token}"},
+            )
             assert shown.json["path"] == path
 
 
 def test_the_audit_can_read_an_unmigrated_journal(config, tmp_path):
     before = files(tmp_path)
-    printed = subprocess.check_output([sys.executable, "-P", "-m", "node", "-C", tmp_path, "audit", "--json"])
+    printed = subprocess.check_output(
+        [sys.executable, "-P", "-m", "node", "-C", tmp_path, "audit", "--json"]
+    )
     assert "alice/busy" in str(json.loads(printed))
     assert files(tmp_path) == before

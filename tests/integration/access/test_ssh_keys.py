@@ -26,14 +26,18 @@ DESK = {"keys": {"desk": {"key": KEY}}}
 
 def security_key() -> str:
     kind = b"sk-ssh-ed25519@openssh.com"
-    blob = b"".join(len(part).to_bytes(4) + part for part in (kind, b64decode(KEY.split()[1])[-32:], b"ssh:"))
+    blob = b"".join(
+        len(part).to_bytes(4) + part for part in (kind, b64decode(KEY.split()[1])[-32:], b"ssh:")
+    )
     return f"{kind.decode()} {b64encode(blob).decode()}"
 
 
 def test_fingerprints_match_openssh(tmp_path: Path) -> None:
     need("ssh-keygen")
     line = new_key(tmp_path / "id")
-    shown = subprocess.run(["ssh-keygen", "-lf", tmp_path / "id.pub"], capture_output=True, text=True, check=True).stdout
+    shown = subprocess.run(
+        ["ssh-keygen", "-lf", tmp_path / "id.pub"], capture_output=True, text=True, check=True
+    ).stdout
     assert fingerprint_of_line(line) == shown.split()[1]
 
 
@@ -75,7 +79,11 @@ def test_a_key_belongs_to_one_holder_at_a_time() -> None:
         edited(world, {"ada": {"keys": {"again": {"key": KEY}}}})
     with pytest.raises(KeyTaken):
         edited(world, {"ada": {"keys": None}, "bob": DESK, "bob/web": DESK})
-    moved = stamped(world, edited(world, {"ada": {"keys": None}, "bob": {"keys": {"k": {"key": KEY, "by": "eve"}}}}), "bob/all")
+    moved = stamped(
+        world,
+        edited(world, {"ada": {"keys": None}, "bob": {"keys": {"k": {"key": KEY, "by": "eve"}}}}),
+        "bob/all",
+    )
     assert keys_of(moved["bob"])["k"].by == "bob/all"
 
 
@@ -92,8 +100,13 @@ async def test_only_one_of_three_concurrent_additions_of_a_key_succeeds(tmp_path
     holders = {A: "ada", B: "bob", C: "eve"}
     async with site(tmp_path, (A, B, C)) as made:
         await made.edit({name: {"kind": "user"} for name in holders.values()})
-        edits = [made.cluster[node].service.edits.edit(OPERATOR, {name: DESK}) for node, name in holders.items()]
+        edits = [
+            made.cluster[node].service.edits.edit(OPERATOR, {name: DESK})
+            for node, name in holders.items()
+        ]
         results = await asyncio.gather(*edits, return_exceptions=True)
-        assert sorted(isinstance(each, Outcome) for each in results) == [False, False, True], results
+        assert sorted(isinstance(each, Outcome) for each in results) == [False, False, True], (
+            results
+        )
         await made.service.access.try_refresh()
         assert len(made.service.access.state.key_holders(fingerprint_of_line(KEY))) == 1

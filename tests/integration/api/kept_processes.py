@@ -1,7 +1,8 @@
 """Keeps the nodes' worker processes and their SSH fork server from one test to the next.
 
-Either takes over half a second of CPU time to start, which is more than most tests here need for everything else. A running
-node also uses them for many requests. ``tests/integration/workers`` and ``tests/cluster`` start a node's own processes.
+Either takes over half a second of CPU time to start, which is more than most tests here need for
+everything else. A running node also uses them for many requests. ``tests/integration/workers`` and
+``tests/cluster`` start a node's own processes.
 """
 
 import asyncio
@@ -18,7 +19,8 @@ from node.workers import pool
 shared_host_keys = cache(new_pair)
 """Returns the content of the host key file for which the fork server is kept."""
 
-_WORKER = "-c", "from node.workers.worker import main; main()"  # tests that count workers look for the module's name
+# Tests that count workers look for the module's name.
+_WORKER = "-c", "from node.workers.worker import main; main()"
 
 _started = []
 _spare_workers = {}
@@ -26,11 +28,14 @@ _spare_workers = {}
 
 
 def _start(arguments, environment, pair):
-    """Starts Python with a socket as its input and output. Returns the process and the other socket."""
+    """Starts Python with a socket as its input and output.
+    Returns the process and the other socket."""
     line, theirs = pair
     with theirs:
         command = sys.executable, "-P", *arguments
-        process = subprocess.Popen(command, stdin=theirs, stdout=theirs, env=environment, cwd="/", process_group=0)
+        process = subprocess.Popen(
+            command, stdin=theirs, stdout=theirs, env=environment, cwd="/", process_group=0
+        )
     _started.append((process, line))
     return process, line
 
@@ -46,7 +51,8 @@ def end_all():
 
 
 class _Borrowed:
-    """Connects a kept worker to the running event loop. Has the part of asyncio's ``Process`` that ``Workers`` uses."""
+    """Connects a kept worker to the running event loop.
+    Has the part of asyncio's ``Process`` that ``Workers`` uses."""
 
     def __init__(self, process, line, streams):
         self.process = process
@@ -70,17 +76,21 @@ class _Borrowed:
 
 
 class KeptWorkers(pool.Workers):
-    """Borrows its processes, and returns the idle ones when it closes. One that is cancelled or too slow is still killed."""
+    """Borrows its processes, and returns the idle ones when it closes.
+    One that is cancelled or too slow is still killed."""
 
     def __init__(self, environment, **options):
-        super().__init__({**environment, "HOME": "/nonexistent"}, **options)  # a node's HOME is an empty folder of the test
+        # A node's HOME is an empty folder of the test.
+        super().__init__({**environment, "HOME": "/nonexistent"}, **options)
         self._spare = _spare_workers.setdefault(frozenset(self._environment.items()), [])
 
     async def _acquire_process(self):
         if self._idle:
             return await super()._acquire_process()
         ready = bool(self._spare)
-        process, line = self._spare.pop() if ready else _start(_WORKER, self._environment, socket.socketpair())
+        process, line = (
+            self._spare.pop() if ready else _start(_WORKER, self._environment, socket.socketpair())
+        )
         worker = _Borrowed(process, line, await asyncio.open_unix_connection(sock=line.dup()))
         try:
             if not ready:
@@ -91,7 +101,9 @@ class KeptWorkers(pool.Workers):
         return worker
 
     async def close(self):
-        for worker in [each for each in self._idle if isinstance(each, _Borrowed) and each.returncode is None]:
+        for worker in [
+            each for each in self._idle if isinstance(each, _Borrowed) and each.returncode is None
+        ]:
             self._idle.pop(worker).cancel()
             await worker.disconnect()
             self._spare.append((worker.process, worker.line))
@@ -107,7 +119,8 @@ def _fork_server_line(host_keys):
 
 
 class KeptForkServer(fork_server.ForkServer):
-    """Uses the kept process if the node has the shared host keys. Each connection still gets a new child."""
+    """Uses the kept process if the node has the shared host keys.
+    Each connection still gets a new child."""
 
     def _start(self, host_keys):
         if "".join(host_keys) != shared_host_keys():

@@ -1,4 +1,5 @@
-"""A node without a replica, or a degraded one, forwards all requests: git over HTTP or SSH, large files, REST and web pages."""
+"""A node without a replica, or a degraded one, forwards all requests: git over HTTP or SSH, large
+files, REST and web pages."""
 
 import asyncio
 import os
@@ -34,7 +35,9 @@ WEB = "acme/web"
 @pytest.fixture
 async def site(tmp_path, monkeypatch):
     monkeypatch.setattr(access, "PAUSE_S", 0.0)
-    async with forwarding_site(tmp_path, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as made:
+    async with forwarding_site(
+        tmp_path, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key"
+    ) as made:
         made.ada = await made.account("ada")
         await made.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
         made.tip = await made.create(WEB, {"README.md": "hello\n"})
@@ -42,11 +45,15 @@ async def site(tmp_path, monkeypatch):
         yield made
 
 
-def call(site, method, path, body=b"", *, token=None, node=None, json=None, then="silence", **headers):
+def call(
+    site, method, path, body=b"", *, token=None, node=None, json=None, then="silence", **headers
+):
     token = site.ada.token if token is None else token
     sent = {name.replace("_", "-"): value for name, value in headers.items()}
     sent |= {"Authorization": f"Bearer {token}"} if token else {}
-    return ask(site.apps[node or site.outsider], method, path, body, sent, json_body=json, then=then)
+    return ask(
+        site.apps[node or site.outsider], method, path, body, sent, json_body=json, then=then
+    )
 
 
 def push_body(branch):
@@ -56,7 +63,15 @@ def push_body(branch):
 
 def push(site, body, **options):
     kind = "application/x-git-receive-pack-request"
-    return call(site, "POST", f"/{WEB}.git/git-receive-pack", body, Content_Type=kind, User_Agent="git/2", **options)
+    return call(
+        site,
+        "POST",
+        f"/{WEB}.git/git-receive-pack",
+        body,
+        Content_Type=kind,
+        User_Agent="git/2",
+        **options,
+    )
 
 
 async def branches(site):
@@ -89,7 +104,9 @@ async def check_size_limits(site):
     async def status(node, target, headers=b""):
         reader, writer = await asyncio.open_connection("127.0.0.1", URL(site.url(node)).port)
         with closing(writer):
-            writer.write(b"GET %b HTTP/1.1\r\nHost: localhost\r\n" % f"/api/v3/repos/{WEB}/{target}".encode())
+            writer.write(
+                b"GET %b HTTP/1.1\r\nHost: localhost\r\n" % f"/api/v3/repos/{WEB}/{target}".encode()
+            )
             writer.write(b"Authorization: token %b\r\n%b\r\n" % (site.ada.token.encode(), headers))
             return int((await reader.readline()).split()[1])
 
@@ -103,14 +120,18 @@ async def check_size_limits(site):
         ("tags?page=2&x=" + "," * 8100, b"", 200),  # the response has a long Link header
         ("tags?x=" + "," * 8200, b"", 414),
     ):
-        assert [await status(node, target, headers) for node in (site.voters[0], site.outsider)] == [expected] * 2, target[:20]
+        assert [
+            await status(node, target, headers) for node in (site.voters[0], site.outsider)
+        ] == [expected] * 2, target[:20]
 
 
 async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
     shown = await call(site, "GET", f"/repos/{WEB}")
     assert shown.json["version"] == 2
     assert site.forwarded == site.voters[:1]
-    assert (await call(site, "GET", f"/repos/{WEB}", If_None_Match=shown.headers["etag"])).status == 304
+    assert (
+        await call(site, "GET", f"/repos/{WEB}", If_None_Match=shown.headers["etag"])
+    ).status == 304
     assert (await call(site, "GET", f"/repos/{WEB}/voters")).json["voters"] == sorted(site.voters)
     assert (await call(site, "HEAD", f"/{WEB}/raw/main/README.md")).status == 200
     assert (await call(site, "GET", f"/{WEB}/raw/main/README.md")).body == b"hello\n"
@@ -124,17 +145,33 @@ async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
     assert forked.status == 201
     assert forked.json["parent"]["large_files"] == 1
     created = [
-        await call(site, "POST", "/repos", node=node, json={"repo_id": "ada/new"}, Idempotency_Key="k") for node in NODES
+        await call(
+            site, "POST", "/repos", node=node, json={"repo_id": "ada/new"}, Idempotency_Key="k"
+        )
+        for node in NODES
     ]
     ((status, txn),) = {(each.status, each.json["transaction_id"]) for each in created}
     assert status == 201
-    assert (await site.places("ada/new"))[0] != site.outsider, "the next fork must meet a repository on other voters"
+    assert (await site.places("ada/new"))[0] != site.outsider, (
+        "the next fork must meet a repository on other voters"
+    )
     for node in NODES:
-        assert (await call(site, "POST", "/repos", node=node, json={"repo_id": "ada/new", "from": WEB})).status == 409
-        assert (await call(site, "GET", f"/transactions/{txn}", node=node)).json["outcome"] == "committed"
+        assert (
+            await call(site, "POST", "/repos", node=node, json={"repo_id": "ada/new", "from": WEB})
+        ).status == 409
+        assert (await call(site, "GET", f"/transactions/{txn}", node=node)).json[
+            "outcome"
+        ] == "committed"
         listed = (await call(site, "GET", "/repos", node=node)).json["repositories"]
-        assert [(each["repo_id"], each["version"]) for each in listed] == [(WEB, 3), ("ada/Fork", 3), ("ada/new", 1)]
-        assert re.search("ada/new .*ada/Fork .*acme/web", await Visitor(site.apps[node], site.ada.cookie).reads("/"))
+        assert [(each["repo_id"], each["version"]) for each in listed] == [
+            (WEB, 3),
+            ("ada/Fork", 3),
+            ("ada/new", 1),
+        ]
+        assert re.search(
+            "ada/new .*ada/Fork .*acme/web",
+            await Visitor(site.apps[node], site.ada.cookie).reads("/"),
+        )
 
     ada = Visitor(site.apps[site.outsider], site.ada.cookie)
     assert "main" in await ada.reads(f"/{WEB}/pushes")
@@ -150,8 +187,14 @@ async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
 @pytest.mark.slow
 async def test_github_api_requests_are_forwarded(site):
     one = f"/api/v3/repos/{WEB}"
-    assert (await call(site, "PUT", f"{one}/contents/docs%2Fa b", json={"message": "Add", "content": "aGk="})).status == 201
-    assert (await call(site, "GET", f"{one}/contents/docs/a b", Accept="application/vnd.github.raw")).body == b"hi"
+    assert (
+        await call(
+            site, "PUT", f"{one}/contents/docs%2Fa b", json={"message": "Add", "content": "aGk="}
+        )
+    ).status == 201
+    assert (
+        await call(site, "GET", f"{one}/contents/docs/a b", Accept="application/vnd.github.raw")
+    ).body == b"hi"
     blob = (await call(site, "POST", f"{one}/git/blobs", json={"content": "loose"})).json["sha"]
     assert (await call(site, "POST", f"{one}/forks")).json["full_name"] == "ada/web"
     assert site.forwarded == site.voters[:1] * 4
@@ -159,9 +202,18 @@ async def test_github_api_requests_are_forwarded(site):
         assert (await call(site, "GET", f"{one}/git/blobs/{blob}", node=node)).status == 200
     (outsider,) = set(NODES) - set(site.cluster[node].runtime.nodes.place("ada/new"))
     assert (
-        await call(site, "POST", "/api/v3/user/repos", node=outsider, json={"name": "new", "auto_init": True})
+        await call(
+            site,
+            "POST",
+            "/api/v3/user/repos",
+            node=outsider,
+            json={"name": "new", "auto_init": True},
+        )
     ).status == 201
-    assert [each["name"] for each in (await call(site, "GET", "/api/v3/users/ada/repos")).json] == ["new", "web"]
+    assert [each["name"] for each in (await call(site, "GET", "/api/v3/users/ada/repos")).json] == [
+        "new",
+        "web",
+    ]
 
 
 async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(site, monkeypatch):
@@ -179,7 +231,10 @@ async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(s
 
     site.forwarded.clear()
     site.faults[first] = dying_before(site, first, b"unpack ok")
-    told = re.search(r"\x03outcome unknown, transaction (\S+);", (await push(site, push_body("two"))).body.decode())
+    told = re.search(
+        r"\x03outcome unknown, transaction (\S+);",
+        (await push(site, push_body("two"))).body.decode(),
+    )
     assert site.forwarded == [first]
     assert (await call(site, "GET", f"/transactions/{told[1]}")).json["outcome"] == "committed"
     assert site.ssh_contexts[site.outsider].request_log.counts["push", "unknown"] == 1
@@ -192,7 +247,9 @@ async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(s
 
     site.faults[second] = freeze
     routing = site.cluster[site.outsider].service.routing
-    monkeypatch.setattr(routing, "silence", lambda node, _: frozen.wait() if node == second else asyncio.Future())
+    monkeypatch.setattr(
+        routing, "silence", lambda node, _: frozen.wait() if node == second else asyncio.Future()
+    )
     assert meaning((await push(site, push_body("three"))).body)[0] is Fate.ACKNOWLEDGED
     assert site.forwarded[-2:] == [second, third]
     assert await branches(site) == {"main", "one", "two", "three"}
@@ -219,14 +276,17 @@ async def requests_of_every_kind(site, branch, node=None):
         await call(site, "PUT", file, content, node=node),
         await call(site, "GET", file, node=node),
     ]
-    return {answer.status for answer in answers}, meaning((await push(site, push_body(branch), node=node)).body)[0]
+    return {answer.status for answer in answers}, meaning(
+        (await push(site, push_body(branch), node=node)).body
+    )[0]
 
 
 async def test_requests_fail_over_to_another_voter_if_the_first_is_cut_off(site, monkeypatch):
     first, second, _ = site.voters
     cut_off(site, first)
     with monkeypatch.context() as patch:
-        patch.setattr(routing, "FRESH_BEATS", 0)  # simulates an idle cluster that has not detected the partition yet
+        # Simulates an idle cluster that has not detected the partition yet.
+        patch.setattr(routing, "FRESH_BEATS", 0)
         assert (await call(site, "GET", f"/repos/{WEB}/refs")).status == 200
     await until(lambda: second in site.cluster[first].runtime.cluster.peers.silent, every_s=0.02)
     site.forwarded.clear()
@@ -240,7 +300,11 @@ async def test_a_lone_voter_serves_local_reads_and_explains_why_pushes_fail(site
     site.cluster.network.down.update(others)
     peers = [site.cluster[node].runtime.cluster.peers for node in (last, site.outsider)]
     await until(lambda: all(each.silent >= set(others) for each in peers), every_s=0.02)
-    for path in (f"/repos/{WEB}/refs", f"/api/v3/repos/{WEB}/branches", f"/{WEB}/raw/main/README.md"):
+    for path in (
+        f"/repos/{WEB}/refs",
+        f"/api/v3/repos/{WEB}/branches",
+        f"/{WEB}/raw/main/README.md",
+    ):
         assert (await call(site, "GET", path, X_Gitquorum_Consistency="local")).status == 200
     assert site.forwarded == [last] * 6
     said = (await push(site, push_body("one"))).body
@@ -253,8 +317,14 @@ async def test_a_stopping_voter_finishes_a_running_push_and_forwards_new_request
     body = push_body("slow")
     reader, writer = await asyncio.open_connection("127.0.0.1", URL(site.url(first)).port)
     writer.write(
-        f"POST /{WEB}.git/git-receive-pack HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {site.ada.token}\r\n"
-        f"Content-Type: application/x-git-receive-pack-request\r\nContent-Length: {len(body)}\r\n\r\n".encode()
+        (
+            f"POST /{WEB}.git/git-receive-pack HTTP/1.1\r\n"
+            "Host: localhost\r\n"
+            f"Authorization: Bearer {site.ada.token}\r\n"
+            "Content-Type: application/x-git-receive-pack-request\r\n"
+            f"Content-Length: {len(body)}\r\n"
+            "\r\n"
+        ).encode()
         + body[:-30]
     )
     await until(lambda: site.cluster[first].service.routing._locator.pins, every_s=0.02)
@@ -265,7 +335,9 @@ async def test_a_stopping_voter_finishes_a_running_push_and_forwards_new_request
     assert await requests_of_every_kind(site, "forwarded") == ({200}, Fate.ACKNOWLEDGED)
     assert site.forwarded == [first, second] * 7
     site.forwarded.clear()
-    assert meaning((await push(site, push_body("passed-on"), node=first)).body)[0] is Fate.ACKNOWLEDGED
+    assert (
+        meaning((await push(site, push_body("passed-on"), node=first)).body)[0] is Fate.ACKNOWLEDGED
+    )
     assert site.forwarded == [second]
 
     writer.write(body[-30:])
@@ -291,7 +363,12 @@ async def test_a_lagging_voter_catches_up_before_it_advertises_refs_for_a_push(s
     network.rule = rule
     network.down.clear()
     await until(lambda: slow, every_s=0.02)
-    assert b"refs/heads/missed" in (await call(site, "GET", f"/{WEB}.git/info/refs?service=git-receive-pack", node=behind)).body
+    assert (
+        b"refs/heads/missed"
+        in (
+            await call(site, "GET", f"/{WEB}.git/info/refs?service=git-receive-pack", node=behind)
+        ).body
+    )
 
 
 async def fill_disk(site, node):
@@ -323,7 +400,9 @@ async def check_waiting_read(site, monkeypatch):
     assert site.forwarded == [second]
 
 
-async def test_a_full_voter_forwards_waiting_and_new_requests_and_gets_none_from_other_nodes(site, monkeypatch):
+async def test_a_full_voter_forwards_waiting_and_new_requests_and_gets_none_from_other_nodes(
+    site, monkeypatch
+):
     full, second, third = site.voters
     with monkeypatch.context() as patch:
         await check_waiting_read(site, patch)
@@ -334,19 +413,30 @@ async def test_a_full_voter_forwards_waiting_and_new_requests_and_gets_none_from
     assert site.forwarded == [second] * 14
 
     again = push_body("twice")
-    assert [meaning((await push(site, again, node=node)).body)[0] for node in (third, full)] == [Fate.ACKNOWLEDGED] * 2
-    assert (await call(site, "POST", "/repos", node=full, json={"repo_id": "ada/new"})).status == 201
+    assert [meaning((await push(site, again, node=node)).body)[0] for node in (third, full)] == [
+        Fate.ACKNOWLEDGED
+    ] * 2
+    assert (
+        await call(site, "POST", "/repos", node=full, json={"repo_id": "ada/new"})
+    ).status == 201
 
     site.forwarded.clear()
     assert (await call(site, "GET", f"/repos/{WEB}", node=full, token="wrong")).status == 401
-    assert (await call(site, "GET", f"/repos/{WEB}", node=full, X_Gitquorum_Consistency="local")).status == 200
+    assert (
+        await call(site, "GET", f"/repos/{WEB}", node=full, X_Gitquorum_Consistency="local")
+    ).status == 200
     assert not site.forwarded
 
 
-async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_all_others_refuse(site, monkeypatch):
+async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_all_others_refuse(
+    site, monkeypatch
+):
     first, second, third = site.voters
     monkeypatch.setattr(site.cluster[first].runtime.health.slow_disk, "_slow", True)
-    monkeypatch.setattr(site.cluster[site.outsider].runtime.health.degradation, "severity", lambda _: 0)  # an old heartbeat
+    # An old heartbeat.
+    monkeypatch.setattr(
+        site.cluster[site.outsider].runtime.health.degradation, "severity", lambda _: 0
+    )
     assert meaning((await push(site, push_body("one"))).body)[0] is Fate.ACKNOWLEDGED
     assert site.forwarded == [first, second]
 
@@ -354,7 +444,9 @@ async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_al
     site.forwarded.clear()
     assert await requests_of_every_kind(site, "two", first) == ({200}, Fate.ACKNOWLEDGED)
     assert site.forwarded == [second, third] * 7
-    assert (await call(site, "PATCH", "/access", node=first, json={WEB: {"about": "The shop"}})).status == 200
+    assert (
+        await call(site, "PATCH", "/access", node=first, json={WEB: {"about": "The shop"}})
+    ).status == 200
 
 
 async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(site, monkeypatch):
@@ -369,9 +461,17 @@ async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(s
             patch.setattr(rights, method, lambda *_: pytest.fail("the index was needed"))
         assert await requests_of_every_kind(site, "one", node) == ({200}, Fate.ACKNOWLEDGED)
         for name in ("ada/a", "ada/b", "ada/c"):
-            assert (await call(site, "POST", "/repos", node=node, json={"repo_id": name})).status == 201
-        for name, token, status in ((WEB, "", 401), (WEB, eve.token, 404), ("ada/absent", None, 404)):
-            assert (await call(site, "GET", f"/repos/{name}", node=node, token=token)).status == status
+            assert (
+                await call(site, "POST", "/repos", node=node, json={"repo_id": name})
+            ).status == 201
+        for name, token, status in (
+            (WEB, "", 401),
+            (WEB, eve.token, 404),
+            ("ada/absent", None, 404),
+        ):
+            assert (
+                await call(site, "GET", f"/repos/{name}", node=node, token=token)
+            ).status == status
     assert (await call(site, "GET", "/readyz", node=node)).status == 503, "SSH needs the index"
     building.set_result(None)
     assert (await call(site, "GET", "/readyz", node=node)).status == 200
@@ -385,15 +485,23 @@ async def check_signatures(site):
 
     async def status(node, signature, path=f"/repos/{WEB}", token=None):
         headers = {upstream.CONTEXT_HEADER: context, upstream.SIGNATURE_HEADER: signature}
-        return (await call(site, "GET", f"{upstream.PATH}http{path}", node=node, token=token, **headers)).status
+        return (
+            await call(site, "GET", f"{upstream.PATH}http{path}", node=node, token=token, **headers)
+        ).status
 
     def signed(to):
         return routing.sign(to, f"http/repos/{WEB}? {context}".encode())[0]
 
     good = signed(voter)
-    assert [await status(voter, ""), await status(other, good), await status(voter, good, "/repos")] == [421] * 3
+    assert [
+        await status(voter, ""),
+        await status(other, good),
+        await status(voter, good, "/repos"),
+    ] == [421] * 3
     assert [await status(voter, good), await status(voter, good)] == [200, 421]
-    assert await status(voter, signed(voter), token="") == 401, "the voter checks the credential itself"
+    assert await status(voter, signed(voter), token="") == 401, (
+        "the voter checks the credential itself"
+    )
     assert await status(site.outsider, signed(site.outsider)) == 421, "there is no second hop"
     assert (await call(site, "POST", f"{upstream.PATH}ssh", node=voter)).status == 421
 
@@ -406,9 +514,15 @@ async def test_forwarding_keeps_the_size_limits_and_needs_a_new_signature_for_ea
 @pytest.mark.slow
 async def test_access_rules_also_apply_to_forwarded_requests(site):
     async def token(holder, may):
-        return (await site.service.edits.create_token(OPERATOR, TokenRequest(holder, may, may, None, False))).secret
+        return (
+            await site.service.edits.create_token(
+                OPERATOR, TokenRequest(holder, may, may, None, False)
+            )
+        ).secret
 
-    users = {name: {"kind": "user", "admin": name == "root"} for name in ("bob", "eve", "gone", "root")}
+    users = {
+        name: {"kind": "user", "admin": name == "root"} for name in ("bob", "eve", "gone", "root")
+    }
     await site.edit({**users, "acme": {"members": {"bob": "write"}}})
     box = site.cluster[site.outsider]
     sign = site.cluster.signers[site.outsider].sign
@@ -423,18 +537,26 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
         "admin": site.ada.token,
         "root": await token("root", "all"),
         "operator": operators.secret(
-            site.cluster.config(box.node).cluster, box.node, box.clock.wall_ms() // 1000, sign, box.node
+            site.cluster.config(box.node).cluster,
+            box.node,
+            box.clock.wall_ms() // 1000,
+            sign,
+            box.node,
         ),
     }
     await site.edit({"gone": {"disabled": True}})
-    routes = {route: row for route, row in TABLE.items() if route[1].startswith("/repos/{owner}/{repo}")}
+    routes = {
+        route: row for route, row in TABLE.items() if route[1].startswith("/repos/{owner}/{repo}")
+    }
     routes["GET", f"/{WEB}.git/info/refs?service=git-upload-pack"] = READERS
     routes["GET", f"/{WEB}.git/info/refs?service=git-receive-pack"] = WRITERS
 
     async def check(*callers):
         await box.service.access.try_refresh()
         for (method, pattern), row in routes.items():
-            path = re.sub(r"\{.*?}", lambda part: PATHS.get(part[0], "main"), pattern) + "?dry" * (method == "DELETE")
+            path = re.sub(r"\{.*?}", lambda part: PATHS.get(part[0], "main"), pattern) + "?dry" * (
+                method == "DELETE"
+            )
             for who in callers:
                 site.forwarded.clear()
                 answer = await call(site, method, path, token=secrets[who])
@@ -444,22 +566,32 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
                     assert answer.status not in (ACCOUNT, NO), (method, path, who)
                     assert answer.status < 500, (method, path, who)
                     assert len(site.forwarded) == (
-                        not path.partition("?")[0].endswith(("/voters", "/recover", "/outposts", "/eu"))
+                        not path.partition("?")[0].endswith(
+                            ("/voters", "/recover", "/outposts", "/eu")
+                        )
                     ), (method, path, who)
                 else:
                     assert answer.status == row[who], (method, path, who)
                     assert site.forwarded == [], (method, path, who)
 
     await check(*secrets)
-    assert (await call(site, "POST", f"/repos/{WEB}/rename", json={"to": "acme/shop"})).status == 200
+    assert (
+        await call(site, "POST", f"/repos/{WEB}/rename", json={"to": "acme/shop"})
+    ).status == 200
     await check("nobody", "reader", "rival", "admin")  # the former name leads to the same record
     assert (await call(site, "DELETE", "/repos/acme/shop")).status == 200
-    for path in (f"/repos/{WEB}", "/repos/acme/shop/voters", f"/{WEB}.git/info/refs?service=git-upload-pack"):
+    for path in (
+        f"/repos/{WEB}",
+        "/repos/acme/shop/voters",
+        f"/{WEB}.git/info/refs?service=git-upload-pack",
+    ):
         assert (await call(site, "GET", path)).status == HIDDEN
 
 
 @pytest.mark.slow
-async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_hook_of_git_does(tmp_path):
+async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_hook_of_git_does(
+    tmp_path,
+):
     need("ssh")
     seen = tmp_path / "seen"
     plain = tmp_path / "plain.git"
@@ -469,7 +601,9 @@ async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_h
     hook.write_text(f"#!/bin/sh\nenv | grep -a ^GIT_PUSH_OPTION | sort >{seen}\n")
     hook.chmod(0o755)
     odd = ["thaw=yes", "", "$(exit 1) `x` 'é' \udcff"]
-    async with forwarding_site(tmp_path, pre_receive=hook, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "key") as site:
+    async with forwarding_site(
+        tmp_path, pre_receive=hook, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "key"
+    ) as site:
         ada = await site.account("ada", admin=True)
         await site.create("ada/web", {"README": "hello"})
         outsider, _ = await site.places("ada/web")
@@ -481,7 +615,14 @@ async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_h
                     seen.unlink(missing_ok=True)
                     site.forwarded.clear()
                     words = [f"--push-option={each}" for each in options]
-                    command = partial(git, "push", *words, url, f"main:b{case}{number}", cwd=site.client("ada/web"))
+                    command = partial(
+                        git,
+                        "push",
+                        *words,
+                        url,
+                        f"main:b{case}{number}",
+                        cwd=site.client("ada/web"),
+                    )
                     await asyncio.to_thread(command, GIT_SSH_COMMAND=ssh_command(site.folder))
                     assert bool(site.forwarded) == bool(number)
                     variables.append(seen.read_bytes())
@@ -496,7 +637,9 @@ async def test_git_requests_over_http_and_ssh_are_forwarded(site):
     first = site.voters[0]
 
     def run(*arguments, cwd=work, ok=True):
-        return asyncio.to_thread(git, *arguments, cwd=cwd, ok=ok, GIT_SSH_COMMAND=ssh_command(site.folder))
+        return asyncio.to_thread(
+            git, *arguments, cwd=cwd, ok=ok, GIT_SSH_COMMAND=ssh_command(site.folder)
+        )
 
     async with ssh_port(site) as base:
         ssh = f"{base}/{WEB}.git"

@@ -15,8 +15,26 @@ from tests.support.values.ssh import need
 
 WEB = "ada/web"
 FILE = "a" * 64
-PAGES = "", "/files/main/a", "/raw/main/a", "/log", "/commit/main", "/commit/main.patch", "/refs", "/archive/main.zip"
-GITHUB = "branches", "tags", "commits", "contents/a", "git/refs", "git/trees/main", "tarball/main", "compare/main...main"
+PAGES = (
+    "",
+    "/files/main/a",
+    "/raw/main/a",
+    "/log",
+    "/commit/main",
+    "/commit/main.patch",
+    "/refs",
+    "/archive/main.zip",
+)
+GITHUB = (
+    "branches",
+    "tags",
+    "commits",
+    "contents/a",
+    "git/refs",
+    "git/trees/main",
+    "tarball/main",
+    "compare/main...main",
+)
 CONTENT = (
     *(f"/api/v3/repos/{WEB}/{path}" for path in GITHUB),
     f"/repos/{WEB}/refs",
@@ -24,7 +42,12 @@ CONTENT = (
     f"/{WEB}.git/info/refs?service=git-upload-pack",
     f"/{WEB}.git/info/lfs/objects/{FILE}",
 )
-ALLOWED = f"/repos/{WEB}", f"/repos/{WEB}/history", f"/repos/{WEB}/refs?incomplete=true", f"/api/v3/repos/{WEB}"
+ALLOWED = (
+    f"/repos/{WEB}",
+    f"/repos/{WEB}/history",
+    f"/repos/{WEB}/refs?incomplete=true",
+    f"/api/v3/repos/{WEB}",
+)
 
 
 async def test_an_incomplete_repository_serves_its_settings_but_not_its_content(tmp_path):
@@ -33,21 +56,38 @@ async def test_an_incomplete_repository_serves_its_settings_but_not_its_content(
         await push_to(web.service, RepositoryName.parse(WEB), [command], pack_of(), by=OPERATOR)
 
     async def status(path, method="GET", body=None, media="application/json"):
-        headers = {"Host": "localhost", "Authorization": f"Bearer {ada.token}", "Content-Type": media}
-        return (await ask(web.apps[A], method, path, json.dumps(body).encode() if body else b"", headers)).status
+        headers = {
+            "Host": "localhost",
+            "Authorization": f"Bearer {ada.token}",
+            "Content-Type": media,
+        }
+        return (
+            await ask(
+                web.apps[A], method, path, json.dumps(body).encode() if body else b"", headers
+            )
+        ).status
 
     async def batch(operation):
         body = {"operation": operation, "objects": [{"oid": FILE, "size": 1}]}
-        return await status(f"/{WEB}.git/info/lfs/objects/batch", "POST", body, "application/vnd.git-lfs+json")
+        return await status(
+            f"/{WEB}.git/info/lfs/objects/batch", "POST", body, "application/vnd.git-lfs+json"
+        )
 
     async with site(tmp_path) as web:
         ada = await web.account("ada")
         tip = await web.create(WEB, {"a": "a"})
         await move_mark(ZERO_OID, tip)
         for path in PAGES:
-            assert "incomplete until 'gitquorum restore' has finished" in await ada.reads(f"/{WEB}{path}", 409)
+            assert "incomplete until 'gitquorum restore' has finished" in await ada.reads(
+                f"/{WEB}{path}", 409
+            )
         assert {path: await status(path) for path in CONTENT} == dict.fromkeys(CONTENT, 409)
-        assert await status(f"/api/v3/repos/{WEB}/git/refs", "POST", {"ref": "refs/heads/new", "sha": tip}) == 409
+        assert (
+            await status(
+                f"/api/v3/repos/{WEB}/git/refs", "POST", {"ref": "refs/heads/new", "sha": tip}
+            )
+            == 409
+        )
         assert await batch("download") == 409
         assert await batch("upload") == 200
         assert {path: await status(path) for path in ALLOWED} == dict.fromkeys(ALLOWED, 200)
@@ -71,4 +111,7 @@ async def test_ssh_clients_are_told_about_oversized_pushes_and_incomplete_reposi
         mark = Command(RefName("refs/gitquorum/incomplete/import/x"), ZERO_OID, Oid(here.tip))
         await push_to(here.site.service, RepositoryName.parse(WEB), [mark], pack_of(), by=OPERATOR)
         for command in (("fetch",), ("archive", "--remote=origin", "main")):
-            assert "the repository is incomplete" in (await here.git(*command, cwd=clone, ok=False)).err
+            assert (
+                "the repository is incomplete"
+                in (await here.git(*command, cwd=clone, ok=False)).err
+            )

@@ -1,4 +1,5 @@
-"""Requests are counted by the outcome reported to the client, regardless of the HTTP status (W1)."""
+"""Requests are counted by the outcome reported to the client, regardless of the HTTP status
+(W1)."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -56,7 +57,12 @@ class Front:
 
     async def push(self, body: bytes = PUSH, **options: Any) -> Answer:
         return await ask(
-            self.app, "POST", "/alice/project.git/git-receive-pack", body, (GIT, ("Content-Type", PUSH_TYPE)), **options
+            self.app,
+            "POST",
+            "/alice/project.git/git-receive-pack",
+            body,
+            (GIT, ("Content-Type", PUSH_TYPE)),
+            **options,
         )
 
     async def fetch(self, body: bytes = FETCH) -> Answer:
@@ -73,7 +79,11 @@ class Front:
 
 def in_front_of(node: GitNode) -> Front:
     made = RequestLog()
-    return Front(node, create_app(node, node.config, smart_http=SmartHttp(node, node.config), request_log=made), made)
+    return Front(
+        node,
+        create_app(node, node.config, smart_http=SmartHttp(node, node.config), request_log=made),
+        made,
+    )
 
 
 @pytest.fixture
@@ -85,7 +95,12 @@ async def front(tmp_path: Path) -> AsyncIterator[Front]:
 
 def outcome(kind: OutcomeKind) -> Outcome:
     return Outcome(
-        kind, TXN, 2, 3, position=Position(2, digest_of("")) if kind is OutcomeKind.COMMITTED else None, reason="why"
+        kind,
+        TXN,
+        2,
+        3,
+        position=Position(2, digest_of("")) if kind is OutcomeKind.COMMITTED else None,
+        reason="why",
     )
 
 
@@ -98,7 +113,9 @@ KINDS = [
 
 
 @pytest.mark.parametrize(("kind", "told"), KINDS)
-async def test_a_write_is_counted_by_its_outcome_and_logged_with_its_id(front: Front, kind: OutcomeKind, told: str) -> None:
+async def test_a_write_is_counted_by_its_outcome_and_logged_with_its_id(
+    front: Front, kind: OutcomeKind, told: str
+) -> None:
     front.ends("push", outcome(kind))
     front.ends("delete", outcome(kind))
     with capture_logs() as lines:
@@ -112,9 +129,16 @@ async def test_a_write_is_counted_by_its_outcome_and_logged_with_its_id(front: F
 
 
 @pytest.mark.parametrize(
-    ("error", "told"), [(Busy("full"), "failed"), (DiskRefused("disk full"), "failed"), (PackRefused("bad"), "refused")]
+    ("error", "told"),
+    [
+        (Busy("full"), "failed"),
+        (DiskRefused("disk full"), "failed"),
+        (PackRefused("bad"), "refused"),
+    ],
 )
-async def test_an_early_push_error_is_counted_according_to_its_type(front: Front, error: Exception, told: str) -> None:
+async def test_an_early_push_error_is_counted_according_to_its_type(
+    front: Front, error: Exception, told: str
+) -> None:
     front.node.fails["push"] = error
     assert (await front.push()).status == 200
     assert front.told == [("push", told)]
@@ -126,7 +150,11 @@ async def test_a_push_counts_as_failed_if_the_pre_receive_hook_cannot_run(tmp_pa
         await node.make("alice/project")
         front = in_front_of(node)
         things = history(1)
-        answer = await front.push(push_body([(ZERO_OID, things[-1].oid, "refs/heads/main")], pack_of(*things), CAPABILITIES))
+        answer = await front.push(
+            push_body(
+                [(ZERO_OID, things[-1].oid, "refs/heads/main")], pack_of(*things), CAPABILITIES
+            )
+        )
         assert b"ng refs/heads/main this node cannot run its pre-receive hook" in answer.body
         assert front.told == [("push", "failed")]
 
@@ -137,9 +165,12 @@ async def test_a_push_whose_client_disconnects_is_counted_as_abandoned(front: Fr
 
 
 @pytest.mark.parametrize(
-    ("error", "told"), [(ReadUnavailable("no majority"), "failed"), (VersionNotReached("no such"), "refused")]
+    ("error", "told"),
+    [(ReadUnavailable("no majority"), "failed"), (VersionNotReached("no such"), "refused")],
 )
-async def test_a_git_error_with_status_200_does_not_count_as_success(front: Front, error: Exception, told: str) -> None:
+async def test_a_git_error_with_status_200_does_not_count_as_success(
+    front: Front, error: Exception, told: str
+) -> None:
     front.node.fails["read"] = error
     answer = await front.fetch()
     assert answer.status == 200
@@ -155,15 +186,32 @@ async def test_a_fetch_of_a_missing_object_counts_as_refused(front: Front) -> No
 async def wish(front: Front, folder: Path, line: bytes) -> bytes:
     """Returns a fetch request for an existing commit, with ``line`` added."""
     git("init", "--quiet", str(folder))
-    git("-c", "user.name=a", "-c", "user.email=a@b", "commit", "--quiet", "--allow-empty", "-m", "one", cwd=folder)
+    git(
+        "-c",
+        "user.name=a",
+        "-c",
+        "user.email=a@b",
+        "commit",
+        "--quiet",
+        "--allow-empty",
+        "-m",
+        "one",
+        cwd=folder,
+    )
     await front.node.mirror(folder, "alice/project")
     want = b"want %b side-band-64k filter\n" % git("rev-parse", "HEAD", cwd=folder).strip()
     return pkt(want) + pkt(line) + FLUSH_PKT + pkt(b"done\n")
 
 
-@pytest.mark.parametrize("line", [b"deepen-since 4000000000", b"deepen-not nope", b"filter nope", b"filter sparse:oid=@{u}"])
-async def test_a_fetch_that_git_rejects_counts_as_refused(front: Front, tmp_path: Path, line: bytes) -> None:
-    """Stock git sends such requests, for example for ``clone --shallow-since`` of an inactive repository."""
+@pytest.mark.parametrize(
+    "line",
+    [b"deepen-since 4000000000", b"deepen-not nope", b"filter nope", b"filter sparse:oid=@{u}"],
+)
+async def test_a_fetch_that_git_rejects_counts_as_refused(
+    front: Front, tmp_path: Path, line: bytes
+) -> None:
+    """Stock git sends such requests, for example for ``clone --shallow-since`` of an inactive
+    repository."""
     await front.fetch(await wish(front, tmp_path / "work", line))
     assert front.told == [("clone", "refused")]
 
@@ -172,7 +220,8 @@ async def test_a_fetch_that_git_rejects_counts_as_refused(front: Front, tmp_path
 async def test_a_fetch_counts_as_failed_if_git_dies(
     front: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
-    """The fetch counts as failed even if git reports the error to the client in a well-formed response."""
+    """The fetch counts as failed even if git reports the error to the client in a well-formed
+    response."""
     body = await wish(front, tmp_path / "work", b"filter blob:none")
     monkeypatch.setitem(SETTINGS, "uploadpack.packObjectsHook", f"cat >/dev/null; {end};")
     await front.fetch(body)
@@ -187,9 +236,15 @@ async def test_a_fetch_that_times_out_in_the_queue_counts_as_failed(front: Front
 
 @pytest.mark.parametrize(
     ("error", "told"),
-    [(FetchFailed("git died"), "failed"), (FetchRefused("not our ref"), "refused"), (TooSlow("slow"), "left")],
+    [
+        (FetchFailed("git died"), "failed"),
+        (FetchRefused("not our ref"), "refused"),
+        (TooSlow("slow"), "left"),
+    ],
 )
-async def test_an_interrupted_clone_does_not_count_as_success(front: Front, error: Exception, told: str) -> None:
+async def test_an_interrupted_clone_does_not_count_as_success(
+    front: Front, error: Exception, told: str
+) -> None:
     async def upload_pack(*given: Any, **named: Any) -> AsyncGenerator[bytes, None]:
         yield b"0008NAK\n"
         raise error
@@ -219,7 +274,9 @@ async def test_the_initial_401_response_to_git_is_not_counted(tmp_path: Path) ->
         assert "gqt_wrong" not in str(lines)
 
 
-async def test_push_latency_is_measured_from_the_end_of_the_pack(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_push_latency_is_measured_from_the_end_of_the_pack(
+    front: Front, monkeypatch: pytest.MonkeyPatch
+) -> None:
     now = [100.0]
     for module in ("api.server.middleware", "api.git.receive_pack"):
         monkeypatch.setattr(f"{module}.monotonic", lambda: now[0])
@@ -237,7 +294,9 @@ async def test_push_latency_is_measured_from_the_end_of_the_pack(front: Front, m
     assert front.request_log.seconds["push"].sum_s == 0.25
 
 
-async def test_a_slow_response_is_logged_as_a_warning(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_slow_response_is_logged_as_a_warning(
+    front: Front, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(request_log, "SLOW_S", 0.01)
     front.ends("push", outcome(OutcomeKind.COMMITTED), after_s=0.02)
     with capture_logs() as lines:
@@ -267,10 +326,19 @@ async def test_requests_rejected_by_the_http_server_are_counted(front: Front) ->
     started = asyncio.Event()
     connections = Connections(Limits(connections_max=1, crowded_patience_s=30), front.request_log)
     serving = asyncio.create_task(
-        serve(front.app, front.node.config, connections=connections, sockets=[listener], stop=stop, on_started=started.set)
+        serve(
+            front.app,
+            front.node.config,
+            connections=connections,
+            sockets=[listener],
+            stop=stop,
+            on_started=started.set,
+        )
     )
     await started.wait()
-    first, second = [Client(*await asyncio.open_connection(*listener.getsockname())) for _ in range(2)]
+    first, second = [
+        Client(*await asyncio.open_connection(*listener.getsockname())) for _ in range(2)
+    ]
     assert (await second.until_closed())[0] == 503
     assert connections.load == (1, 0, 1, 1)
     assert connections.by_side("/replicate/") == {"clients": 1}

@@ -26,7 +26,9 @@ async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
             return await shell.rest("GET", f"/repos/root/web/search?{urlencode(query)}")
 
         async def places(**query):
-            return [f"{each['path']}:{each['line']}" for each in (await search(**query)).body["matches"]]
+            return [
+                f"{each['path']}:{each['line']}" for each in (await search(**query)).body["matches"]
+            ]
 
         assert (await search(q="needle", rev=first[:8], ignore_case=True, limit=1)).body == {
             "commit": first,
@@ -35,12 +37,19 @@ async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
         }
         assert await places(q="Needle") == []
         for text, line in {r"App\Entity\User": 1, r"new \Exception([$a.*^])": 2, "C:\\": 3}.items():
-            assert await places(q=text) == await places(q=text.upper(), ignore_case=True) == [f"a.php:{line}"]
+            assert (
+                await places(q=text)
+                == await places(q=text.upper(), ignore_case=True)
+                == [f"a.php:{line}"]
+            )
         assert await places(q=r"App\E.tity") == []
         assert await places(q="--all", rev=first) == ["a.txt:3"]
         assert (await search(q="stray")).body["matches"][0]["text"] == "stray äöüß\ufffd"
         assert await places(q="caf") == ["\ufffd:1"]
-        assert await places(q="^.e|x$", regex=True, rev=first, path="src/") == ["src/b:c.py:1", "src/b:c.py:2"]
+        assert await places(q="^.e|x$", regex=True, rev=first, path="src/") == [
+            "src/b:c.py:1",
+            "src/b:c.py:2",
+        ]
         assert [len(each["text"]) for each in (await search(q="n.edle")).body["matches"]] == [500]
         for query, status, said in (
             ({"q": "(", "regex": True}, 422, "regular expression is not valid"),
@@ -53,4 +62,6 @@ async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
             assert answer.status == status, answer
             assert said in answer.body["detail"], answer
         assert not here.service.contents.doubt.called
-        assert (await shell.run("repo search root/web -i NEEDLE")).out == "src/b:c.py:1:needle\\x1b[0m\n"
+        assert (
+            await shell.run("repo search root/web -i NEEDLE")
+        ).out == "src/b:c.py:1:needle\\x1b[0m\n"

@@ -1,4 +1,5 @@
-"""A cluster of one node that can be rolled back to a cold copy, with a backup folder and an operator's terminal."""
+"""A cluster of one node that can be rolled back to a cold copy, with a backup folder and an
+operator's terminal."""
 
 import json
 import shutil
@@ -25,7 +26,8 @@ class Operator:
         self._root = None
 
     async def serve(self):
-        """Serves the running node. Every start signs in with the same token, which a cold copy therefore has."""
+        """Serves the running node.
+        Every start signs in with the same token, which a cold copy therefore has."""
         self.site = WebSite(self.cluster, self.folder)
         self._serving.push_async_callback(self.site.workers[A].close)
         self._root = self._root or await self.site.account("root", admin=True)
@@ -53,7 +55,8 @@ class Operator:
             shutil.copytree(self.folder / "clients", self.folder / "cold" / "clients")
 
     async def roll_back(self):
-        """Also rolls the clients' repositories back, so that their next pushes do not contain the lost commits."""
+        """Also rolls the clients' repositories back, so that their next pushes do not contain the
+        lost commits."""
         async with self._stopped() as (box, disk):
             box.journal = self._journal.copy()
             box.stamp.stamp = None
@@ -63,7 +66,9 @@ class Operator:
 
     async def run(self, command, options="", code=0):
         """Runs a command on the backup folder, and returns its result."""
-        return json.loads((await self.shell.run(f"{command} '{self.backups}' {options} --json", code=code)).out)
+        return json.loads(
+            (await self.shell.run(f"{command} '{self.backups}' {options} --json", code=code)).out
+        )
 
     async def follow(self, result):
         """Runs the commands that a restore has printed."""
@@ -74,26 +79,43 @@ class Operator:
     async def tip(self, name):
         answer = await self.shell.rest("GET", f"/repos/{name}/refs")
         assert answer.ok, answer
-        return next((each["oid"] for each in answer.body["refs"] if each["name"] == "refs/heads/main"), None)
+        return next(
+            (each["oid"] for each in answer.body["refs"] if each["name"] == "refs/heads/main"), None
+        )
 
     async def large_file(self, method, name, content):
         path = f"/{name}.git/info/lfs/objects/{sha256(content).hexdigest()}"
         token = f"Bearer {self.shell.token}"
-        answer = await ask(self.site.apps[A], method, path, content if method == "PUT" else b"", {"Authorization": token})
+        answer = await ask(
+            self.site.apps[A],
+            method,
+            path,
+            content if method == "PUT" else b"",
+            {"Authorization": token},
+        )
         assert answer.status == 200, answer
         return answer.body
 
     async def lock(self, name, path):
-        headers = {"Authorization": f"Bearer {self.shell.token}", "Content-Type": "application/vnd.git-lfs+json"}
+        headers = {
+            "Authorization": f"Bearer {self.shell.token}",
+            "Content-Type": "application/vnd.git-lfs+json",
+        }
         answer = await ask(
-            self.site.apps[A], "POST", f"/{name}.git/info/lfs/locks", json.dumps({"path": path}).encode(), headers
+            self.site.apps[A],
+            "POST",
+            f"/{name}.git/info/lfs/locks",
+            json.dumps({"path": path}).encode(),
+            headers,
         )
         assert answer.status == 201, answer
 
 
 @asynccontextmanager
 async def operator(folder, capsys):
-    async with InProcessCluster((A,), disks=folder / "nodes", access="tokens", trash_days=7) as cluster:
+    async with InProcessCluster(
+        (A,), disks=folder / "nodes", access="tokens", trash_days=7
+    ) as cluster:
         made = Operator(cluster, folder, capsys)
         with patch("os.fsync"):
             try:

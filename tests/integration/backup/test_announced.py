@@ -1,4 +1,5 @@
-"""A damaged backup stops no later one, and a restore says when it may bring back access that was revoked."""
+"""A damaged backup stops no later one, and a restore says when it may bring back access that was
+revoked."""
 
 import re
 from unittest.mock import patch
@@ -13,7 +14,9 @@ from tests.integration.backup.rollbacks import operator, reasons
 pytestmark = pytest.mark.slow
 
 
-async def test_a_protected_backup_that_cannot_be_read_stays_listed_and_stops_no_backup(tmp_path, capsys):
+async def test_a_protected_backup_that_cannot_be_read_stays_listed_and_stops_no_backup(
+    tmp_path, capsys
+):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"file": "1"})
         await op.copy_cold()
@@ -54,11 +57,15 @@ async def test_a_new_cluster_is_told_of_the_rights_that_a_rollback_had_lost(tmp_
         new.backups = op.backups
         left_out = "\n".join((await new.run("restore"))["left_out"])
         assert (await new.shell.rest("GET", "/access", token=revoked)).ok
-        await new.shell.run(re.search("revoked access may work again.*run: gitquorum (.*)", left_out)[1])
+        await new.shell.run(
+            re.search("revoked access may work again.*run: gitquorum (.*)", left_out)[1]
+        )
         assert (await new.shell.rest("GET", "/access", token=revoked)).status == 401
 
 
-async def test_a_restore_of_the_last_backup_does_not_continue_an_abandoned_one_of_another(tmp_path, capsys):
+async def test_a_restore_of_the_last_backup_does_not_continue_an_abandoned_one_of_another(
+    tmp_path, capsys
+):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web")
         revoked = (await op.site.account("bob")).token
@@ -68,7 +75,9 @@ async def test_a_restore_of_the_last_backup_does_not_continue_an_abandoned_one_o
 
     async with operator(tmp_path / "new", capsys) as new:
         new.backups = op.backups
-        with patch.object(Rebuild, "_create", side_effect=CommandError("the node is down", Exit.UNAVAILABLE)):
+        with patch.object(
+            Rebuild, "_create", side_effect=CommandError("the node is down", Exit.UNAVAILABLE)
+        ):
             await new.shell.run(f"restore '{new.backups}' --number 1", code=Exit.UNAVAILABLE)
         assert (await new.run("restore"))["restored"] == ["acme/web"]
         assert (await new.shell.rest("GET", "/access", token=revoked)).status == 401

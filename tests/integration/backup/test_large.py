@@ -1,4 +1,5 @@
-"""A restore may be larger than the push size limit. A backup lists the large files that it could not include."""
+"""A restore may be larger than the push size limit.
+A backup lists the large files that it could not include."""
 
 import random
 from hashlib import sha256
@@ -27,8 +28,14 @@ LIMIT_BYTES = 100_000
 
 @pytest.fixture
 def node(tmp_path):
-    with operated(tmp_path / "node", pack_bytes_max=LIMIT_BYTES, push_commands_bytes_max=4096) as node:
-        node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "write"}}})
+    with operated(
+        tmp_path / "node", pack_bytes_max=LIMIT_BYTES, push_commands_bytes_max=4096
+    ) as node:
+        node.do(
+            "PATCH",
+            "/access",
+            {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "write"}}},
+        )
         node.do("POST", "/repos", {"repo_id": BIG})
         node.work, node.backup = node.server.work(commits=1), tmp_path / "backup"
         yield node
@@ -61,14 +68,27 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
 
     monkeypatch.setattr(pieces, "written", interrupted)
     monkeypatch.setattr(rebuild, "LARGE_BYTES", LIMIT_BYTES)
-    for protocol in (0, 2):  # the first run stops before sending any piece, and the second run after two pieces
+    # The first run stops before sending any piece, and the second run after two pieces.
+    for protocol in (0, 2):
         with pytest.raises(KeyboardInterrupt):
             restore(node.url, node.backup, Recorder(), only=[BIG], number=1)
-        cloned = node.git("-c", f"protocol.version={protocol}", "clone", node.remote(BIG), str(tmp_path / "half"), ok=False)
+        cloned = node.git(
+            "-c",
+            f"protocol.version={protocol}",
+            "clone",
+            node.remote(BIG),
+            str(tmp_path / "half"),
+            ok=False,
+        )
         assert cloned.code == 128
         assert "incomplete until 'gitquorum restore' has finished" in cloned.err
-    assert "incomplete" in request(node.url, "POST", "/repos", body={"repo_id": "acme/fork", "from": BIG}).reason
-    statuses = {ClusterNode("node-1", node.server.port, tmp_path, address=node.url): {"ready": True}}
+    assert (
+        "incomplete"
+        in request(node.url, "POST", "/repos", body={"repo_id": "acme/fork", "from": BIG}).reason
+    )
+    statuses = {
+        ClusterNode("node-1", node.server.port, tmp_path, address=node.url): {"ready": True}
+    }
     (found,) = repositories_complete(statuses)
     assert all(words in found.detail for words in (BIG, "gitquorum restore"))
     assert backup(node.url, tmp_path / "second", None, Recorder())["unfinished"] == [BIG]
@@ -90,7 +110,11 @@ def test_only_an_admin_can_set_or_clear_the_incomplete_marker(node):
     token = node.do("POST", "/tokens", {"for": "bob", "name": "t", "may": "write"})["token"]
     node.git("push", node.remote(BIG, token), "main", cwd=node.work)
     pushed = node.git(
-        "push", node.remote(BIG, token), "main:refs/notes/gitquorum/incomplete/restore/x", cwd=node.work, ok=False
+        "push",
+        node.remote(BIG, token),
+        "main:refs/notes/gitquorum/incomplete/restore/x",
+        cwd=node.work,
+        ok=False,
     )
     assert pushed.code == 1
     assert "admin" in pushed.err
@@ -98,7 +122,13 @@ def test_only_an_admin_can_set_or_clear_the_incomplete_marker(node):
 
     node.git("push", node.remote(BIG), "main:refs/gitquorum/incomplete/restore/x", cwd=node.work)
     assert node.git("ls-remote", node.remote(BIG), ok=False).code == 128
-    node.git("push", "--prune", node.remote(BIG), "refs/gitquorum/incomplete/*:refs/gitquorum/incomplete/*", cwd=node.work)
+    node.git(
+        "push",
+        "--prune",
+        node.remote(BIG),
+        "refs/gitquorum/incomplete/*:refs/gitquorum/incomplete/*",
+        cwd=node.work,
+    )
     assert "refs/heads/main" in node.git("ls-remote", node.remote(BIG)).out
 
 
@@ -118,7 +148,12 @@ def test_a_backup_lists_large_files_that_were_never_uploaded(node, monkeypatch):
     assert lacking() == []
     assert lacking() == []
     push_file(node, "logo.psd", pointer(b"logo"), "refs/tags/old")
-    wanted = {"repository": BIG, "sha256": sha256(b"logo").hexdigest(), "path": "logo.psd", "reason": "never uploaded"}
+    wanted = {
+        "repository": BIG,
+        "sha256": sha256(b"logo").hexdigest(),
+        "path": "logo.psd",
+        "reason": "never uploaded",
+    }
     assert lacking() == [wanted]
     assert lacking() == [wanted]
     assert searched == [1, 0, 1, 2], "only a repository that lacks files is searched again"

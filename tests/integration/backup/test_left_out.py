@@ -1,4 +1,5 @@
-"""Whatever a repository has or is related to is restored, or is listed as left out. A new field needs a row here."""
+"""Whatever a repository has or is related to is restored, or is listed as left out.
+A new field needs a row here."""
 
 import json
 from dataclasses import fields, replace
@@ -21,7 +22,19 @@ RESTORED = None
 
 REGISTER = {
     **dict.fromkeys(("exists", "head", "refs", "files", "chosen_format"), RESTORED),
-    **dict.fromkeys(("repository", "name", "position", "deleted_at_version", "packs", "marked", "dropped", "labeled"), HISTORY),
+    **dict.fromkeys(
+        (
+            "repository",
+            "name",
+            "position",
+            "deleted_at_version",
+            "packs",
+            "marked",
+            "dropped",
+            "labeled",
+        ),
+        HISTORY,
+    ),
     "voters": NODES,
     "locks": "acme/shop: lock on logo.psd",
 }
@@ -61,7 +74,9 @@ def test_every_field_of_an_access_record_is_listed_unless_it_was_restored(name, 
 
 
 @pytest.mark.slow
-async def test_a_restore_into_another_cluster_restores_or_lists_everything(tmp_path, capsys, monkeypatch):
+async def test_a_restore_into_another_cluster_restores_or_lists_everything(
+    tmp_path, capsys, monkeypatch
+):
     async def shop(op):
         name = op.site.service.access.state.lists.resolve(RepositoryName.parse("acme/shop"))
         register = await op.site.service.reads.read(name, Consistency.LINEARIZABLE)
@@ -70,17 +85,27 @@ async def test_a_restore_into_another_cluster_restores_or_lists_everything(tmp_p
     def in_a_region(*arguments):
         """Adds what only a cluster with two regions could have saved."""
         lists = lists_in(*arguments)
-        listing = msgspec.structs.replace(lists.get("acme/fork"), home="eu", outposts=(Outpost("eu", "acme/fork-eu"),))
+        listing = msgspec.structs.replace(
+            lists.get("acme/fork"), home="eu", outposts=(Outpost("eu", "acme/fork-eu"),)
+        )
         return lists.updated({entry_tag("acme/fork"): msgspec.json.encode(Entry(listing))})
 
     async with operator(tmp_path / "old", capsys) as op:
         tip = await op.site.create("acme/web", {"file": "1"})
         await op.site.commit("acme/web", {"file": "2"}, branch="trunk")
         await op.site.create("acme/gone")
-        for line in ("fork acme/web acme/fork", "rename acme/fork acme/Shop", "delete acme/gone --yes"):
+        for line in (
+            "fork acme/web acme/fork",
+            "rename acme/fork acme/Shop",
+            "delete acme/gone --yes",
+        ):
             await op.shell.run(f"repo {line}")
         assert (await op.shell.rest("PATCH", "/repos/acme/shop", {"head": "refs/heads/trunk"})).ok
-        assert (await op.shell.rest("POST", f"/api/v3/repos/acme/shop/statuses/{tip}", {"state": "failure"})).ok
+        assert (
+            await op.shell.rest(
+                "POST", f"/api/v3/repos/acme/shop/statuses/{tip}", {"state": "failure"}
+            )
+        ).ok
         await op.lock("acme/shop", "logo.psd")
         await op.large_file("PUT", "acme/shop", b"logo")
         await op.run("backup")
@@ -89,10 +114,19 @@ async def test_a_restore_into_another_cluster_restores_or_lists_everything(tmp_p
     lists_in = rebuild.lists_in
     monkeypatch.setattr(rebuild, "lists_in", in_a_region)
     async with operator(tmp_path / "new", capsys) as new:
-        left_out = "\n".join(json.loads((await new.shell.run(f"restore '{op.backups}' --json")).out)["left_out"])
+        left_out = "\n".join(
+            json.loads((await new.shell.run(f"restore '{op.backups}' --json")).out)["left_out"]
+        )
         after, restored_name = await shop(new)
     assert restored_name == name == "acme/Shop"
     for field in (field for field, words in REGISTER.items() if words is RESTORED):
         assert getattr(after, field) == getattr(before, field), field
-    for words in filter(None, (*REGISTER.values(), *LISTING.values(), "acme/shop: the record that it is a fork of acme/web")):
+    for words in filter(
+        None,
+        (
+            *REGISTER.values(),
+            *LISTING.values(),
+            "acme/shop: the record that it is a fork of acme/web",
+        ),
+    ):
         assert words in left_out

@@ -1,4 +1,5 @@
-"""A restore does not confuse the backed-up repository with a different repository of the same name."""
+"""A restore does not confuse the backed-up repository with a different repository of the same
+name."""
 
 import asyncio
 import json
@@ -12,20 +13,26 @@ from tests.support.in_process.terminal import terminal
 
 LOSSES = {
     "acme/renamed": ("rename {} acme/other", "create {}", "delete acme/other --permanent --yes"),
-    "acme/erased": ("delete {} --permanent --yes", "create {}"),  # the new repository has the same ID
+    # The new repository has the same ID.
+    "acme/erased": ("delete {} --permanent --yes", "create {}"),
     "acme/trashed": ("delete {} --yes", "create {}"),
 }
 
 
 async def tip_of(shell, name, folder):
-    return (await asyncio.to_thread(git, "ls-remote", shell.remote(name), "main", cwd=folder)).out.partition("\t")[0]
+    return (
+        await asyncio.to_thread(git, "ls-remote", shell.remote(name), "main", cwd=folder)
+    ).out.partition("\t")[0]
 
 
 @pytest.mark.slow
 async def test_a_restore_suggests_a_working_command_if_a_name_is_taken(tmp_path, capsys):
     folder = tmp_path / "my backups"
     async with site(tmp_path / "old", trash_days=7) as here, terminal(here, capsys) as shell:
-        tips = {name: await here.create(name, {"name": name}, about=name) for name in (*LOSSES, "acme/moved", "acme/kept")}
+        tips = {
+            name: await here.create(name, {"name": name}, about=name)
+            for name in (*LOSSES, "acme/moved", "acme/kept")
+        }
         await shell.run(f"backup '{folder}'")
         await here.commit("acme/kept", {"name": "later"})
         moved = ("delete {} --permanent --yes", "create {}", "rename {} acme/elsewhere")
@@ -41,19 +48,37 @@ async def test_a_restore_suggests_a_working_command_if_a_name_is_taken(tmp_path,
         for name, reason in result["failed"].items():
             command = re.search("gitquorum (restore [^;]*)", reason)[1]
             await shell.run(command)
-            assert [await tip_of(shell, each, tmp_path) for each in (name, f"{name}-restored")] == ["", tips[name]]
+            assert [await tip_of(shell, each, tmp_path) for each in (name, f"{name}-restored")] == [
+                "",
+                tips[name],
+            ]
         assert "1 already existed" in (await shell.run(command)).out
         records = (await shell.rest("GET", "/access")).body["records"]
         assert records["acme/erased-restored"] == {"about": "acme/erased"}
         assert "acme/erased" not in records
 
-        assert "in use" in (await shell.run(f"restore '{folder}' --only acme/erased --as acme/kept", code=1)).err
-        for wrong in ("--as acme/new", "--only acme/erased --as new", "--only acme/erased --as gitquorum/access"):
+        assert (
+            "in use"
+            in (
+                await shell.run(f"restore '{folder}' --only acme/erased --as acme/kept", code=1)
+            ).err
+        )
+        for wrong in (
+            "--as acme/new",
+            "--only acme/erased --as new",
+            "--only acme/erased --as gitquorum/access",
+        ):
             await shell.run(f"restore '{folder}' {wrong}", code=2)
         await shell.run(f"backup '{folder}'")
 
     async with site(tmp_path / "new") as new, terminal(new, capsys) as shell:
         await new.create("acme/erased", {"name": "unrelated"})
-        assert "another repository" in (await shell.run(f"restore '{folder}' --number 1 --only acme/erased", code=1)).err
+        assert (
+            "another repository"
+            in (await shell.run(f"restore '{folder}' --number 1 --only acme/erased", code=1)).err
+        )
         await shell.run(f"restore '{folder}' --number 1 --only acme/kept")
-        assert "1 behind" in (await shell.run(f"restore '{folder}' --number 2 --only acme/kept", code=1)).out
+        assert (
+            "1 behind"
+            in (await shell.run(f"restore '{folder}' --number 2 --only acme/kept", code=1)).out
+        )

@@ -1,4 +1,5 @@
-"""Release c5eb477 allowed names that end in a dot. Such repositories can be restored, but have no access record."""
+"""Release c5eb477 allowed names that end in a dot.
+Such repositories can be restored, but have no access record."""
 
 import pytest
 
@@ -52,4 +53,9 @@ def test_only_a_restore_by_a_cluster_admin_can_create_a_legacy_name(node):
     with acting_with(ada):
         for name, status in (("new.", 422), ("new", 201)):
             key = {"Idempotency-Key": f"restore-{name}"}
-            assert request(node.url, "POST", "/repos", body={"repo_id": f"ada/{name}"}, headers=key).status == status
+            assert (
+                request(
+                    node.url, "POST", "/repos", body={"repo_id": f"ada/{name}"}, headers=key
+                ).status
+                == status
+            )

@@ -1,4 +1,5 @@
-"""A restored repository keeps its protection rules, and the restore lists everything that it omits."""
+"""A restored repository keeps its protection rules, and the restore lists everything that it
+omits."""
 
 from unittest.mock import Mock
 
@@ -22,7 +23,9 @@ GIVEN = {"public": True, "grants": {"ada": "write"}}
 def node(tmp_path_factory):
     with operated(tmp_path_factory.mktemp("node")) as node:
         users = {name: {"kind": "user"} for name in ("ada", "bob")}
-        node.do("PATCH", "/access", {**users, "acme": {"kind": "group", "members": {"bob": "write"}}})
+        node.do(
+            "PATCH", "/access", {**users, "acme": {"kind": "group", "members": {"bob": "write"}}}
+        )
         node.bob = node.do("POST", "/tokens", {"for": "bob", "name": "t", "may": "write"})["token"]
         node.work, node.backup = node.server.work(), node.server.folder / "backup"
         for name in (WEB, "acme/old", "gitquorum/notes"):
@@ -36,7 +39,9 @@ def node(tmp_path_factory):
 
 
 def push_as_bob(node):
-    return node.git("push", node.remote(WEB, node.bob), "main:refs/heads/release/1", cwd=node.work, ok=False).err
+    return node.git(
+        "push", node.remote(WEB, node.bob), "main:refs/heads/release/1", cwd=node.work, ok=False
+    ).err
 
 
 def records(node):
@@ -48,7 +53,9 @@ def test_a_partial_restore_keeps_protection_rules_but_omits_grants(node):
     result = restore(node.url, node.backup, Recorder(), only=[WEB])
     assert records(node)[WEB] == KEPT
     assert "protected: push needs ada" in push_as_bob(node)
-    assert result["left_out"][:-1] == [f"{WEB}: {what}" for what in ("public access", "grant to ada (write)", "SSH key deploy")]
+    assert result["left_out"][:-1] == [
+        f"{WEB}: {what}" for what in ("public access", "grant to ada (write)", "SSH key deploy")
+    ]
     node.do("PATCH", "/access", {WEB: None})
     restore(node.url, node.backup, Recorder(), only=[WEB])
     assert WEB not in records(node), "an admin removed it after the restore"
@@ -63,7 +70,9 @@ def interrupt_restore(node, folder, step):
 
 @pytest.mark.parametrize("level", [5, 6])
 @pytest.mark.parametrize("step", ["rebuild.Sender", "rebuild.upload_all"])
-def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(node, monkeypatch, step, level):
+def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(
+    node, monkeypatch, step, level
+):
     node.do("DELETE", f"/repos/{WEB}")
     with monkeypatch.context() as patch:
         patch.setattr(Source, "level", lambda _: level)
@@ -75,9 +84,12 @@ def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(no
 
 
 @pytest.mark.parametrize(
-    ("step", "level"), [("protection.Protections.begin", 6), ("rebuild.upload_all", 6), ("rebuild.Sender", 5)]
+    ("step", "level"),
+    [("protection.Protections.begin", 6), ("rebuild.upload_all", 6), ("rebuild.Sender", 5)],
 )
-def test_the_rerun_restores_the_rules_after_an_admin_has_edited_the_description(node, monkeypatch, step, level):
+def test_the_rerun_restores_the_rules_after_an_admin_has_edited_the_description(
+    node, monkeypatch, step, level
+):
     monkeypatch.setattr(Source, "level", lambda _: level)
     node.do("DELETE", f"/repos/{WEB}")
     interrupt_restore(node, node.backup, step)
@@ -107,9 +119,17 @@ def test_a_restored_rule_grants_nothing_to_a_different_user_with_the_same_name(n
         left_out = "\n".join(restore(other.url, node.backup, Recorder())["left_out"])
         assert records(other)[WEB]["protect"] == {"refs/heads/release/*": {"push": []}}
         assert records(other)["acme/old"] == {"archived": True}
-        for words in ("was (push: ada), is now (push: nobody)", "user bob", "group acme", "ssh.key", "--only gitquorum/notes"):
+        for words in (
+            "was (push: ada), is now (push: nobody)",
+            "user bob",
+            "group acme",
+            "ssh.key",
+            "--only gitquorum/notes",
+        ):
             assert words in left_out
-        assert restore(other.url, node.backup, Recorder(), only=["gitquorum/notes"])["restored"] == ["gitquorum/notes"]
+        assert restore(other.url, node.backup, Recorder(), only=["gitquorum/notes"])[
+            "restored"
+        ] == ["gitquorum/notes"]
 
 
 def test_a_full_restore_adds_the_rights_that_a_partial_restore_omitted(node, tmp_path):
@@ -121,23 +141,33 @@ def test_a_full_restore_adds_the_rights_that_a_partial_restore_omitted(node, tmp
 
 def test_a_restore_brings_back_refs_that_are_older_than_the_rules_of_their_owner(tmp_path):
     checks = {"statuses": ["ci"], "strict": True, "bypass": ["ada"]}
-    rules = {"acme": {"protect": {"refs/heads/*": {"push": ["ada"], **checks}}}, WEB: {"protect": {"HEAD": checks}}}
+    rules = {
+        "acme": {"protect": {"refs/heads/*": {"push": ["ada"], **checks}}},
+        WEB: {"protect": {"HEAD": checks}},
+    }
     with operated(tmp_path / "old") as node:
         node.do("PATCH", "/access", {"ada": {"kind": "user"}, "acme": {"kind": "group"}})
         node.do("POST", "/repos", {"repo_id": WEB})
-        node.git("push", node.remote(WEB), "main", "main:release/1", cwd=(work := node.server.work()))
+        node.git(
+            "push", node.remote(WEB), "main", "main:release/1", cwd=(work := node.server.work())
+        )
         node.do("PATCH", "/access", rules)
         backup(node.url, tmp_path / "backup", None, Recorder())
         saved = records(node), node.do("GET", f"/repos/{WEB}/refs")["refs"]
         node.do("DELETE", f"/repos/{WEB}")
         restore(node.url, tmp_path / "backup", Recorder())
         assert (records(node), node.do("GET", f"/repos/{WEB}/refs")["refs"]) == saved
-        assert "rules of acme" in node.git("push", node.remote(WEB), "main:new", cwd=work, ok=False).err
+        assert (
+            "rules of acme"
+            in node.git("push", node.remote(WEB), "main:new", cwd=work, ok=False).err
+        )
     with operated(tmp_path / "new") as node:
         left_out = restore(node.url, tmp_path / "backup", Recorder(), only=[WEB])["left_out"]
         assert "acme: the rules for all of its repositories" in left_out
         restore(node.url, tmp_path / "backup", Recorder())
-        assert {name: records(node)[name]["protect"] for name in rules} == {name: rules[name]["protect"] for name in rules}
+        assert {name: records(node)[name]["protect"] for name in rules} == {
+            name: rules[name]["protect"] for name in rules
+        }
 
 
 def test_a_restore_knows_the_rules_of_an_owner_that_was_renamed_after_the_backup(tmp_path):

@@ -1,4 +1,5 @@
-"""A backup and the cluster may know an account under different names. A restore keeps it the same account."""
+"""A backup and the cluster may know an account under different names.
+A restore keeps it the same account."""
 
 import pytest
 
@@ -13,8 +14,12 @@ async def test_restored_rights_go_to_the_renamed_account(tmp_path, capsys):
     async def check(name):
         assert (await op.shell.rest("GET", "/whoami", token="bob-all")).body["account"] == name
         for repository in ("bob/notes", f"{name}/notes", "acme/web"):
-            assert (await op.shell.rest("GET", f"/repos/{repository}", token="bob-all")).ok, repository
-        assert (await op.shell.rest("GET", "/access")).body["records"]["acme/web"] == {"grants": {name: "write"}}
+            assert (await op.shell.rest("GET", f"/repos/{repository}", token="bob-all")).ok, (
+                repository
+            )
+        assert (await op.shell.rest("GET", "/access")).body["records"]["acme/web"] == {
+            "grants": {name: "write"}
+        }
 
     async with operator(tmp_path, capsys) as op:
         await op.site.edit({"bob": user("bob")})
@@ -34,7 +39,9 @@ async def test_restored_rights_go_to_the_renamed_account(tmp_path, capsys):
         await check("bo")
 
 
-async def test_a_return_to_a_former_name_is_repeated_only_if_a_rollback_has_undone_it(tmp_path, capsys):
+async def test_a_return_to_a_former_name_is_repeated_only_if_a_rollback_has_undone_it(
+    tmp_path, capsys
+):
     async def name():
         return (await op.shell.rest("GET", "/whoami", token="bob-all")).body["account"]
 
@@ -60,10 +67,20 @@ async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path
 
     async def names():
         assert (await op.shell.rest("GET", "/-/renames")).body["renames"] == []
-        return [each["repo_id"] for each in (await op.shell.rest("GET", "/repos?owner=acme")).body["repositories"]]
+        return [
+            each["repo_id"]
+            for each in (await op.shell.rest("GET", "/repos?owner=acme")).body["repositories"]
+        ]
 
     async with operator(tmp_path, capsys) as op:
-        hook = {"kind": "hook", "url": "https://ci.example.org/", "repos": ["acme/*"], "by": "root", "since": 1, "owned": True}
+        hook = {
+            "kind": "hook",
+            "url": "https://ci.example.org/",
+            "repos": ["acme/*"],
+            "by": "root",
+            "since": 1,
+            "owned": True,
+        }
         await op.site.edit({"acme": group(), "hook:ci": hook})
         await op.site.create("acme/Web", {"a": "1"})
         await op.site.edit({"acme/web": {"about": "The site"}})
@@ -77,7 +94,9 @@ async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path
             await lose(f"{new}/web")
             assert (await op.run("restore", options))["restored"] == [f"{new}/web"]
             assert await names() == [f"{new}/Web"]
-            assert (await op.shell.rest("GET", "/access")).body["records"][f"{new}/web"] == {"about": "The site"}
+            assert (await op.shell.rest("GET", "/access")).body["records"][f"{new}/web"] == {
+                "about": "The site"
+            }
             again = await op.run("restore")
             assert again["restored"] == []
             assert again["existing"] == [f"{new}/web"]
@@ -85,7 +104,9 @@ async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path
 
         await op.shell.run("group rename acme corp")
         await op.run("restore", "--accounts")
-        assert (await op.shell.rest("GET", "/access")).body["records"]["hook:ci"]["repos"] == ["corp/*"]
+        assert (await op.shell.rest("GET", "/access")).body["records"]["hook:ci"]["repos"] == [
+            "corp/*"
+        ]
         await op.shell.run("repo rename corp/web corp/site")
         await lose("corp/site")
         refusal = (await op.shell.run(f"restore '{op.backups}' --only corp/site", code=3)).err
@@ -93,7 +114,9 @@ async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path
         assert await names() == ["corp/site"]
 
 
-async def test_a_repository_is_restored_so_that_a_rename_can_be_repeated_after_a_rollback(tmp_path, capsys):
+async def test_a_repository_is_restored_so_that_a_rename_can_be_repeated_after_a_rollback(
+    tmp_path, capsys
+):
     async with operator(tmp_path, capsys) as op:
         await op.site.edit({"acme": group()})
         await op.site.create("acme/api", {"a": "1"})
@@ -108,11 +131,15 @@ async def test_a_repository_is_restored_so_that_a_rename_can_be_repeated_after_a
         assert (await op.run("restore"))["failed"] == {}
 
 
-async def test_a_restored_repository_follows_a_rename_that_was_made_during_the_restore(tmp_path, capsys, monkeypatch):
+async def test_a_restored_repository_follows_a_rename_that_was_made_during_the_restore(
+    tmp_path, capsys, monkeypatch
+):
     create = NameService.create
 
     async def rename_and_create(*arguments, **options):
-        assert (await op.shell.rest("POST", "/-/owners/acme/rename", {"to": "corp"})).body["finished"]
+        assert (await op.shell.rest("POST", "/-/owners/acme/rename", {"to": "corp"})).body[
+            "finished"
+        ]
         return await create(*arguments, **options)
 
     async with operator(tmp_path, capsys) as op:

@@ -1,4 +1,5 @@
-"""After a rollback, ``restore`` says what only the backup has and brings it back, and no pruning removes it before that."""
+"""After a rollback, ``restore`` says what only the backup has and brings it back, and no pruning
+removes it before that."""
 
 import json
 import re
@@ -31,17 +32,29 @@ def as_made_by_0_4_0(path):
 
 async def test_lost_pushes_are_reported_protected_and_restored(tmp_path, capsys):
     async with operator(tmp_path, capsys) as op:
-        for name in ("same", "ahead", "behind", "level", "past", "trashed", "erased", "past-restored"):
+        for name in (
+            "same",
+            "ahead",
+            "behind",
+            "level",
+            "past",
+            "trashed",
+            "erased",
+            "past-restored",
+        ):
             await op.site.create(f"acme/{name}", {"name": name})
         await op.copy_cold()
         for name in ("new", "reused"):
             await op.site.create(f"acme/{name}")
         lost = {
-            name: await op.site.commit(f"acme/{name}", {"lost": name}) for name in ("behind", "level", "past", "new", "reused")
+            name: await op.site.commit(f"acme/{name}", {"lost": name})
+            for name in ("behind", "level", "past", "new", "reused")
         }
         await op.site.commit("acme/trashed", {"lost": "trashed"})
         api = "/api/v3/repos/acme/behind"
-        assert (await op.shell.rest("POST", f"{api}/statuses/{lost['behind']}", {"state": "failure"})).ok
+        assert (
+            await op.shell.rest("POST", f"{api}/statuses/{lost['behind']}", {"state": "failure"})
+        ).ok
         assert (await op.shell.rest("POST", f"{api}/releases", {"tag_name": "v1"})).ok
         await op.large_file("PUT", "acme/behind", b"large")
         await op.run("backup")
@@ -52,17 +65,34 @@ async def test_lost_pushes_are_reported_protected_and_restored(tmp_path, capsys)
             await op.site.commit(f"acme/{name}", {"later": str(number)})
         await op.shell.run("repo delete acme/trashed --yes")
         await op.shell.run("repo delete acme/erased --permanent --yes")
-        expected = {"behind": "behind", "level": "diverged", "new": "missing", "past": "diverged", "reused": "missing"}
+        expected = {
+            "behind": "behind",
+            "level": "diverged",
+            "new": "missing",
+            "past": "diverged",
+            "reused": "missing",
+        }
         for removed in ([], [2]):
             nightly = await op.run("backup", "--keep 1", code=2)
-            assert reasons(nightly) == [(1, f"acme/{name}", why) for name, why in (expected | {"trashed": "diverged"}).items()]
+            assert reasons(nightly) == [
+                (1, f"acme/{name}", why)
+                for name, why in (expected | {"trashed": "diverged"}).items()
+            ]
             assert nightly["removed"] == removed
         assert (await op.run("backup prune", "--keep 1"))["kept"] == [1, 3]
 
         only = "--only acme/same --only acme/ahead"
-        assert (await op.run("restore", f"--number 1 {only}"))["compared"] == {"acme/same": "same", "acme/ahead": "ahead"}
+        assert (await op.run("restore", f"--number 1 {only}"))["compared"] == {
+            "acme/same": "same",
+            "acme/ahead": "ahead",
+        }
         result = await op.run("restore", code=1)
-        mismatches = {"acme/behind": "behind", "acme/level": "diverged", "acme/past": "diverged", "acme/reused": "other"}
+        mismatches = {
+            "acme/behind": "behind",
+            "acme/level": "diverged",
+            "acme/past": "diverged",
+            "acme/reused": "other",
+        }
         assert {name: result["compared"][name] for name in result["failed"]} == mismatches
         assert result["restored"] == ["acme/new", "acme/trashed"]
         text = await op.shell.run(f"restore '{op.backups}'", code=1)
@@ -77,8 +107,13 @@ async def test_lost_pushes_are_reported_protected_and_restored(tmp_path, capsys)
             "reused": "reused-restored",
         }
         assert {name: await op.tip(f"acme/{copies.get(name, name)}") for name in lost} == lost
-        assert (await op.shell.rest("GET", f"{api}-restored/commits/main/status")).body["state"] == "failure"
-        assert [each["tag_name"] for each in (await op.shell.rest("GET", f"{api}-restored/releases")).body] == ["v1"]
+        assert (await op.shell.rest("GET", f"{api}-restored/commits/main/status")).body[
+            "state"
+        ] == "failure"
+        assert [
+            each["tag_name"]
+            for each in (await op.shell.rest("GET", f"{api}-restored/releases")).body
+        ] == ["v1"]
         assert await op.large_file("GET", "acme/behind-restored", b"large") == b"large"
         assert (await op.run("restore"))["failed"] == {}
         last = await op.run("backup", "--keep 1")
@@ -105,17 +140,23 @@ async def test_a_loss_that_an_earlier_version_has_backed_up_over_is_found(tmp_pa
 
         aside = (op.backups / backup_file(2)).rename(tmp_path / "aside")
         pruned = await op.run("backup prune", "--keep 1 --dry-run")
-        assert reasons(pruned, "protected") == [(1, "acme/web", "diverged")], "an earlier backup stands in for a deleted one"
+        assert reasons(pruned, "protected") == [(1, "acme/web", "diverged")], (
+            "an earlier backup stands in for a deleted one"
+        )
         aside.rename(op.backups / backup_file(2))
 
         told = (await op.shell.run(f"backup '{op.backups}'", code=2)).out
-        given_up = json.loads((await op.shell.run(re.search("gitquorum (backup prune .*)", told)[1] + " --json")).out)
+        given_up = json.loads(
+            (await op.shell.run(re.search("gitquorum (backup prune .*)", told)[1] + " --json")).out
+        )
         assert given_up["removed"] == [2]
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 3, 4, 5]
         assert [file.name for file in op.backups.glob("backups/*")] == ["000006.json"]
 
 
-async def test_an_earlier_version_s_backup_is_recognized_if_all_of_it_was_rolled_back(tmp_path, capsys):
+async def test_an_earlier_version_s_backup_is_recognized_if_all_of_it_was_rolled_back(
+    tmp_path, capsys
+):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"file": "1"})
         await op.copy_cold()
@@ -124,7 +165,10 @@ async def test_an_earlier_version_s_backup_is_recognized_if_all_of_it_was_rolled
         await op.run("backup")
         await op.roll_back()
         as_made_by_0_4_0(op.backups)
-        assert reasons(await op.run("backup", code=2)) == [(1, "acme/web", "behind"), (1, "gitquorum/access", "behind")]
+        assert reasons(await op.run("backup", code=2)) == [
+            (1, "acme/web", "behind"),
+            (1, "gitquorum/access", "behind"),
+        ]
         await op.follow(await op.run("restore", code=1))
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 2]
 
@@ -140,8 +184,11 @@ async def test_pushes_that_a_recovery_has_given_up_are_protected_and_restored(tm
         await op.site.commit("acme/api", {"file": "2"})
         for name in ("acme/web", "acme/api"):
             await op.site.edit({name: {"archived": True}})
-            op.site.service.snapshots._transfers.unfilled[name] = None  # a repository without its history may be recovered
-            report = await op.site.service.recovery.recover("operator", RepositoryName.parse(name), accept_loss=True)
+            # A repository without its history may be recovered.
+            op.site.service.snapshots._transfers.unfilled[name] = None
+            report = await op.site.service.recovery.recover(
+                "operator", RepositoryName.parse(name), accept_loss=True
+            )
             assert report.state == "done"
         assert reasons(await op.run("backup", "--keep 1", code=2)) == [(1, "acme/web", "behind")]
         await op.follow(await op.run("restore", code=1))
@@ -149,16 +196,22 @@ async def test_pushes_that_a_recovery_has_given_up_are_protected_and_restored(tm
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 2]
 
 
-async def test_a_large_file_that_only_an_old_backup_has_is_protected_and_uploaded_again(tmp_path, capsys):
+async def test_a_large_file_that_only_an_old_backup_has_is_protected_and_uploaded_again(
+    tmp_path, capsys
+):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"file": "1"})
         await op.large_file("PUT", "acme/web", b"logo")
         await op.run("backup")
         await op.shell.run("repo sweep acme/web --now --yes")
-        with patch("tests.support.in_process.site.push_to", partial(push_to, options=(b"missing-files",))):
+        with patch(
+            "tests.support.in_process.site.push_to", partial(push_to, options=(b"missing-files",))
+        ):
             await op.site.commit("acme/web", {"logo.psd": pointer(b"logo")})
         for _ in range(2):
-            assert reasons(await op.run("backup", "--keep 1"), "protected") == [(1, "acme/web", "large files")]
+            assert reasons(await op.run("backup", "--keep 1"), "protected") == [
+                (1, "acme/web", "large files")
+            ]
         assert (await op.run("restore"))["restored"] == ["acme/web"]
         assert await op.large_file("GET", "acme/web", b"logo") == b"logo"
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 3]
@@ -173,7 +226,9 @@ async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp
         revoked = (await op.site.account("bob")).token
         await op.site.edit({"acme": {"kind": "group"}, "eve": {"kind": "user"}})
         await op.copy_cold()
-        await op.site.edit({"bob": {"tokens": None}, "acme/web": None, "ada": {"kind": "user"}, "eve": None})
+        await op.site.edit(
+            {"bob": {"tokens": None}, "acme/web": None, "ada": {"kind": "user"}, "eve": None}
+        )
         tip = await op.site.create("acme/new", {"file": "1"}, grants={"ada": "write"})
         saved = await records()
         await op.run("backup")
@@ -184,7 +239,9 @@ async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp
 
         op.shell.token = (await op.site.account("root", admin=True, token="newer")).token
         result = await op.run("restore", code=1)
-        assert list(result["failed"]) == ["acme/new", "gitquorum/access"], "acme may now be another group"
+        assert list(result["failed"]) == ["acme/new", "gitquorum/access"], (
+            "acme may now be another group"
+        )
         await op.follow(result)
         present = await records()
         assert present["root"]["tokens"].pop("newer"), "the caller is not locked out"
@@ -202,14 +259,18 @@ async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp
         assert [file.name for file in op.backups.glob("backups/*")] == ["000003.json"]
 
 
-async def test_lost_settings_follow_a_repository_that_has_another_name_than_in_the_backup(tmp_path, capsys):
+async def test_lost_settings_follow_a_repository_that_has_another_name_than_in_the_backup(
+    tmp_path, capsys
+):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"name": "web"}, public=True)
         await op.site.create("acme/api", {"name": "api"})
         await op.copy_cold()
         await op.site.edit({"acme/web": None, "acme/api": {"about": "The API"}})
         for old, new in (("web", "site"), ("api", "web")):
-            assert (await op.shell.rest("POST", f"/repos/acme/{old}/rename", {"to": f"acme/{new}"})).ok
+            assert (
+                await op.shell.rest("POST", f"/repos/acme/{old}/rename", {"to": f"acme/{new}"})
+            ).ok
         await op.run("backup")
         await op.roll_back()
 
@@ -217,17 +278,28 @@ async def test_lost_settings_follow_a_repository_that_has_another_name_than_in_t
         assert list(result["failed"]) == ["gitquorum/access"]
         await op.follow(result)
         records = (await op.shell.rest("GET", "/access")).body["records"]
-        assert {name: each for name, each in records.items() if "/" in name} == {"acme/api": {"about": "The API"}}
+        assert {name: each for name, each in records.items() if "/" in name} == {
+            "acme/api": {"about": "The API"}
+        }
         assert (await op.run("restore"))["failed"] == {}
 
 
-async def test_a_renamed_repository_keeps_its_credentials_if_a_copy_gets_the_saved_name(tmp_path, capsys):
+async def test_a_renamed_repository_keeps_its_credentials_if_a_copy_gets_the_saved_name(
+    tmp_path, capsys
+):
     async def records():
         return (await op.shell.rest("GET", "/access")).body["records"]
 
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"file": "1"})
-        await op.site.edit({"acme/web": {"tokens": {"ci": {"sha256": "a" * 64}}, "keys": {"cd": {"key": public_line()}}}})
+        await op.site.edit(
+            {
+                "acme/web": {
+                    "tokens": {"ci": {"sha256": "a" * 64}},
+                    "keys": {"cd": {"key": public_line()}},
+                }
+            }
+        )
         credentials = (await records())["acme/web"]
         about = {"about": "The site"}
         await op.copy_cold()

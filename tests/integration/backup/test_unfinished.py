@@ -35,7 +35,9 @@ def node(tmp_path_factory):
 
 
 def state(node):
-    return [node.do("GET", f"/repos/{name}/refs")["refs"] for name in NAMES], node.do("GET", "/access")["records"]
+    return [node.do("GET", f"/repos/{name}/refs")["refs"] for name in NAMES], node.do(
+        "GET", "/access"
+    )["records"]
 
 
 def interrupt(node, folder, step):
@@ -87,9 +89,14 @@ def test_a_half_restored_repository_is_recognized_without_a_note(node, tmp_path,
     interrupt(node, folder, step)
     remove_notes(folder)
     for _ in range(2):
-        assert (1, NAMES[0], "unfinished") in reasons(backup(node.url, folder, 1, Recorder()), "protected")
+        assert (1, NAMES[0], "unfinished") in reasons(
+            backup(node.url, folder, 1, Recorder()), "protected"
+        )
     copy = restore(node.url, folder, Recorder(), number=3, only=NAMES[:1], as_="acme/copy")
-    assert "acme/copy: all that its restore from backup 1 had not yet written at this backup" in copy["left_out"]
+    assert (
+        "acme/copy: all that its restore from backup 1 had not yet written at this backup"
+        in copy["left_out"]
+    )
     node.do("DELETE", "/repos/acme/copy")
     result = restore(node.url, folder, Recorder())
     assert result["failed"] == {}
@@ -99,7 +106,9 @@ def test_a_half_restored_repository_is_recognized_without_a_note(node, tmp_path,
 
 
 def state_of_first(node):
-    return node.do("GET", f"/repos/{NAMES[0]}/refs")["refs"], node.do("GET", "/access")["records"][NAMES[0]]["about"]
+    return node.do("GET", f"/repos/{NAMES[0]}/refs")["refs"], node.do("GET", "/access")["records"][
+        NAMES[0]
+    ]["about"]
 
 
 def test_a_new_cluster_gets_the_complete_copy_of_a_half_restored_repository(node, tmp_path):

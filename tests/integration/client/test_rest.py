@@ -13,7 +13,9 @@ from node.client.rest import Connection, NodeSilent, first_alive, get
 from tests.support.in_process.front_end import serving
 
 
-async def test_the_cli_rejects_an_untrusted_tls_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_cli_rejects_an_untrusted_tls_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with serving(tmp_path, tls=True) as server:
         url = f"https://localhost:{server.port}"
         with pytest.raises(NodeSilent, match=r"certificate .*SSL_CERT_FILE"):
@@ -24,7 +26,9 @@ async def test_the_cli_rejects_an_untrusted_tls_certificate(tmp_path: Path, monk
         assert (await asyncio.to_thread(get, url, "/livez")).ok
 
 
-@pytest.mark.parametrize("body", [None, bytes(32 * 1024**2)], ids=["while idle", "before it has read the body"])
+@pytest.mark.parametrize(
+    "body", [None, bytes(32 * 1024**2)], ids=["while idle", "before it has read the body"]
+)
 def test_an_answer_counts_and_the_connection_reopens_if_the_server_closes_it(body) -> None:
     def answer_and_close():
         with listener.accept()[0] as peer:

@@ -1,4 +1,5 @@
-"""Tests which secret the CLI sends to each address, and how git is configured to find the secret."""
+"""Tests which secret the CLI sends to each address, and how git is configured to find the
+secret."""
 
 import json
 import os
@@ -37,11 +38,17 @@ ELSEWHERE = "http://git.example.org"
 @pytest.fixture(autouse=True)
 def nobody(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Simulates a user without any git configuration or token."""
-    for name in [name for name in os.environ if name.startswith("GIT") and name != "GITQUORUM_SYSTEM_ROOT"]:
+    for name in [
+        name for name in os.environ if name.startswith("GIT") and name != "GITQUORUM_SYSTEM_ROOT"
+    ]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
-    monkeypatch.setattr(wallet, "processes", SimpleNamespace(running=lambda node: None if node.port == 4003 else node))
+    monkeypatch.setattr(
+        wallet,
+        "processes",
+        SimpleNamespace(running=lambda node: None if node.port == 4003 else node),
+    )
 
 
 @pytest.fixture
@@ -52,16 +59,28 @@ def home(tmp_path: Path) -> Home:
 
 
 def is_operator(home: Home, secret: str, on: str = "node-1") -> bool:
-    """Returns whether the node named by ``on`` would accept ``secret`` as an operator secret. Uses node-3's key list."""
+    """Returns whether the node named by ``on`` would accept ``secret`` as an operator secret.
+    Uses node-3's key list."""
     config = Config.from_file(home.load().nodes[2].config)
-    keys = Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
-    return credential(secret, "berlin", NodeId(on), Now.exactly(int(1000 * time.time())), keys.verify).operator == "node-1"
+    keys = Keyring(
+        config.me,
+        read_private(config.private_key),
+        {NodeId(m.id): m.public_keys for m in config.members},
+    )
+    return (
+        credential(
+            secret, "berlin", NodeId(on), Now.exactly(int(1000 * time.time())), keys.verify
+        ).operator
+        == "node-1"
+    )
 
 
 def test_an_operator_secret_is_sent_only_to_addresses_of_its_cluster(home: Home) -> None:
     wallet = CredentialStore(home)
     for node in home.load().nodes:
-        assert is_operator(home, wallet.secret(node.url), node.id) == (node.port != 4003), "whoever listens there is no node"
+        assert is_operator(home, wallet.secret(node.url), node.id) == (node.port != 4003), (
+            "whoever listens there is no node"
+        )
     for url in (
         ELSEWHERE,
         "http://127.0.0.1:4009",
@@ -73,18 +92,29 @@ def test_an_operator_secret_is_sent_only_to_addresses_of_its_cluster(home: Home)
 
 
 def test_a_secret_sent_to_one_node_is_invalid_on_other_nodes(home: Home) -> None:
-    """If the CLI has only one node's folder, it cannot verify that another node's port really belongs to that node."""
+    """If the CLI has only one node's folder, it cannot verify that another node's port really
+    belongs to that node."""
     one = CredentialStore(home)
     secret = one.secret("http://127.0.0.1:4001")
-    assert [is_operator(home, secret, node) for node in ("node-1", "node-2", "node-3")] == [True, False, False]
-    assert all(is_operator(home, one.operator(), node) for node in ("node-1", "node-2", "node-3")), "gitquorum token operator"
+    assert [is_operator(home, secret, node) for node in ("node-1", "node-2", "node-3")] == [
+        True,
+        False,
+        False,
+    ]
+    assert all(
+        is_operator(home, one.operator(), node) for node in ("node-1", "node-2", "node-3")
+    ), "gitquorum token operator"
 
 
 @pytest.mark.parametrize("brought", ["cluster.json", "node.toml"])
 def test_no_token_is_sent_to_an_address_configured_inside_a_clone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], brought: str
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    brought: str,
 ) -> None:
-    """Inside a hostile clone, a command must not send GITQUORUM_TOKEN to the address in the clone's .gitquorum/node.toml."""
+    """Inside a hostile clone, a command must not send GITQUORUM_TOKEN to the address in the clone's
+    .gitquorum/node.toml."""
     monkeypatch.setenv("GITQUORUM_TOKEN", "gqt_mine")
     monkeypatch.delenv("GITQUORUM_HOME", raising=False)
     monkeypatch.chdir(tmp_path)
@@ -103,7 +133,8 @@ def test_no_token_is_sent_to_an_address_configured_inside_a_clone(
 
 
 def test_a_foreign_folder_cannot_obtain_another_clusters_secret(home: Home, tmp_path: Path) -> None:
-    """A malicious repository could contain a fake cluster folder whose key is a symbolic link to the user's real key."""
+    """A malicious repository could contain a fake cluster folder whose key is a symbolic link to
+    the user's real key."""
     bait = Home(tmp_path / "bait")
     bait.make()
     (bait.folder / "key.pem").symlink_to(home.load().nodes[0].key)
@@ -112,7 +143,9 @@ def test_a_foreign_folder_cannot_obtain_another_clusters_secret(home: Home, tmp_
     assert CredentialStore(bait).secret(ELSEWHERE) == ""
 
 
-def test_the_token_of_the_user_is_used_when_no_node_key_is_readable(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_token_of_the_user_is_used_when_no_node_key_is_readable(
+    home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("GITQUORUM_TOKEN", "gqt_mine\n")
     assert CredentialStore(home).secret(ELSEWHERE) == "gqt_mine"
     assert is_operator(home, CredentialStore(home).secret("http://127.0.0.1:4001"))
@@ -120,10 +153,14 @@ def test_the_token_of_the_user_is_used_when_no_node_key_is_readable(home: Home, 
     for node in home.load().nodes:
         node.key.unlink()
     assert CredentialStore(home).secret("http://127.0.0.1:4001") == "gqt_mine"
-    assert CredentialStore(Home(home.folder / "nowhere")).secret("http://127.0.0.1:4001") == "gqt_mine"
+    assert (
+        CredentialStore(Home(home.folder / "nowhere")).secret("http://127.0.0.1:4001") == "gqt_mine"
+    )
 
 
-def test_a_token_with_invalid_header_characters_is_reported(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_token_with_invalid_header_characters_is_reported(
+    home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("GITQUORUM_TOKEN", "one\ntwo")
     with refused(Exit.USAGE, "GITQUORUM_TOKEN"):
         CredentialStore(home).secret(ELSEWHERE)
@@ -149,7 +186,11 @@ def test_one_node_folder_is_enough_to_authenticate_as_an_operator(tmp_path: Path
     config = place.config.read_text().replace("http://127.0.0.1:3002", "http://node-2:3001")
     place.config.write_text(config)
     alone = Home(place.folder)
-    assert [node.url for node in alone.load().nodes] == ["http://127.0.0.1:3001", "http://node-2:3001", "http://127.0.0.1:3003"]
+    assert [node.url for node in alone.load().nodes] == [
+        "http://127.0.0.1:3001",
+        "http://node-2:3001",
+        "http://127.0.0.1:3003",
+    ]
     assert is_operator(home, CredentialStore(alone).secret("http://node-2:3001"), "node-2")
     with refused(Exit.USAGE, "folder of one node"), alone.locked(make=True):
         pass
@@ -168,7 +209,10 @@ def test_a_request_carries_the_secret_of_the_active_credential_store(home: Home)
         with acting_with(Own()):
             rest.get(server.url, "/livez")
         rest.get(server.url, "/livez")
-        assert [asked.headers.get("Authorization") for asked in server.asked] == [f"Bearer to {server.url}", None]
+        assert [asked.headers.get("Authorization") for asked in server.asked] == [
+            f"Bearer to {server.url}",
+            None,
+        ]
 
 
 def test_git_receives_the_secret_but_not_on_its_command_line(tmp_path: Path) -> None:
@@ -182,7 +226,13 @@ def test_git_receives_the_secret_but_not_on_its_command_line(tmp_path: Path) -> 
     with answering(Server()) as server:
         server.answer("GET /a/b.git/info/refs?service=git-upload-pack", 404, {})
         with acting_with(Own()), pytest.raises(CommandError, match="git ls-remote failed"):
-            run_git(tmp_path, "ls-remote", f"{server.url}/a/b.git", node=server.url, headers={"X-One": "two"})
+            run_git(
+                tmp_path,
+                "ls-remote",
+                f"{server.url}/a/b.git",
+                node=server.url,
+                headers={"X-One": "two"},
+            )
         (asked,) = server.asked
     assert asked.headers["Authorization"] == "Bearer gqo_secret"
     assert asked.headers["X-One"] == "two"
@@ -199,35 +249,51 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
     monkeypatch.setenv("LOGNAME", "Ada")
     for home in fake_home(tmp_path, monkeypatch):
         with acting_with(CredentialStore(home)):
-            assert up(home, UpOptions(base_port=base_port(), broker="direct"), Recorder())["account"] == "ada"
+            assert (
+                up(home, UpOptions(base_port=base_port(), broker="direct"), Recorder())["account"]
+                == "ada"
+            )
             yield home
 
 
 def shell(home: Home, *commands: str) -> str:
-    """Runs the commands in bash with the environment of ``gitquorum env``, and returns their output."""
+    """Runs the commands in bash with the environment of ``gitquorum env``, and returns their
+    output."""
     from node.command.local.shell import env
 
     recorder = Recorder()
     given = env(home, Path("/opt/bin/gitquorum"), recorder)
     assert not recorder.said
     done = subprocess.run(
-        ["bash", "-ec", "\n".join(commands)], env={**os.environ, **given}, capture_output=True, text=True, check=True
+        ["bash", "-ec", "\n".join(commands)],
+        env={**os.environ, **given},
+        capture_output=True,
+        text=True,
+        check=True,
     )
     return done.stdout
 
 
 def fill(url: str) -> str:
     protocol, _, host = url.partition("://")
-    return f"printf 'protocol={protocol}\\nhost={host}\\n\\n' | GIT_TERMINAL_PROMPT=0 git credential fill || echo none"
+    return (
+        f"printf 'protocol={protocol}\\nhost={host}\\n\\n' | GIT_TERMINAL_PROMPT=0 git credential "
+        "fill || echo none"
+    )
 
 
-def test_git_finds_the_token_of_the_first_account_for_every_node(running: Home, capsys: pytest.CaptureFixture[str]) -> None:
+def test_git_finds_the_token_of_the_first_account_for_every_node(
+    running: Home, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert stat.S_IMODE(running.credentials.stat().st_mode) == 0o600
     for node in running.load().nodes:
         said = shell(running, fill(node.url))
         assert "username=ada\npassword=gqt_" in said
     assert shell(running, fill(ELSEWHERE)) == "none\n"
-    assert shell(running, 'echo "$GITQUORUM_HOME"; echo "${PATH%%:*}"') == f"{running.folder}\n/opt/bin\n"
+    assert (
+        shell(running, 'echo "$GITQUORUM_HOME"; echo "${PATH%%:*}"')
+        == f"{running.folder}\n/opt/bin\n"
+    )
     assert "gqt_" not in capsys.readouterr().out
 
 
@@ -245,16 +311,25 @@ def test_the_first_account_is_created_once_by_an_operator(running: Home) -> None
     with refused(Exit.USAGE, "gitquorum user add bob --admin"):
         up(running, UpOptions(admin="bob"), Recorder())
     wishes.with_name("wiped").touch()
-    assert up(running, UpOptions(admin="rescue"), Recorder())["account"] == "rescue", "all disks were lost"
+    assert up(running, UpOptions(admin="rescue"), Recorder())["account"] == "rescue", (
+        "all disks were lost"
+    )
 
 
 @pytest.mark.parametrize("name", ["gitquorum", "ada lovelace", "x.git"])
-def test_an_invalid_login_name_falls_back_to_a_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def test_an_invalid_login_name_falls_back_to_a_default(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
     from node.command.local.up import UpOptions, up
 
     monkeypatch.setenv("LOGNAME", name)
     for home in fake_home(tmp_path, monkeypatch):
-        assert up(home, UpOptions(nodes=1, base_port=base_port(1), broker="direct"), Recorder())["account"] == "first"
+        assert (
+            up(home, UpOptions(nodes=1, base_port=base_port(1), broker="direct"), Recorder())[
+                "account"
+            ]
+            == "first"
+        )
 
 
 def test_a_lost_token_is_recreated(running: Home) -> None:
@@ -267,7 +342,9 @@ def test_a_lost_token_is_recreated(running: Home) -> None:
     assert running.credentials.read_text() != before
 
 
-def test_the_env_command_replaces_a_revoked_token(running: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_env_command_replaces_a_revoked_token(
+    running: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
     before = running.credentials.read_text()
     (running.load().nodes[0].folder / "revoked").write_text(before)
     assert "password=gqt_" in shell(running, fill(running.load().nodes[0].url))
@@ -278,13 +355,19 @@ def test_a_foreign_credential_stored_by_git_is_discarded(running: Home) -> None:
     """Git stores any credential that a user types, and would send it with every later request."""
     node = running.load().nodes[1]
     before = running.credentials.read_text()
-    running.credentials.write_text(node.url.replace("://", "://x:gqo_old@").replace(":2", "%3a2") + f"\n{before}")
+    running.credentials.write_text(
+        node.url.replace("://", "://x:gqo_old@").replace(":2", "%3a2") + f"\n{before}"
+    )
     assert "username=ada\npassword=gqt_" in shell(running, fill(node.url))
     assert "gqo_old" not in running.credentials.read_text()
 
 
 def test_applying_the_git_settings_to_the_environment_is_idempotent(running: Home) -> None:
-    environ = {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "user.name", "GIT_CONFIG_VALUE_0": "Ada"}
+    environ = {
+        "GIT_CONFIG_COUNT": "1",
+        "GIT_CONFIG_KEY_0": "user.name",
+        "GIT_CONFIG_VALUE_0": "Ada",
+    }
     once = settings_environment(git_credentials.settings(running), environ)
     assert once["GIT_CONFIG_COUNT"] == "7"
     assert once["GIT_CONFIG_KEY_0"] == "user.name"

@@ -1,4 +1,5 @@
-"""A command says what it deletes, shows it first with ``--dry-run``, and gives advice that its caller can follow."""
+"""A command says what it deletes, shows it first with ``--dry-run``, and gives advice that its
+caller can follow."""
 
 import json
 import re
@@ -21,7 +22,8 @@ ART = file_of(b"art")
 
 @asynccontextmanager
 async def store(folder, capsys):
-    """``APP`` has a wiki, an orphan and no commit. ``kim`` is an admin of ``APP`` only, and ``bob`` a writer."""
+    """``APP`` has a wiki, an orphan and no commit.
+    ``kim`` is an admin of ``APP`` only, and ``bob`` a writer."""
     async with site(folder, trash_days=7) as here, terminal(here, capsys) as shell:
         await here.edit({"bob": user("bob"), "kim": user("kim"), "acme": group(root="admin")})
         await here.create(APP, grants={"bob": "write", "kim": "admin"})
@@ -40,9 +42,14 @@ async def test_a_sweep_lists_orphans_and_deletes_them_only_when_asked(tmp_path, 
         before = await shown(shell)
         assert ART.sha256 in (await shell.run(f"repo sweep {APP} --now --dry-run")).out
         assert (await shown(shell))["version"] == before["version"]
-        assert (await shell.rest("GET", f"/repos/{APP}/sweep-preview", token="bob-all")).status == 403
+        assert (
+            await shell.rest("GET", f"/repos/{APP}/sweep-preview", token="bob-all")
+        ).status == 403
 
-        assert "keeps 1 large file" in (await shell.run(f"repo sweep {APP} --now --keep-orphans --yes")).err
+        assert (
+            "keeps 1 large file"
+            in (await shell.run(f"repo sweep {APP} --now --keep-orphans --yes")).err
+        )
         await shell.run(f"repo sweep {APP}")
         assert (await shown(shell))["large_files"] == 1
 
@@ -52,7 +59,9 @@ async def test_a_sweep_lists_orphans_and_deletes_them_only_when_asked(tmp_path, 
         assert (await shown(shell))["large_files"] == 0
 
 
-async def test_a_sweep_does_not_promise_to_keep_orphans_while_older_nodes_may_run(tmp_path, capsys, monkeypatch):
+async def test_a_sweep_does_not_promise_to_keep_orphans_while_older_nodes_may_run(
+    tmp_path, capsys, monkeypatch
+):
     monkeypatch.setattr(Feature.KEPT_ORPHANS, "level", HIGHEST + 1)
     async with store(tmp_path, capsys) as shell:
         said = await shell.run(f"repo sweep {APP} --now --keep-orphans --dry-run")
@@ -67,7 +76,10 @@ async def test_a_sweep_that_leaves_a_listed_file_does_not_succeed(tmp_path, caps
 
     monkeypatch.setattr(sweeps, "drop_files", give_up)
     async with store(tmp_path, capsys) as shell:
-        assert "may remain" in (await shell.run(f"repo sweep {APP} --now --yes", code=Exit.UNKNOWN)).err
+        assert (
+            "may remain"
+            in (await shell.run(f"repo sweep {APP} --now --yes", code=Exit.UNKNOWN)).err
+        )
 
 
 async def test_delete_and_purge_show_what_goes_with_a_repository(tmp_path, capsys):
@@ -76,8 +88,13 @@ async def test_delete_and_purge_show_what_goes_with_a_repository(tmp_path, capsy
         assert "after 7 days" in statement
         assert "1 large file" in statement
         assert f"  the wiki {APP}.wiki" in statement
-        assert "wiki is not deleted" in (await shell.run(f"repo delete {APP} --dry-run", token="kim-all")).out
-        permanent = json.loads((await shell.run(f"repo delete {APP} --permanent --dry-run --json")).out)
+        assert (
+            "wiki is not deleted"
+            in (await shell.run(f"repo delete {APP} --dry-run", token="kim-all")).out
+        )
+        permanent = json.loads(
+            (await shell.run(f"repo delete {APP} --permanent --dry-run --json")).out
+        )
         assert permanent["trash_days"] == 0
         assert not permanent["deletes_wiki"]
 

@@ -1,4 +1,5 @@
-"""Walks every command, route and page that takes a name, with a former name. A new one fails here until it is listed.
+"""Walks every command, route and page that takes a name, with a former name. A new one fails here
+until it is listed.
 
 Each name was changed twice. The repository never existed under the first name of its owner.
 """
@@ -29,7 +30,13 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
 FORMER = {"user": "bob", "group": "acme", "team": "qa", "repo": "acme/web", "gone": "acme/gone"}
-PRESENT = {"user": "rob", "group": "corp", "team": "testers", "repo": "corp/site", "gone": "corp/gone"}
+PRESENT = {
+    "user": "rob",
+    "group": "corp",
+    "team": "testers",
+    "repo": "corp/site",
+    "gone": "corp/gone",
+}
 
 READS = """
     repo list --owner {group} | repo show {repo} | repo where {repo} | repo access {repo} | repo outposts {repo}
@@ -61,13 +68,25 @@ ELSEWHERE = {
     "repo purge": "finds the repository as repo undelete does",
     **dict.fromkeys(("repo import", "repo rescue"), "create a repository, or refuse a renamed one"),
     **dict.fromkeys(
-        ("open", "repo mirror", "repo sweep", "repo restore-ref", "lfs unlock"), "only pass the name on to the node"
+        ("open", "repo mirror", "repo sweep", "repo restore-ref", "lfs unlock"),
+        "only pass the name on to the node",
     ),
-    **dict.fromkeys(("verify", "repair", "repo recover"), "need a node's files, and the node resolves the name"),
-    **dict.fromkeys(("up", "setup", "hook test", "hook adopt", "hook remove"), "take the name of a new admin or of a hook"),
+    **dict.fromkeys(
+        ("verify", "repair", "repo recover"), "need a node's files, and the node resolves the name"
+    ),
+    **dict.fromkeys(
+        ("up", "setup", "hook test", "hook adopt", "hook remove"),
+        "take the name of a new admin or of a hook",
+    ),
 }
 
-PARAMETERS = {"owner": "{group}", "account": "{user}", "for": "{user}", "name": "{repo}", "repository": "{repo}"}
+PARAMETERS = {
+    "owner": "{group}",
+    "account": "{user}",
+    "for": "{user}",
+    "name": "{repo}",
+    "repository": "{repo}",
+}
 """The query parameters of REST that take a name."""
 OTHER_PARAMETERS = """
     action cursor dry_run entries hand_over ignore_case incomplete limit path q ref regex rev revoke role since until
@@ -81,7 +100,10 @@ async def renamed(folder, capsys):
         for old, new in names.items():
             assert (await here.service.owners.rename(old, new, by=OPERATOR)).finished
 
-    async with site(folder, hook_targets=["https://ci.example.org"], trash_days=7) as here, terminal(here, capsys) as shell:
+    async with (
+        site(folder, hook_targets=["https://ci.example.org"], trash_days=7) as here,
+        terminal(here, capsys) as shell,
+    ):
         acme = group(bob="write") | {"protect": {"refs/heads/stable": {"push": ["bob"]}}}
         await here.edit({"bob": user("bob", admin=True), "acme": acme, "qa": group(bob="read")})
         await here.edit({"bob": {"keys": {"laptop": {"key": public_line()}}}})
@@ -99,8 +121,12 @@ async def renamed(folder, capsys):
 
 async def until_delivered(here, repository):
     """A pending event would show its age, which differs between two requests."""
-    last = (await here.service.reads.read(RepositoryName.parse(repository), Consistency.LOCAL)).position.version
-    await until(lambda: any(event["to"] == last for event in here.cluster.receiver.events), every_s=0.02)
+    last = (
+        await here.service.reads.read(RepositoryName.parse(repository), Consistency.LOCAL)
+    ).position.version
+    await until(
+        lambda: any(event["to"] == last for event in here.cluster.receiver.events), every_s=0.02
+    )
     await until(lambda: not here.cluster[A].runtime.hooks.backlogs.waiting(None), every_s=0.02)
 
 
@@ -120,7 +146,8 @@ def commands_in(command, path=""):
         for name in command.list_commands(None):
             yield from commands_in(command.get_command(None, name), f"{path} {name}".strip())
     elif any(
-        re.search(r"OWNER|GROUP|ACCOUNT|^\[?NAME\]?$", each.metavar or "") or each.name in ("owner", "repos", "repository")
+        re.search(r"OWNER|GROUP|ACCOUNT|^\[?NAME\]?$", each.metavar or "")
+        or each.name in ("owner", "repos", "repository")
         for each in command.params
     ):
         yield path
@@ -129,15 +156,23 @@ def commands_in(command, path=""):
 def test_every_command_that_takes_a_name_is_walked():
     lines = (*lines_of(READS + FOLLOWING + REFUSED), *ELSEWHERE)
     assert [
-        name for name in commands_in(get_command(app)) if not any(f"{each} ".startswith(f"{name} ") for each in lines)
+        name
+        for name in commands_in(get_command(app))
+        if not any(f"{each} ".startswith(f"{name} ") for each in lines)
     ] == []
 
 
 def test_every_route_of_a_repository_has_its_name_resolved_by_the_authorizer():
     routes = [(path, needs) for (_, path), needs in authorization.ROUTES.items()]
-    routes += [(each.path, each.needs) for each in ROUTES] + [(each.pattern.pattern, each.needs) for each in ADDRESSES]
+    routes += [(each.path, each.needs) for each in ROUTES] + [
+        (each.pattern.pattern, each.needs) for each in ADDRESSES
+    ]
     named = [(path, needs) for path, needs in routes if re.search("{repo}|<repository>", path)]
-    others = [path for path, needs in named if needs.on is not authorization.On.REPOSITORY and not path.startswith(BY_ID)]
+    others = [
+        path
+        for path, needs in named
+        if needs.on is not authorization.On.REPOSITORY and not path.startswith(BY_ID)
+    ]
     assert len(named) > 100
     assert others == []
 
@@ -146,12 +181,19 @@ def test_every_route_of_a_repository_has_its_name_resolved_by_the_authorizer():
 async def test_commands_follow_a_rename_or_say_that_there_was_one(tmp_path, capsys):
     async with renamed(tmp_path, capsys) as (_, shell):
         for line in lines_of(READS):
-            former, present = [(await shell.run(f"{line.format(**names)} --json")).out for names in (FORMER, PRESENT)]
+            former, present = [
+                (await shell.run(f"{line.format(**names)} --json")).out
+                for names in (FORMER, PRESENT)
+            ]
             assert in_present_names(former) == in_present_names(present), line
         key = tmp_path / "key.pub"
         key.write_text(public_line())
         for line in lines_of(REFUSED):
-            said = (await shell.run(line.format(**FORMER, key=key), code=3 if "repo delete" in line else 2)).err
+            said = (
+                await shell.run(
+                    line.format(**FORMER, key=key), code=3 if "repo delete" in line else 2
+                )
+            ).err
             assert "renamed to" in said, line
 
         exported = (await shell.run("access export")).out
@@ -159,9 +201,15 @@ async def test_commands_follow_a_rename_or_say_that_there_was_one(tmp_path, caps
         file.write_text(exported.replace('"corp/site": {', '"corp/web": {'))
         await shell.run("repo rename corp/site corp/web")
         await shell.run("repo rename corp/web corp/site")
-        assert "corp/web was renamed to corp/site" in (await shell.run(f"access import {file} --yes", code=2)).err
+        assert (
+            "corp/web was renamed to corp/site"
+            in (await shell.run(f"access import {file} --yes", code=2)).err
+        )
         assert "rob still has admin" in (await shell.run("repo grant acme/web bob none")).err
-        assert "token revoke spare --user root" in (await shell.run("token revoke all --user rob --yes")).out
+        assert (
+            "token revoke spare --user root"
+            in (await shell.run("token revoke all --user rob --yes")).out
+        )
         for line in lines_of(FOLLOWING):
             said = await shell.run(line.format(**FORMER))
         assert "removed" not in said.out, "the last command is no transfer"
@@ -171,32 +219,63 @@ async def test_commands_follow_a_rename_or_say_that_there_was_one(tmp_path, caps
 async def test_routes_and_pages_answer_alike_under_a_former_name(tmp_path, capsys):
     def rest_paths():
         document = json.loads((Path(__file__).parents[3] / "docs/openapi.json").read_text())
-        for path, operation in ((path, each["get"]) for path, each in document["paths"].items() if "get" in each):
-            query = {each["name"] for each in operation.get("parameters", ()) if each.get("in") == "query"}
+        for path, operation in (
+            (path, each["get"]) for path, each in document["paths"].items() if "get" in each
+        ):
+            query = {
+                each["name"]
+                for each in operation.get("parameters", ())
+                if each.get("in") == "query"
+            }
             if "{transaction_id}" not in path:
-                assert query <= {*PARAMETERS, *OTHER_PARAMETERS.split()}, f"say whether {query} of {path} has a name"
-                yield from (f"{path}?{name}={PARAMETERS[name]}" for name in query & PARAMETERS.keys())
+                assert query <= {*PARAMETERS, *OTHER_PARAMETERS.split()}, (
+                    f"say whether {query} of {path} has a name"
+                )
+                yield from (
+                    f"{path}?{name}={PARAMETERS[name]}" for name in query & PARAMETERS.keys()
+                )
                 yield from [path] * ("{owner}" in path)
 
     def filled(path, names):
         owner = "{user}" if "/users/" in path else "{group}"
-        path = path.replace("{owner}/{repo}", "{repo}").replace("{owner}", owner).replace("{org}", "{group}")
+        path = (
+            path.replace("{owner}/{repo}", "{repo}")
+            .replace("{owner}", owner)
+            .replace("{org}", "{group}")
+        )
         return path.replace("{account}", "{user}").format(**names)
 
     async with renamed(tmp_path, capsys) as (here, shell):
         api = Api(here, token=shell.token)
-        github = [each.path for each in ROUTES if each.method == "GET" and re.search("{(account|team|org)}", each.path)]
-        github += [each.path for each in ROUTES if each.method == "GET" and re.search("(users|orgs)/{owner}", each.path)]
-        git = ["/{repo}.git/info/refs?service=git-upload-pack", "/{repo}.git/info/lfs/locks", "/api/v3/repos/{repo}"]
+        github = [
+            each.path
+            for each in ROUTES
+            if each.method == "GET" and re.search("{(account|team|org)}", each.path)
+        ]
+        github += [
+            each.path
+            for each in ROUTES
+            if each.method == "GET" and re.search("(users|orgs)/{owner}", each.path)
+        ]
+        git = [
+            "/{repo}.git/info/refs?service=git-upload-pack",
+            "/{repo}.git/info/lfs/locks",
+            "/api/v3/repos/{repo}",
+        ]
         for path in (*rest_paths(), *(each for each in github if "{org_id}" not in each), *git):
-            former, present = [await ask(api.app, "GET", filled(path, each), headers=api.headers) for each in (FORMER, PRESENT)]
+            former, present = [
+                await ask(api.app, "GET", filled(path, each), headers=api.headers)
+                for each in (FORMER, PRESENT)
+            ]
             if b"was renamed to" not in former.body and "/search" not in path:
                 assert former.status == present.status, path
                 assert former.body == present.body, path
                 assert present.status < 300, path
 
         query = {"query": '{ repositoryOwner(login: "bob") { login } }'}
-        assert (await api("POST", "/api/graphql", query)).json["data"] == {"repositoryOwner": {"login": "rob"}}
+        assert (await api("POST", "/api/graphql", query)).json["data"] == {
+            "repositoryOwner": {"login": "rob"}
+        }
         rule = {"restrictions": {"users": ["bob"], "teams": ["qa"]}, "enforce_admins": True}
         limits = (await api("PUT", "branches/main/protection", rule)).json["restrictions"]
         assert limits["users"][0]["login"] == "rob"
@@ -205,11 +284,21 @@ async def test_routes_and_pages_answer_alike_under_a_former_name(tmp_path, capsy
 
         browser = await here.account("boss", admin=True)
         eve = await here.account("eve")
-        pages = ("/{group}", "/{repo}/settings", "/-/admin/accounts/{user}", "/-/admin/groups/{group}")
+        pages = (
+            "/{group}",
+            "/{repo}/settings",
+            "/-/admin/accounts/{user}",
+            "/-/admin/groups/{group}",
+        )
         owners = {
-            each.pattern.pattern for each in ADDRESSES if re.match("(?!.*<repository>).*<(owner|name)>", each.pattern.pattern)
+            each.pattern.pattern
+            for each in ADDRESSES
+            if re.match("(?!.*<repository>).*<(owner|name)>", each.pattern.pattern)
         }
-        assert all(any(re.fullmatch(pattern, page.format(**FORMER)) for page in pages) for pattern in owners)
+        assert all(
+            any(re.fullmatch(pattern, page.format(**FORMER)) for page in pages)
+            for pattern in owners
+        )
         for page in pages:
             answer = await browser.get(page.format(**FORMER))
             if answer.status == 302:
@@ -219,11 +308,23 @@ async def test_routes_and_pages_answer_alike_under_a_former_name(tmp_path, capsy
             for outsider in (eve, here.stranger()):
                 answer = await outsider.get(page.format(**FORMER))
                 assert not re.search(r"\b(corp|rob)\b", f"{answer.body} {answer.headers}"), page
-        assert "renamed to rob" in words(await browser.post("/-/admin/accounts/bob", {"do": "enable"}))
-        for path in ("/repos/acme/web", "/access?name=acme/web", "/acme/web.git/info/refs?service=git-upload-pack"):
-            answer = await ask(api.app, "GET", path, headers={"Authorization": f"Bearer {eve.token}"})
+        assert "renamed to rob" in words(
+            await browser.post("/-/admin/accounts/bob", {"do": "enable"})
+        )
+        for path in (
+            "/repos/acme/web",
+            "/access?name=acme/web",
+            "/acme/web.git/info/refs?service=git-upload-pack",
+        ):
+            answer = await ask(
+                api.app, "GET", path, headers={"Authorization": f"Bearer {eve.token}"}
+            )
             assert not re.search(b"corp|site", answer.body), path
 
-        *_, push = (each for each in (await api.get("/repos/acme/web/history"))["changes"] if each["kind"] == "update")
+        *_, push = (
+            each
+            for each in (await api.get("/repos/acme/web/history"))["changes"]
+            if each["kind"] == "update"
+        )
         path = f"/transactions/{push['requests'][0]['transaction_id']}?repo=corp/site&base={push['version'] - 1}"
         assert (await api.get(path))["name"] == "corp/site"

@@ -1,4 +1,5 @@
-"""Kills commands at each step and then reruns them. Covers the commands that change a cluster through its API."""
+"""Kills commands at each step and then reruns them.
+Covers the commands that change a cluster through its API."""
 
 import io
 import itertools
@@ -43,7 +44,9 @@ def test_user_add_can_be_rerun_if_it_was_interrupted_before_creating_the_token(n
 
     for step in killed_at_each_step(run, steps_min=4):
         if "tokens" in records.records(node.url).get(f"ada-{step}", {}):
-            with pytest.raises(CommandError, match=f"gitquorum token create NAME --user ada-{step}") as raised:
+            with pytest.raises(
+                CommandError, match=f"gitquorum token create NAME --user ada-{step}"
+            ) as raised:
                 run(step)
             assert str(raised.value).endswith(f"gitquorum user edit ada-{step} --admin")
             users.edit(node.url, f"ada-{step}", Recorder(), admin=True)
@@ -59,7 +62,8 @@ def test_user_add_refuses_an_existing_account_that_has_rights(node):
 
 
 def test_rerunning_an_interrupted_repo_import_finishes_it(node, monkeypatch):
-    """Only requests count as steps, because the import's git processes change nothing in the cluster."""
+    """Only requests count as steps, because the import's git processes change nothing in the
+    cluster."""
 
     def run(step):
         import_(node.url, str(node.source), f"imported/r{step}", Recorder())
@@ -109,7 +113,10 @@ def test_rerunning_an_interrupted_access_import_finishes_it(node, tmp_path, monk
     file = tmp_path / "access.json"
 
     def prepare(step):
-        added = {f"eve-{step}": {"kind": "user"}, f"team-{step}": {"kind": "group", "members": {f"eve-{step}": "read"}}}
+        added = {
+            f"eve-{step}": {"kind": "user"},
+            f"team-{step}": {"kind": "group", "members": {f"eve-{step}": "read"}},
+        }
         file.write_text(json.dumps(records.records(node.url) | added))
 
     def run(_):
@@ -140,7 +147,9 @@ def test_rerunning_an_interrupted_backup_finishes_it(tmp_path, monkeypatch):
         for step in killed_at_each_step(run, prepare=prepare, steps_min=10):
             verify(folder, Recorder())
             assert run(step)["repositories"]
-            assert len(list(folder.glob("backups/*"))) == len(list(folder.glob("files/*/*.pack"))) == 1
+            assert (
+                len(list(folder.glob("backups/*"))) == len(list(folder.glob("files/*/*.pack"))) == 1
+            )
             verify(folder, Recorder())
 
 

@@ -1,4 +1,5 @@
-"""Tests how the CLI, both REST APIs and the front page paginate an on-disk repository list. Pages have two or three names."""
+"""Tests how the CLI, both REST APIs and the front page paginate an on-disk repository list.
+Pages have two or three names."""
 
 import asyncio
 import json
@@ -52,7 +53,9 @@ def _no_logs():
         yield
 
 
-async def test_every_interface_paginates_a_repository_list_stored_on_disk(tmp_path, capsys, monkeypatch):
+async def test_every_interface_paginates_a_repository_list_stored_on_disk(
+    tmp_path, capsys, monkeypatch
+):
     for name, value in LIMITS.items():
         monkeypatch.setattr(name, value)
     start = runtime.Box.start
@@ -65,8 +68,11 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(tmp_pa
 
     monkeypatch.setattr(runtime.Box, "start", start_on_disk)
     async with forwarding_site(tmp_path, (A,)) as here:
-        shell = Terminal(here.url(A), (await here.account("root", admin=True)).token, tmp_path, capsys)
-        access, here.push = here.service.access, partial(WebSite.push, here)  # a single node does not need to forward pushes
+        shell = Terminal(
+            here.url(A), (await here.account("root", admin=True)).token, tmp_path, capsys
+        )
+        # A single node does not need to forward pushes.
+        access, here.push = here.service.access, partial(WebSite.push, here)
         bob = (await here.account("bob")).token
         await shell.rest("POST", "/repos", {"repo_id": "acme/old"})
         await until(lambda: access.refs.resident is not access.refs)
@@ -83,7 +89,9 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(tmp_pa
         await check_github(here, shell.token, bob)
         await check_front_page(here, shell.token, bob)
         await here.cluster[A].journal.flush()
-        await check_dataloss(SimpleNamespace(id=A, url=here.url(A), data=tmp_path / "nodes" / A), shell.token, access)
+        await check_dataloss(
+            SimpleNamespace(id=A, url=here.url(A), data=tmp_path / "nodes" / A), shell.token, access
+        )
 
         second = json.loads((await shell.run(f"backup {tmp_path / 'backup'} --keep 1 --json")).out)
         assert second["repositories"] == len(NAMES) + 1
@@ -100,7 +108,11 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(tmp_pa
         assert (await shell.rest("GET", "/repos/acme/a/refs")).body["refs"][0]["oid"] == tip
         await shell.run("repo undelete bob/gone", token=bob)
         verified = json.loads((await shell.run("verify --json")).out)
-        assert {each["repo_id"] for each in verified["repositories"]} == {*NAMES, "bob/gone", "gitquorum/access"}
+        assert {each["repo_id"] for each in verified["repositories"]} == {
+            *NAMES,
+            "bob/gone",
+            "gitquorum/access",
+        }
         await shell.run("verify")
         assert "only the first repositories were checked" in (await shell.run("doctor --json")).out
         assert "were checked" not in (await shell.run("doctor --all --json")).out
@@ -109,7 +121,10 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(tmp_pa
 async def check_dataloss(node, token, access):
     expected = [("gitquorum/access", {ref: value.oid for ref, value in access.refs.items()})]
     with acting_with(SimpleNamespace(secret=lambda url: token)):
-        assert await asyncio.to_thread(list, dataloss._stored_refs(node, ["gitquorum/access"])) == expected
+        assert (
+            await asyncio.to_thread(list, dataloss._stored_refs(node, ["gitquorum/access"]))
+            == expected
+        )
         source = await asyncio.to_thread(dataloss._source, node)
     with copied(node.data) as db:
         assert isinstance(dataloss._load(db, "gitquorum/access", node).register.refs, StoredRefs)
@@ -123,7 +138,9 @@ async def check_lists(here, shell, bob, monkeypatch):
     async def listed(line, token=None):
         printed = await shell.run(f"repo {line} --json", token=token)
         found = json.loads(printed.out)
-        return [each["repo_id"] for each in (found["repositories"] if line == "trash" else found)], printed.err
+        return [
+            each["repo_id"] for each in (found["repositories"] if line == "trash" else found)
+        ], printed.err
 
     first, warning = await listed("list --owner ACME")
     assert first == NAMES[:2]
@@ -131,7 +148,10 @@ async def check_lists(here, shell, bob, monkeypatch):
     assert await listed("list --owner acme --after acme/b") == (["acme/new"], "")
     await shell.run("repo list --owner a/b", code=2)
     assert "owner=acme" in (await shell.rest("GET", "/repos?owner=acme&limit=1")).link
-    assert [(await listed("trash", token))[0] for token in (None, bob)] == [["acme/gone", "bob/gone"], ["bob/gone"]]
+    assert [(await listed("trash", token))[0] for token in (None, bob)] == [
+        ["acme/gone", "bob/gone"],
+        ["bob/gone"],
+    ]
     monkeypatch.setattr("node.command.repo.names.PAGE", 1)
     lines = (await shell.run("repo trash")).out.splitlines()
     assert [line.split()[0] for line in lines] == ["repository", "acme/gone", "bob/gone"]
@@ -140,7 +160,11 @@ async def check_lists(here, shell, bob, monkeypatch):
     catalog = here.cluster[A].runtime.cluster.catalog
     scans = []
     with monkeypatch.context() as patch:
-        patch.setattr(catalog, "names", lambda after, limit, names=catalog.names: scans.append(after) or names(after, limit))
+        patch.setattr(
+            catalog,
+            "names",
+            lambda after, limit, names=catalog.names: scans.append(after) or names(after, limit),
+        )
         page = (await shell.rest("GET", "/repos", token=bob)).body["repositories"]
     assert [each["repo_id"] for each in page] == ["acme/new", "bob/own", "zed/open"]
     assert {after.partition("/")[0] for after in scans} == {"bob"}
@@ -159,10 +183,20 @@ async def check_github(here, root, bob):
     assert names == sorted([*NAMES, "gitquorum/access"])
     assert links[0].endswith("page=2&after=2%3Aacme%2Fb")
     for query in ("page=3", "page=3&after=2:acme/b"):
-        assert [each["full_name"] for each in await api.get(f"/api/v3/user/repos?per_page=2&{query}")] == names[4:]
-    query = 'query($a:String){repositoryOwner(login:"acme"){repositories(first:2,after:$a){totalCount nodes{name}}}}'
-    found = (await api("POST", "/api/graphql", {"query": query, "variables": {"a": "2:acme/b"}})).json
-    assert found["data"]["repositoryOwner"]["repositories"] == {"totalCount": 3, "nodes": [{"name": "new"}]}
+        assert [
+            each["full_name"] for each in await api.get(f"/api/v3/user/repos?per_page=2&{query}")
+        ] == names[4:]
+    query = (
+        'query($a:String){repositoryOwner(login:"acme"){repositories(first:2,after:$a){totalCount '
+        "nodes{name}}}}"
+    )
+    found = (
+        await api("POST", "/api/graphql", {"query": query, "variables": {"a": "2:acme/b"}})
+    ).json
+    assert found["data"]["repositoryOwner"]["repositories"] == {
+        "totalCount": 3,
+        "nodes": [{"name": "new"}],
+    }
     number = (await api.get("/api/v3/repos/acme/a"))["id"]
     assert (await api.get(f"/api/v3/repositories/{number}"))["full_name"] == "acme/a"
     await Api(here, A, bob)("GET", f"/api/v3/repositories/{number}", status=404)

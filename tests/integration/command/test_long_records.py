@@ -1,4 +1,5 @@
-"""Long lists of members, grants and tokens through REST, GitHub's API and the commands: paging, export, import and restore."""
+"""Long lists of members, grants and tokens through REST, GitHub's API and the commands: paging,
+export, import and restore."""
 
 import json
 import re
@@ -29,7 +30,11 @@ RECORDS = {
     "acme": {"kind": "group", "members": dict.fromkeys(PEOPLE[:20], "write")},
     "p100-team": {"kind": "group", "members": {PEOPLE[449]: "read"}},
     "p100-unused": {"kind": "group", "protect": RULES},
-    "staff": {"kind": "group", "members": dict.fromkeys(PEOPLE[:440], "read") | {"p007": "admin"}, "protect": RULES},
+    "staff": {
+        "kind": "group",
+        "members": dict.fromkeys(PEOPLE[:440], "read") | {"p007": "admin"},
+        "protect": RULES,
+    },
     WEB: {
         "about": "x" * 350,
         "grants": dict.fromkeys([*PEOPLE[10:130], "p100-team", "staff"], "read"),
@@ -66,7 +71,9 @@ def pages(node, path):
 
 def test_a_record_is_whole_unless_the_client_limits_its_entries(node):
     assert node.do("GET", "/access?limit=1000") == {"records": RECORDS, "next": None}
-    assert node.do("GET", "/access?name=staff&entries=0")["records"] == {"staff": {"kind": "group", "protect": RULES}}
+    assert node.do("GET", "/access?name=staff&entries=0")["records"] == {
+        "staff": {"kind": "group", "protect": RULES}
+    }
     found = [page["records"][WEB] for page in pages(node, f"/access?name={WEB}&entries=61")]
     assert [(len(each.get("grants", ())), len(each.get("tokens", ()))) for each in found] == [
         (61, 0),
@@ -80,15 +87,26 @@ def test_a_record_is_whole_unless_the_client_limits_its_entries(node):
 def test_a_name_or_a_cursor_shows_no_record_to_a_client_that_may_not_edit_it(node):
     cursor = node.do("GET", "/access?name=staff&entries=5")["next"]
     member = {"Authorization": "Bearer 1"}
-    for query in ("name=staff", f"name=staff&entries=5&cursor={cursor}", f"entries=5&cursor={cursor}"):
-        assert request(node.url, "GET", f"/access?{query}", headers=member).body == {"records": {}, "next": None}
+    for query in (
+        "name=staff",
+        f"name=staff&entries=5&cursor={cursor}",
+        f"entries=5&cursor={cursor}",
+    ):
+        assert request(node.url, "GET", f"/access?{query}", headers=member).body == {
+            "records": {},
+            "next": None,
+        }
 
 
 def test_the_pages_of_a_repositorys_roles_add_up_to_the_whole_list(node):
     whole = node.do("GET", f"/repos/{WEB}/access")["access"]
     assert [each["who"] for each in whole] == [*PEOPLE[:440], PEOPLE[449], *RECORDS[WEB]["tokens"]]
-    assert [each for page in pages(node, f"/repos/{WEB}/access?limit=147") for each in page["access"]] == whole
-    assert [node.do("GET", f"/repos/{WEB}/access?account={name}")["access"] for name in ("p449", "p448")] == [[whole[440]], []]
+    assert [
+        each for page in pages(node, f"/repos/{WEB}/access?limit=147") for each in page["access"]
+    ] == whole
+    assert [
+        node.do("GET", f"/repos/{WEB}/access?account={name}")["access"] for name in ("p449", "p448")
+    ] == [[whole[440]], []]
 
 
 async def test_githubs_lists_can_be_read_by_link_and_by_page_number(tmp_path):
@@ -101,15 +119,18 @@ async def test_githubs_lists_can_be_read_by_link_and_by_page_number(tmp_path):
         "orgs/acme/teams/staff/members?role=maintainer&": ["p007"],
     }
     async with site(tmp_path) as here:
-        headers = {"Host": HOST, "Authorization": f"Bearer {(await here.account('root', admin=True)).token}"}
+        headers = {
+            "Host": HOST,
+            "Authorization": f"Bearer {(await here.account('root', admin=True)).token}",
+        }
         await here.create(WEB)
         await here.edit(RECORDS)
 
         async def page(path):
             answer = await ask(here.apps[A], "GET", path, headers=headers)
-            return [each.get("login") or each["slug"] for each in json.loads(answer.body)], next_page(
-                answer.headers.get("link")
-            )
+            return [
+                each.get("login") or each["slug"] for each in json.loads(answer.body)
+            ], next_page(answer.headers.get("link"))
 
         for query, expected in lists.items():
             path = f"/api/v3/{query}per_page=100"
@@ -137,13 +158,22 @@ def test_an_export_can_be_imported_in_several_requests(node, tmp_path, capsys):
     file = tmp_path / "access.json"
     file.write_text(printed(capsys))
     assert json.loads(file.read_text()) == RECORDS
-    node.do("PATCH", "/access", {"staff": {"members": None}, WEB: {"tokens": None, "grants": {"p010": None, "p001": "admin"}}})
+    node.do(
+        "PATCH",
+        "/access",
+        {
+            "staff": {"members": None},
+            WEB: {"tokens": None, "grants": {"p010": None, "p001": "admin"}},
+        },
+    )
     transfer.import_(node.url, file, Recorder(), yes=True)
     assert records.records(node.url) == RECORDS
 
 
 @pytest.mark.usefixtures("short_requests")
-def test_a_restore_that_is_interrupted_within_a_long_record_finishes_it_when_run_again(node, tmp_path, monkeypatch):
+def test_a_restore_that_is_interrupted_within_a_long_record_finishes_it_when_run_again(
+    node, tmp_path, monkeypatch
+):
     def until_begun(url, step, *args, **options):
         records.change(url, step, *args, **options)
         if "staff" in step:
@@ -160,15 +190,26 @@ def test_a_restore_that_is_interrupted_within_a_long_record_finishes_it_when_run
         assert records.records(other.url) == RECORDS
 
 
-@pytest.mark.parametrize(("caller", "order"), [("p001/laptop", ["revoke", "search"]), ("p001/lost~", ["search", "revoke"])])
-def test_a_revocation_waits_for_the_search_of_all_records_only_if_that_needs_the_token(node, monkeypatch, caller, order):
+@pytest.mark.parametrize(
+    ("caller", "order"),
+    [("p001/laptop", ["revoke", "search"]), ("p001/lost~", ["search", "revoke"])],
+)
+def test_a_revocation_waits_for_the_search_of_all_records_only_if_that_needs_the_token(
+    node, monkeypatch, caller, order
+):
     secrets = {"laptop": "p001/laptop", "lost~": "p001/lost~"}
     held = {name: {"sha256": sha256_of(secret), "may": "all"} for name, secret in secrets.items()}
     node.do("PATCH", "/access", {"p001": {"tokens": held}})
     steps = []
-    monkeypatch.setattr(tokens, "request", partial(request, headers={"Authorization": f"Bearer {caller}"}))
+    monkeypatch.setattr(
+        tokens, "request", partial(request, headers={"Authorization": f"Bearer {caller}"})
+    )
     monkeypatch.setattr(tokens, "made_by", lambda *_: steps.append("search") or ([], []))
-    monkeypatch.setattr(tokens, "change", lambda *args, **options: steps.append("revoke") or records.change(*args, **options))
+    monkeypatch.setattr(
+        tokens,
+        "change",
+        lambda *args, **options: steps.append("revoke") or records.change(*args, **options),
+    )
     tokens.revoke(node.url, tokens.whose(node.url, "p001", None), "lost", Recorder())
     node.do("PATCH", "/access", {"p001": {"tokens": None}})
     assert steps == order

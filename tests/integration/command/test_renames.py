@@ -33,7 +33,9 @@ def diagnose(shell):
         return leftovers.unfinished_renames({node: {"ready": True}})
 
 
-async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_working(tmp_path, capsys, monkeypatch):
+async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_working(
+    tmp_path, capsys, monkeypatch
+):
     monkeypatch.setattr(owner_renames, "WORK_S", 0.0)
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         browser = await here.account("bob")
@@ -50,7 +52,9 @@ async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_workin
 
         await shell.run("user rename bob rob", token="bob-all", code=1)
         assert "not a group" in (await shell.run("group rename bob rob", code=3)).err
-        assert not (await shell.rest("POST", "/-/owners/bob/rename", {"to": "rob"})).body["finished"]
+        assert not (await shell.rest("POST", "/-/owners/bob/rename", {"to": "rob"})).body[
+            "finished"
+        ]
         (found,) = await asyncio.to_thread(diagnose, shell)
         assert found.state == "problem"
         assert found.commands == ("gitquorum user rename bob rob",)
@@ -60,18 +64,29 @@ async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_workin
         await shell.run(f"access import {exported} --yes")
 
         result = json.loads((await shell.run("user rename bob rob --json")).out)
-        assert result == {"account": "rob", "previous": "bob", "repositories_moved": 1, "changed": True}
+        assert result == {
+            "account": "rob",
+            "previous": "bob",
+            "repositories_moved": 1,
+            "changed": True,
+        }
         assert not json.loads((await shell.run("user rename bob rob --json")).out)["changed"]
         assert await asyncio.to_thread(diagnose, shell) == []
-        assert json.loads((await shell.run("group list --json")).out)[0]["members"] == {"rob": "write"}
+        assert json.loads((await shell.run("group list --json")).out)[0]["members"] == {
+            "rob": "write"
+        }
         assert "renamed to rob" in (await shell.run("access log")).out
 
         assert (await bob.get("/whoami"))["name"] == "rob/all"
         assert (await job.get("/api/v3/repos/bob/notes"))["full_name"] == "rob/notes"
         assert (await bob.get("/api/v3/users/bob"))["login"] == "rob"
-        assert [each["full_name"] for each in await bob.get("/api/v3/users/bob/repos")] == ["rob/notes"]
+        assert [each["full_name"] for each in await bob.get("/api/v3/users/bob/repos")] == [
+            "rob/notes"
+        ]
         assert "rob/notes" in await browser.reads("/bob")
-        assert [each["repo_id"] for each in (await bob.get("/repos?owner=bob"))["repositories"]] == ["rob/notes"]
+        assert [
+            each["repo_id"] for each in (await bob.get("/repos?owner=bob"))["repositories"]
+        ] == ["rob/notes"]
         for path, client in (("a", bob), ("b", job)):
             (ours,) = (await client("POST", f"{locks}/verify", b"{}", **lfs)).json["ours"]
             assert ours["path"] == path
@@ -91,19 +106,27 @@ async def test_a_group_is_renamed_in_the_browser_and_through_githubs_admin_route
         await api("PATCH", "/api/v3/admin/users/corp", {"login": "firm"}, 404)
         await api("PATCH", "/api/v3/admin/organizations/corp", {"login": "Firm"}, 202)
         assert (await api.get("/api/v3/repos/acme/web"))["full_name"] == "firm/web"
-        for path in ("/api/v3/orgs/firm/teams/qa", "/api/v3/orgs/acme/teams/qa", team["url"][team["url"].index("/api/") :]):
+        for path in (
+            "/api/v3/orgs/firm/teams/qa",
+            "/api/v3/orgs/acme/teams/qa",
+            team["url"][team["url"].index("/api/") :],
+        ):
             assert (await api.get(path))["organization"]["login"] == "firm"
 
 
 @pytest.mark.parametrize("kind", ["user", "group"])
-async def test_a_guest_learns_a_new_name_from_githubs_api_only_with_a_public_repository(tmp_path, kind):
+async def test_a_guest_learns_a_new_name_from_githubs_api_only_with_a_public_repository(
+    tmp_path, kind
+):
     async with site(tmp_path) as here:
         await here.edit({"zed": {"kind": kind}, "merger-2": {"kind": "user"}})
         await here.create("zed/plans", internal=True)
         await here.create("merger-2/docs", public=True)
         await here.service.owners.rename("zed", "merger", by=OPERATOR)
         guest = here.stranger()
-        paths = [f"/api/v3/{each}/zed{rest}" for each in ("users", "orgs") for rest in ("", "/repos")]
+        paths = [
+            f"/api/v3/{each}/zed{rest}" for each in ("users", "orgs") for rest in ("", "/repos")
+        ]
         for path in (*paths, "/api/v3/orgs/zed/teams", "/api/v3/repos/zed/plans"):
             answer = await guest.get(path, Accept="application/json")
             assert "merger" not in f"{answer.body} {answer.headers}", path

@@ -59,15 +59,23 @@ def test_a_deleted_branch_and_tag_are_restored_by_an_ordinary_push(node, repo):
     repo.push("v1")
     before = repo.refs()
     repo.push(":topic", ":v1")
-    node.do("POST", "/hooks", {"name": "ci", "url": "https://ci.example.org/", "repos": [repo.name]})
+    node.do(
+        "POST", "/hooks", {"name": "ci", "url": "https://ci.example.org/", "repos": [repo.name]}
+    )
     for ref in ("topic", "topic", "v1"):
         repo.restore(ref, confirm=pytest.fail)
     assert repo.refs() == before
     tip = node.commits[2]
     entries = repo.reflog("topic")
-    assert [(each["version"], each["old"], each["new"]) for each in entries] == [(5, None, tip), (4, tip, None), (2, None, tip)]
+    assert [(each["version"], each["old"], each["new"]) for each in entries] == [
+        (5, None, tip),
+        (4, tip, None),
+        (2, None, tip),
+    ]
     assert entries[0]["actor"] == "operator/node-1"
-    wait(lambda: TOPIC in str(node.server.service.cluster.receiver.events), 60, "the webhook is sent")
+    wait(
+        lambda: TOPIC in str(node.server.service.cluster.receiver.events), 60, "the webhook is sent"
+    )
 
 
 def test_an_overwritten_branch_is_restored_in_place_or_under_another_name(node, repo):
@@ -87,7 +95,11 @@ def test_a_concurrent_push_is_not_overwritten(node, repo):
 
 def test_each_refusal_states_its_cause(node, repo):
     repo.push(":topic", "main:refs/tags/main")
-    node.do("PATCH", "/access", {repo.name: {"protect": {TOPIC: {"push": ["admin"]}, "refs/heads/frozen": {"push": []}}}})
+    node.do(
+        "PATCH",
+        "/access",
+        {repo.name: {"protect": {TOPIC: {"push": ["admin"]}, "refs/heads/frozen": {"push": []}}}},
+    )
     before = repo.refs()
     for ref, options, reason in (
         ("topic", {"as_": "frozen"}, "protected"),
@@ -103,7 +115,9 @@ def test_each_refusal_states_its_cause(node, repo):
             repo.restore(ref, **options)
     for to, status in (("0" * 40, 409), ("1" * 40, 409), ("main", 422)):
         body = {"ref": "refs/tags/main", "to": to, "expected": node.commits[2]}
-        assert request(node.url, "POST", f"/repos/{repo.name}/restore-ref", body=body).status == status
+        assert (
+            request(node.url, "POST", f"/repos/{repo.name}/restore-ref", body=body).status == status
+        )
     assert repo.refs() == before
 
 

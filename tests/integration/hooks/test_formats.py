@@ -1,4 +1,5 @@
-"""Tests the GitHub and Slack webhook formats. The githubkit library checks the signatures and validates the bodies."""
+"""Tests the GitHub and Slack webhook formats.
+The githubkit library checks the signatures and validates the bodies."""
 
 import json
 from itertools import pairwise
@@ -27,14 +28,19 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
     async with site(tmp_path, hook_targets=(TARGET,)) as here, terminal(here, capsys) as shell:
-        secret = json.loads((await shell.run(f"hook add ci {URL} --repos '*' --format github --json")).out)["secret"]
+        secret = json.loads(
+            (await shell.run(f"hook add ci {URL} --repos '*' --format github --json")).out
+        )["secret"]
         taken = here.cluster.receiver.taken
         client = here.client("acme/web")
 
         async def event():
             await until(lambda: taken, every_s=0.01)
             posted = taken.pop(0)
-            assert all(verify(secret, posted.body, posted.headers[f"X-Hub-Signature{each}"]) for each in ("", "-256"))
+            assert all(
+                verify(secret, posted.body, posted.headers[f"X-Hub-Signature{each}"])
+                for each in ("", "-256")
+            )
             return parse(posted.headers["X-GitHub-Event"], posted.body)
 
         await shell.run("hook test ci")
@@ -50,12 +56,16 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
         assert push.repository.private is True
 
         empty = b"commit refs/heads/main\ncommitter <> 1 +0000\ndata 0\n"
-        tip = await here.commit("acme/web", {"a": "2", "b": None, b"c\n\xff": ""}, "Two\n\nlines\n", more=empty)
+        tip = await here.commit(
+            "acme/web", {"a": "2", "b": None, b"c\n\xff": ""}, "Two\n\nlines\n", more=empty
+        )
         push = await event()
         assert push.before == first
         assert push.forced is False
         assert push.head_commit.id == tip
-        assert [(each.message, each.added, each.modified, each.removed) for each in push.commits] == [
+        assert [
+            (each.message, each.added, each.modified, each.removed) for each in push.commits
+        ] == [
             ("Two\n\nlines", ["c\n\ufffd"], ["a"], ["b"]),
             ("", [], [], []),
         ]
@@ -78,7 +88,11 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
         assert push.head_commit.id == tip
 
         await push_to(
-            here.service, RepositoryName("acme", "web"), [Command(tag.ref, tag.after, oid(0))], EMPTY_PACK, by=OPERATOR
+            here.service,
+            RepositoryName("acme", "web"),
+            [Command(tag.ref, tag.after, oid(0))],
+            EMPTY_PACK,
+            by=OPERATOR,
         )
         assert (await event()).deleted
 
@@ -93,11 +107,15 @@ async def test_a_github_webhook_receives_each_ref_change_once_after_an_outage(mo
         for number in range(8):
             await world.move("bob/web", ["main", f"b{number}"])
         await world.settle()
-        assert len(world.receiver.tried) > len({each.headers["X-GitHub-Delivery"] for each in world.receiver.tried})
+        assert len(world.receiver.tried) > len(
+            {each.headers["X-GitHub-Delivery"] for each in world.receiver.tried}
+        )
         world.receiver.status = lambda posted: 200 if len(world.receiver.tried) % 2 else 503
         await world.settle(60)
         main = [each for each in bodies(world) if each["ref"] == "refs/heads/main"]
-        assert [each["ref"] for each in bodies(world) if each not in main] == [f"refs/heads/b{number}" for number in range(8)]
+        assert [each["ref"] for each in bodies(world) if each not in main] == [
+            f"refs/heads/b{number}" for number in range(8)
+        ]
         assert all(one["after"] == following["before"] for one, following in pairwise(main))
         assert len(main) == 3
         assert main[-1]["after"] == oid(8)

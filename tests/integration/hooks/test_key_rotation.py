@@ -22,7 +22,9 @@ def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
         cluster = node.server.service.cluster
 
         def add(name, format_):
-            return node.do("POST", "/hooks", {"name": name, "url": URL, "repos": ["*"], "format": format_})["secret"]
+            return node.do(
+                "POST", "/hooks", {"name": name, "url": URL, "repos": ["*"], "format": format_}
+            )["secret"]
 
         def use(*keys):
             for box in cluster.boxes.values():
@@ -33,13 +35,21 @@ def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
             posted = cluster.receiver.taken[-1]
             if "X-Hub-Signature-256" in posted.headers:
                 return verify(secret, posted.body, posted.headers["X-Hub-Signature-256"])
-            at = datetime.fromtimestamp(int(posted.headers["webhook-timestamp"]), UTC)  # verify() refuses a simulated time
+            # verify() refuses a simulated time.
+            at = datetime.fromtimestamp(int(posted.headers["webhook-timestamp"]), UTC)
             signature = Webhook(secret).sign(posted.headers["webhook-id"], at, posted.body.decode())
             return signature in posted.headers["webhook-signature"].split(" ")
 
         old = {"ci": add("ci", "gitquorum"), "hub": add("hub", "github")}
         add("chat", "slack")
-        own = {"kind": "hook", "url": URL, "repos": ["*"], "by": "operator", "since": 0, "format": "github"}
+        own = {
+            "kind": "hook",
+            "url": URL,
+            "repos": ["*"],
+            "by": "operator",
+            "since": 0,
+            "format": "github",
+        }
         node.do("PATCH", "/access", {"hook:own": own | {"secret": encrypt_secret("chosen", [KEY])}})
         use(KEY, new.secret)
         late = {"late": add("late", "gitquorum"), "late-hub": add("late-hub", "github")}
@@ -66,5 +76,10 @@ def test_a_retired_key_cannot_decrypt_later_secrets():
     new = new_key("hook", [SharedKey("", KEY)]).secret
     during = encrypt_secret("chosen", [KEY, new])
     after = encrypt_secret("chosen", [new])
-    assert [decrypt_secret(box, [key]) for box in (during, after) for key in (KEY, new)] == ["chosen", "chosen", None, "chosen"]
+    assert [decrypt_secret(box, [key]) for box in (during, after) for key in (KEY, new)] == [
+        "chosen",
+        "chosen",
+        None,
+        "chosen",
+    ]
     assert KEY not in new

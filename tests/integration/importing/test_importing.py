@@ -34,7 +34,8 @@ def address(node: Server) -> str:
 
 
 def source_of(node: Server, name: str) -> Path:
-    """Creates a source with two branches, two tags, notes and a pull request ref. The default branch is ``develop``."""
+    """Creates a source with two branches, two tags, notes and a pull request ref.
+    The default branch is ``develop``."""
     path = node.work(name)
     node.git("branch", "-m", "develop", cwd=path)
     node.git("branch", "topic", "HEAD~1", cwd=path)
@@ -49,7 +50,13 @@ def test_branches_tags_notes_and_default_branch_are_imported_in_one_change(node:
     result = import_(address(node), str(path), "team/web", Recorder())
     wanted = {
         ref: node.git("rev-parse", ref, cwd=path).out.strip()
-        for ref in ("refs/heads/develop", "refs/heads/topic", "refs/tags/v1", "refs/tags/light", "refs/notes/commits")
+        for ref in (
+            "refs/heads/develop",
+            "refs/heads/topic",
+            "refs/tags/v1",
+            "refs/tags/light",
+            "refs/notes/commits",
+        )
     }
     assert node.refs("team/web") == wanted
     assert result["heads"] == 2
@@ -62,18 +69,29 @@ def test_branches_tags_notes_and_default_branch_are_imported_in_one_change(node:
     assert node.git("branch", "--show-current", cwd=node.folder / "copy").out.strip() == "develop"
 
 
-def test_an_import_sends_large_numbers_of_refs_in_batches(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_import_sends_large_numbers_of_refs_in_batches(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = source_of(node, "many")
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/many", Recorder())
     assert len(node.refs("team/many")) == 5
-    assert get(address(node), "/repos/team/many").body["version"] == 6, "two changes write and delete the mark"
+    assert get(address(node), "/repos/team/many").body["version"] == 6, (
+        "two changes write and delete the mark"
+    )
     history = get(address(node), "/repos/team/many/history").body["changes"]
-    written = [update["ref"] for change in history for each in change["requests"] for update in each["updates"]]
+    written = [
+        update["ref"]
+        for change in history
+        for each in change["requests"]
+        for update in each["updates"]
+    ]
     assert written[-3:-1] == ["refs/heads/develop", "refs/heads/topic"]
 
 
-def test_the_default_branch_is_kept_even_if_another_branch_sorts_first(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_default_branch_is_kept_even_if_another_branch_sorts_first(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = source_of(node, "sorted")
     node.git("branch", "a-feature", cwd=path)
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
@@ -81,13 +99,17 @@ def test_the_default_branch_is_kept_even_if_another_branch_sorts_first(node: Ser
     assert get(address(node), "/repos/team/sorted").body["head"] == "refs/heads/develop"
 
 
-def test_notes_are_imported_regardless_of_the_default_remote_name(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notes_are_imported_regardless_of_the_default_remote_name(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = source_of(node, "upstream")
     monkeypatch.setenv("GIT_CONFIG_PARAMETERS", "'clone.defaultRemoteName'='upstream'")
     assert import_(address(node), str(path), "team/upstream", Recorder())["notes"] == 1
 
 
-def test_an_import_that_fails_midway_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_import_that_fails_midway_leaves_no_repository(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = source_of(node, "between")
     pushes = []
 
@@ -114,7 +136,10 @@ def test_the_source_can_be_a_relative_path(node: Server, monkeypatch: pytest.Mon
 
 def test_an_empty_repository_stays_empty(node: Server) -> None:
     node.git("init", "--quiet", "--bare", "empty.git")
-    assert import_(address(node), str(node.folder / "empty.git"), "team/empty", Recorder())["heads"] == 0
+    assert (
+        import_(address(node), str(node.folder / "empty.git"), "team/empty", Recorder())["heads"]
+        == 0
+    )
     assert get(address(node), "/repos/team/empty").ok
 
 
@@ -132,7 +157,9 @@ def test_nothing_is_created_if_the_source_does_not_exist(node: Server) -> None:
     assert get(address(node), "/repos/team/nothing").status == 404
 
 
-def test_a_failed_download_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_download_leaves_no_repository(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = source_of(node, "half")
 
     def cut(source: str, *_: Any) -> None:
@@ -149,7 +176,12 @@ def test_a_refused_push_is_explained_and_leaves_no_repository(node: Server) -> N
     path = node.work("old")
     blob = node.git("rev-parse", "HEAD:file", cwd=path).out.strip()
     made = subprocess.run(
-        ["git", "mktree"], cwd=path, input=f"100644 blob {blob}\t.git\n", text=True, capture_output=True, check=True
+        ["git", "mktree"],
+        cwd=path,
+        input=f"100644 blob {blob}\t.git\n",
+        text=True,
+        capture_output=True,
+        check=True,
     )
     bad = node.git("commit-tree", "-m", "bad", made.stdout.strip(), cwd=path).out.strip()
     node.git("update-ref", "refs/heads/bad", bad, cwd=path)
@@ -158,7 +190,9 @@ def test_a_refused_push_is_explained_and_leaves_no_repository(node: Server) -> N
     assert get(address(node), "/repos/team/old").status == 404
 
 
-def test_a_repository_is_not_deleted_if_somebody_else_pushed_meanwhile(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_repository_is_not_deleted_if_somebody_else_pushed_meanwhile(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = source_of(node, "raced")
 
     def overtaken(*arguments: Any) -> Any:
@@ -171,18 +205,26 @@ def test_a_repository_is_not_deleted_if_somebody_else_pushed_meanwhile(node: Ser
     assert set(node.refs("team/raced")) == {"refs/heads/develop"}
 
 
-def test_an_import_recovers_from_unknown_outcomes_and_aborted_batches(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_import_recovers_from_unknown_outcomes_and_aborted_batches(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = source_of(node, "patient")
     import_(address(node), str(path), "team/first", Recorder())
     txn = latest(node, "team/first")
     pushes = []
 
-    def push(url: str, name: str, refs: dict[str, str], pack: Path | None, output: Any, **options: Any) -> None:
+    def push(
+        url: str, name: str, refs: dict[str, str], pack: Path | None, output: Any, **options: Any
+    ) -> None:
         pushes.append((len(refs), pack is not None))
         if len(refs) > 3:
             raise CommandError("quorum not reached (1/3)", Exit.UNAVAILABLE)
         pushed(url, name, refs, pack, output, **options)
-        raise PushFailed("", f"outcome unknown, transaction {txn}; see {url}/transactions/{txn}?repo=team/first&base=1 (why)")
+        raise PushFailed(
+            "",
+            f"outcome unknown, transaction {txn}; "
+            f"see {url}/transactions/{txn}?repo=team/first&base=1 (why)",
+        )
 
     pushed = ref_batches.push
     monkeypatch.setattr(ref_batches, "push", push)
@@ -192,7 +234,9 @@ def test_an_import_recovers_from_unknown_outcomes_and_aborted_batches(node: Serv
     assert node.refs("team/patient") == node.refs("team/first")
 
 
-def test_without_a_quorum_an_import_gives_up_and_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_quorum_an_import_gives_up_and_leaves_no_repository(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = source_of(node, "alone")
 
     def push(*_: Any, **options: Any) -> None:
@@ -208,23 +252,40 @@ def test_without_a_quorum_an_import_gives_up_and_leaves_no_repository(node: Serv
 
 def test_a_push_that_waited_too_long_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = [
-        b"ng refs/heads/main waited too long for other changes of this repository; nothing was sent",
+        (
+            b"ng refs/heads/main waited too long for other changes of this repository; "
+            b"nothing was sent"
+        ),
         b"ok refs/heads/main",
     ]
-    reports = (pkt(b"\x01" + pkt(b"unpack ok") + pkt(line) + FLUSH_PKT) + FLUSH_PKT for line in lines)
+    reports = (
+        pkt(b"\x01" + pkt(b"unpack ok") + pkt(line) + FLUSH_PKT) + FLUSH_PKT for line in lines
+    )
     monkeypatch.setattr(repeats, "PAUSES_S", (0, 0, 0))
     with answering(Answers(otherwise=lambda asked: (200, next(reports), {}))) as busy:
-        list(ref_batches.written(busy.url, "team/web", {"refs/heads/main": "1" * 40}, None, Recorder()))
+        list(
+            ref_batches.written(
+                busy.url, "team/web", {"refs/heads/main": "1" * 40}, None, Recorder()
+            )
+        )
     assert len(busy.asked) == 2
 
 
 def latest(node: Server, name: str) -> str:
     """Returns the transaction ID of the repository's last change."""
-    return str(get(address(node), f"/repos/{name}/history").body["changes"][-1]["requests"][0]["transaction_id"])
+    return str(
+        get(address(node), f"/repos/{name}/history").body["changes"][-1]["requests"][0][
+            "transaction_id"
+        ]
+    )
 
 
-@pytest.mark.parametrize(("status", "body"), [(200, b"0005\x01001f\x01000eunpack"), (504, b"<h1>Gateway Timeout</h1>")])
-def test_a_push_without_a_whole_report_has_an_unknown_outcome(node: Server, status: int, body: bytes) -> None:
+@pytest.mark.parametrize(
+    ("status", "body"), [(200, b"0005\x01001f\x01000eunpack"), (504, b"<h1>Gateway Timeout</h1>")]
+)
+def test_a_push_without_a_whole_report_has_an_unknown_outcome(
+    node: Server, status: int, body: bytes
+) -> None:
     path = source_of(node, f"broken-{status}")
     with answering(Answers()) as server:
         server.answer("POST /repos", 201, {"version": 1})
@@ -240,7 +301,10 @@ def test_a_push_without_a_whole_report_has_an_unknown_outcome(node: Server, stat
 @pytest.mark.parametrize(
     ("listing", "found"),
     [
-        ("ref: refs/heads/topic\tHEAD\na1\tHEAD\na1\trefs/heads/main\na1\trefs/heads/topic\n", "refs/heads/topic"),
+        (
+            "ref: refs/heads/topic\tHEAD\na1\tHEAD\na1\trefs/heads/main\na1\trefs/heads/topic\n",
+            "refs/heads/topic",
+        ),
         ("a1\tHEAD\na1\trefs/heads/alpha\na1\trefs/heads/master\n", "refs/heads/master"),
         ("a1\tHEAD\na1\trefs/heads/alpha\nb2\trefs/heads/main\n", "refs/heads/alpha"),
         ("a1\tHEAD\nb2\trefs/heads/main\n", None),
@@ -248,7 +312,9 @@ def test_a_push_without_a_whole_report_has_an_unknown_outcome(node: Server, stat
         ("", None),
     ],
 )
-def test_the_default_branch_is_inferred_if_an_old_server_does_not_report_it(listing: str, found: str | None) -> None:
+def test_the_default_branch_is_inferred_if_an_old_server_does_not_report_it(
+    listing: str, found: str | None
+) -> None:
     assert branch_in(listing) == found
 
 
@@ -264,7 +330,10 @@ def test_an_import_lists_everything_it_omits_or_changes(node):
     assert result["heads"] == 4
 
 
-@pytest.mark.parametrize(("name", "branch", "reason"), [("latin", b"caf\xe9", "UTF-8"), ("long", b"x" * 251, "250 bytes")])
+@pytest.mark.parametrize(
+    ("name", "branch", "reason"),
+    [("latin", b"caf\xe9", "UTF-8"), ("long", b"x" * 251, "250 bytes")],
+)
 def test_an_import_refuses_invalid_ref_names_unless_told_to_skip_them(node, name, branch, reason):
     path = node.work(name)
     tip = node.git("rev-parse", "HEAD", cwd=path).out.strip()
@@ -272,7 +341,9 @@ def test_an_import_refuses_invalid_ref_names_unless_told_to_skip_them(node, name
     with pytest.raises(CommandError, match=f"--skip-invalid-refs\n.*{reason}"):
         import_(address(node), str(path), f"team/{name}", output := Recorder())
     assert not output.said
-    (line,) = import_(address(node), str(path), f"team/{name}", output, skip_invalid_refs=True)["left_out"]
+    (line,) = import_(address(node), str(path), f"team/{name}", output, skip_invalid_refs=True)[
+        "left_out"
+    ]
     assert reason in line
     assert set(node.refs(f"team/{name}")) == {"refs/heads/main", "refs/tags/v1"}
 
@@ -302,4 +373,7 @@ def test_refs_created_by_other_tools_are_imported_at_cluster_level_2(node):
     node.git("update-ref", "refs/keep-around/1", "HEAD", cwd=path)
     assert import_(address(node), str(path), "team/tools", Recorder())["other_refs"] == 1
     assert "refs/bugs/1" in node.refs("team/tools")
-    assert "upgrade finalize" in select(node.git("ls-remote", str(path)).out, 1, skip_invalid=False).left_out[0]
+    assert (
+        "upgrade finalize"
+        in select(node.git("ls-remote", str(path)).out, 1, skip_invalid=False).left_out[0]
+    )

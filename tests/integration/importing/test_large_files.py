@@ -1,4 +1,5 @@
-"""An import or a mirror copies every large file or lists the missing ones, whether or not git-lfs is installed."""
+"""An import or a mirror copies every large file or lists the missing ones, whether or not git-lfs
+is installed."""
 
 import hashlib
 import os
@@ -26,7 +27,9 @@ def node(tmp_path_factory):
 def commit_large(node, path, content, *, lost=False):
     """Commits a pointer as git-lfs would, and returns the file's SHA-256."""
     sha256 = hashlib.sha256(content).hexdigest()
-    (path / "art.bin").write_text(f"version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {len(content)}\n")
+    (path / "art.bin").write_text(
+        f"version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {len(content)}\n"
+    )
     if not lost:
         folder = path / ".git/lfs/objects" / sha256[:2] / sha256[2:4]
         folder.mkdir(parents=True)
@@ -44,9 +47,12 @@ def install_git_lfs(tmp_path, monkeypatch, script):
 
 @pytest.fixture(scope="module")
 def old(node):
-    """Returns the URL of a source repository. Its only large file is not on a branch, and its .lfsconfig names a wrong URL."""
+    """Returns the URL of a source repository.
+    Its only large file is not on a branch, and its .lfsconfig names a wrong URL."""
     path = node.work("old", commits=1)
-    node.git("config", "--file", ".lfsconfig", "lfs.url", f"{node.url('team/gone')}/info/lfs", cwd=path)
+    node.git(
+        "config", "--file", ".lfsconfig", "lfs.url", f"{node.url('team/gone')}/info/lfs", cwd=path
+    )
     node.commit(path, "configured")
     commit_large(node, path, b"hidden")
     node.git("update-ref", "refs/archive/1", "HEAD", cwd=path)
@@ -55,8 +61,12 @@ def old(node):
     return node.url("team/old")
 
 
-@pytest.mark.parametrize(("script", "reason"), [("exit 127", "git-lfs is not installed"), ("exit 0", "not available")])
-def test_a_failed_import_lists_the_large_files_that_it_could_not_fetch(node, old, tmp_path, monkeypatch, script, reason):
+@pytest.mark.parametrize(
+    ("script", "reason"), [("exit 127", "git-lfs is not installed"), ("exit 0", "not available")]
+)
+def test_a_failed_import_lists_the_large_files_that_it_could_not_fetch(
+    node, old, tmp_path, monkeypatch, script, reason
+):
     install_git_lfs(tmp_path, monkeypatch, script)
     with pytest.raises(CommandError, match=rf"{reason}.*--missing-files:\n  \w{{64}} art.bin$"):
         import_(node.address, old, "team/lacking", Recorder())
@@ -64,7 +74,9 @@ def test_a_failed_import_lists_the_large_files_that_it_could_not_fetch(node, old
 
 
 def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp_path, monkeypatch):
-    (tmp_path / "config").write_text(f"[lfs]\nfetchexclude = *\nskipdownloaderrors = true\nstorage = {tmp_path}/elsewhere\n")
+    (tmp_path / "config").write_text(
+        f"[lfs]\nfetchexclude = *\nskipdownloaderrors = true\nstorage = {tmp_path}/elsewhere\n"
+    )
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "config"))
     result = import_(node.address, old, "team/new", output := Recorder())
     assert result["large_files"] == 1
@@ -73,7 +85,9 @@ def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp
     assert "git config --file .lfsconfig --unset-all lfs.url" in output.said[-1]
 
 
-def test_a_missing_large_file_does_not_prevent_copying_the_other_files(node, tmp_path, monkeypatch, capsys):
+def test_a_missing_large_file_does_not_prevent_copying_the_other_files(
+    node, tmp_path, monkeypatch, capsys
+):
     install_git_lfs(tmp_path, monkeypatch, "exit 127")
     path = node.work("lost", commits=1)
     target = tmp_path / "mirror.git"
@@ -84,18 +98,23 @@ def test_a_missing_large_file_does_not_prevent_copying_the_other_files(node, tmp
     node.git("checkout", "-b", "next", cwd=path)
     lost = commit_large(node, path, b"lost", lost=True)
     commit_large(node, path, b"last")
-    result = import_(node.address, str(path), "team/lost", Recorder(), update=True, missing_files=True)
+    result = import_(
+        node.address, str(path), "team/lost", Recorder(), update=True, missing_files=True
+    )
     assert result["uploaded"] == 1
     assert result["missing_files"] == [f"{lost} art.bin"]
     with pytest.raises(CommandError, match=lost):
         import_(node.address, str(path), "team/lost", Recorder(), update=True)
 
     with monkeypatch.context() as damaged:
-        damaged.setattr("node.command.repo.mirror_files._save", lambda *_: Lack("the download was damaged"))
+        damaged.setattr(
+            "node.command.repo.mirror_files._save", lambda *_: Lack("the download was damaged")
+        )
         with pytest.raises(CommandError, match=r"except for 1 large file.*--missing-files"):
             mirror(node.address, "team/lost", target, Recorder())
         mirror(node.address, "team/lost", target, Recorder(), missing_files=True)
-    mirror(node.address, "team/lost", target, Recorder())  # a file that was never uploaded is listed, but is not an error
+    # A file that was never uploaded is listed, but is not an error.
+    mirror(node.address, "team/lost", target, Recorder())
     assert {file.read_bytes() for file in target.glob("lfs/objects/*/*/*")} == {b"first", b"last"}
     assert (target / "HEAD").read_text() == "ref: refs/heads/next\n"
     capsys.readouterr()

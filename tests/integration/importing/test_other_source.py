@@ -1,4 +1,5 @@
-"""An import never mixes two projects, but recognizes its original source under any form of its URL."""
+"""An import never mixes two projects, but recognizes its original source under any form of its
+URL."""
 
 import pytest
 
@@ -13,8 +14,17 @@ MAIN = "refs/heads/main"
 
 
 def test_the_digest_of_a_source_url_ignores_its_protocol_and_credentials():
-    same = "https://ada:p@ss@Git.example.org/acme/web.git/", "ssh://git@git.example.org:22/acme/web", "git.example.org:acme/web"
-    others = "https://git.example.org/acme/web2", "https://example.org/acme/web", "/acme/web", "/acme/Web"
+    same = (
+        "https://ada:p@ss@Git.example.org/acme/web.git/",
+        "ssh://git@git.example.org:22/acme/web",
+        "git.example.org:acme/web",
+    )
+    others = (
+        "https://git.example.org/acme/web2",
+        "https://example.org/acme/web",
+        "/acme/web",
+        "/acme/Web",
+    )
     assert len({source_digest(each) for each in same}) == 1
     assert len({source_digest(each) for each in (*same, *others)}) == 1 + len(others)
     assert source_digest("file:///srv/Web/.git") == source_digest("/srv/Web")

@@ -1,4 +1,5 @@
-"""Tests ``gitquorum repo import --all`` with a real node and a mock API. The source repositories are local folders."""
+"""Tests ``gitquorum repo import --all`` with a real node and a mock API. The source repositories
+are local folders."""
 
 import pytest
 
@@ -9,15 +10,27 @@ from tests.support.fakes.source_host import migration
 pytestmark = pytest.mark.slow
 
 
-async def test_a_repeated_import_copies_only_the_remaining_repositories(tmp_path, capsys, monkeypatch):
+async def test_a_repeated_import_copies_only_the_remaining_repositories(
+    tmp_path, capsys, monkeypatch
+):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         move.add("open", anonymous=True, description="long\n" * 80)
         move.add("behind-sign-in", archived=True)
         move.describe("late")
         move.describe("yarn.lock")
         results = await move.run("team", code=1)
-        assert results == {"open": "imported", "behind-sign-in": "imported", "late": "failed", "yarn.lock": "refused"}
-        assert move.found["open"]["comparison"]["refs"] == {"source": 1, "equal": 1, "differing": [], "only_here": []}
+        assert results == {
+            "open": "imported",
+            "behind-sign-in": "imported",
+            "late": "failed",
+            "yarn.lock": "refused",
+        }
+        assert move.found["open"]["comparison"]["refs"] == {
+            "source": 1,
+            "equal": 1,
+            "differing": [],
+            "only_here": [],
+        }
         about = ("long " * 80)[:349] + "…"
         assert await move.records() == {
             "team/open": {"about": about, "public": True},
@@ -26,7 +39,11 @@ async def test_a_repeated_import_copies_only_the_remaining_repositories(tmp_path
 
         del move.listed["yarn.lock"]
         move.add("late")
-        assert await move.run("team") == {"open": "unchanged", "behind-sign-in": "unchanged", "late": "imported"}
+        assert await move.run("team") == {
+            "open": "unchanged",
+            "behind-sign-in": "unchanged",
+            "late": "imported",
+        }
 
 
 async def test_an_update_makes_repositories_private_but_never_public(tmp_path, capsys, monkeypatch):
@@ -43,7 +60,9 @@ async def test_an_update_makes_repositories_private_but_never_public(tmp_path, c
         assert not any(record.get("public") for record in (await move.records()).values())
 
 
-async def test_an_internal_repository_becomes_private_if_only_members_may_read_its_source(tmp_path, capsys, monkeypatch):
+async def test_an_internal_repository_becomes_private_if_only_members_may_read_its_source(
+    tmp_path, capsys, monkeypatch
+):
     async with migration(tmp_path, capsys, monkeypatch, "gitlab") as move:
         move.add("web", visibility="internal")
         await move.run()
@@ -68,7 +87,10 @@ async def test_other_repositories_of_the_same_name_are_left_alone(tmp_path, caps
         assert await move.run(code=1) == {"closed": "failed", "open": "failed", "former": "refused"}
         del move.listed["open"]
         move.describe("former")
-        assert await move.run("--update --prune", code=1) == {"closed": "failed", "former": "refused"}
+        assert await move.run("--update --prune", code=1) == {
+            "closed": "failed",
+            "former": "refused",
+        }
         assert "no commit in common" in move.found["closed"]["problem"]
         assert await move.records() == before
         assert (await move.shell.rest("GET", "/repos/acme/open/refs")).body["refs"] == []
@@ -78,7 +100,9 @@ async def test_the_final_comparison_detects_a_changed_source(tmp_path, capsys, m
     async with migration(tmp_path, capsys, monkeypatch) as move:
         work = move.add("busy")
         run = Mover.run
-        monkeypatch.setattr(Mover, "run", lambda *arguments: (run(*arguments), work.commit("meanwhile")))
+        monkeypatch.setattr(
+            Mover, "run", lambda *arguments: (run(*arguments), work.commit("meanwhile"))
+        )
         assert await move.run(code=1) == {"busy": "differs"}
         assert move.found["busy"]["comparison"]["refs"]["differing"] == ["refs/heads/main"]
         assert "--update" in move.found["busy"]["problem"]
@@ -111,7 +135,11 @@ STATES = {
         "broken": ({"empty": False}, "differs"),
         "empty": ({"empty": True, "mirror": True, "template": True}, "imported"),
     },
-    "github": {"disabled": ({"disabled": True}, "failed"), "blocked": ({}, "failed"), "empty": ({}, "imported")},
+    "github": {
+        "disabled": ({"disabled": True}, "failed"),
+        "blocked": ({}, "failed"),
+        "empty": ({}, "imported"),
+    },
     "gitlab": {
         "no-code": ({"repository_access_level": "disabled"}, "skipped"),
         "a-deletion_scheduled-7": ({"marked_for_deletion_on": "2026-01-01"}, "skipped"),
@@ -123,20 +151,31 @@ STATES = {
 
 
 @pytest.mark.parametrize("product", STATES)
-async def test_every_state_is_reported_and_a_last_run_can_succeed(tmp_path, capsys, monkeypatch, product):
+async def test_every_state_is_reported_and_a_last_run_can_succeed(
+    tmp_path, capsys, monkeypatch, product
+):
     async with migration(tmp_path, capsys, monkeypatch, product) as move:
         for name, (fields, result) in STATES[product].items():
             (move.add_empty if result in ("imported", "differs") else move.describe)(name, **fields)
-        move.answer("blocked", "/releases", {"message": "Repository access blocked", "block": {"reason": "dmca"}}, 451)
+        move.answer(
+            "blocked",
+            "/releases",
+            {"message": "Repository access blocked", "block": {"reason": "dmca"}},
+            451,
+        )
         expected = {name: result for name, (_, result) in STATES[product].items()}
         assert await move.run(code=1) == expected
         assert all(each["notes"] or each["problem"] for each in move.found.values())
         failed = [name for name, result in expected.items() if result in ("failed", "differs")]
-        results = await move.run(" ".join(["--update", *(f"--exclude 'acme/{name[:-1]}?'" for name in failed)]))
+        results = await move.run(
+            " ".join(["--update", *(f"--exclude 'acme/{name[:-1]}?'" for name in failed)])
+        )
         assert results == expected | dict.fromkeys(failed, "excluded") | {"empty": "unchanged"}
 
 
-async def test_an_import_that_has_left_the_list_is_explained_and_made_private(tmp_path, capsys, monkeypatch):
+async def test_an_import_that_has_left_the_list_is_explained_and_made_private(
+    tmp_path, capsys, monkeypatch
+):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         for name in ("gone", "kept", "moved", "missed", "closed"):
             move.add(name, anonymous=True)
@@ -160,16 +199,31 @@ async def test_an_import_that_has_left_the_list_is_explained_and_made_private(tm
         assert public == {"acme/kept", "acme/missed", "acme/ours"}
 
 
-async def test_a_wiki_with_pages_becomes_a_repository_that_is_no_more_visible(tmp_path, capsys, monkeypatch):
+async def test_a_wiki_with_pages_becomes_a_repository_that_is_no_more_visible(
+    tmp_path, capsys, monkeypatch
+):
     async with migration(tmp_path, capsys, monkeypatch, "gitlab") as move:
-        for name, level in {"open": "enabled", "members": "private", "unused": "enabled", "denied": "private"}.items():
+        for name, level in {
+            "open": "enabled",
+            "members": "private",
+            "unused": "enabled",
+            "denied": "private",
+        }.items():
             move.add(name, anonymous=True, visibility="public", wiki_access_level=level)
         wiki = move.add_wiki("open", anonymous=True)
         move.add_wiki("members")
         move.advertise("unused.wiki", refs=False)
         move.advertise("denied.wiki", status=403)
-        wikis = {name: result for name, result in (await move.run(code=1)).items() if name.endswith(".wiki")}
-        assert wikis == {"open.wiki": "imported", "members.wiki": "imported", "denied.wiki": "failed"}
+        wikis = {
+            name: result
+            for name, result in (await move.run(code=1)).items()
+            if name.endswith(".wiki")
+        }
+        assert wikis == {
+            "open.wiki": "imported",
+            "members.wiki": "imported",
+            "denied.wiki": "failed",
+        }
         records = await move.records()
         assert records["acme/open.wiki"].get("public") is True
         assert records["acme/members.wiki"].get("public") is None
@@ -177,7 +231,9 @@ async def test_a_wiki_with_pages_becomes_a_repository_that_is_no_more_visible(tm
         assert (await move.run("--update --exclude denied.wiki"))["open.wiki"] == "updated"
 
 
-async def test_a_gitea_wiki_that_sends_no_refs_is_absent_only_if_the_api_knows_no_pages(tmp_path, capsys, monkeypatch):
+async def test_a_gitea_wiki_that_sends_no_refs_is_absent_only_if_the_api_knows_no_pages(
+    tmp_path, capsys, monkeypatch
+):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         for name, status in {"unused": 500, "written": 500, "broken": 500, "proxied": 502}.items():
             move.add(name, has_wiki=True)
@@ -187,9 +243,16 @@ async def test_a_gitea_wiki_that_sends_no_refs_is_absent_only_if_the_api_knows_n
         move.advertise("silent.wiki", refs=False)
         for name in ("broken", "silent"):
             move.answer(name, "/wiki/pages", {}, 500)
-        wikis = {name: result for name, result in (await move.run(code=1)).items() if name.endswith(".wiki")}
-        assert wikis == dict.fromkeys(("written.wiki", "broken.wiki", "proxied.wiki", "silent.wiki"), "failed")
-        assert sum("unused.wiki" in each.path for each in move.host.asked) == 2  # once for each list, without repetitions
+        wikis = {
+            name: result
+            for name, result in (await move.run(code=1)).items()
+            if name.endswith(".wiki")
+        }
+        assert wikis == dict.fromkeys(
+            ("written.wiki", "broken.wiki", "proxied.wiki", "silent.wiki"), "failed"
+        )
+        # Once for each list, without repetitions.
+        assert sum("unused.wiki" in each.path for each in move.host.asked) == 2
 
 
 async def test_topics_are_added_and_only_pruning_removes_them(tmp_path, capsys, monkeypatch):
@@ -198,20 +261,35 @@ async def test_topics_are_added_and_only_pruning_removes_them(tmp_path, capsys, 
         await move.run()
         assert move.result["left_behind"]["topics"]["count"] == 1
         move.describe("web", topics=["new"], archived=True)
-        for options, topics in (("--update", ["cpp", "new", "node-js"]), ("--update --prune", ["new"])):
+        for options, topics in (
+            ("--update", ["cpp", "new", "node-js"]),
+            ("--update --prune", ["new"]),
+        ):
             assert await move.run(options) == {"web": "updated"}
             assert (await move.records())["acme/web"] == {"topics": topics, "archived": True}
 
 
-async def test_issues_and_pull_requests_are_counted_where_the_source_tells(tmp_path, capsys, monkeypatch):
+async def test_issues_and_pull_requests_are_counted_where_the_source_tells(
+    tmp_path, capsys, monkeypatch
+):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
         for name in ("paged", "cursors", "denied"):
             move.add_empty(name)
-        for name, kind, last in (("paged", "issues", 9), ("paged", "pulls", 4), ("cursors", "pulls", 2)):
+        for name, kind, last in (
+            ("paged", "issues", 9),
+            ("paged", "pulls", 4),
+            ("cursors", "pulls", 2),
+        ):
             link = f'</x?per_page=1&page=2>; rel="next", </x?per_page=1&page={last}>; rel="last"'
             move.answer(name, f"/{kind}?state=all&per_page=1", [{}], Link=link)
-        move.answer("cursors", "/issues?state=all&per_page=1", [{}], Link='</x?after=Y3Vy>; rel="next"')
-        move.host.answer("GET /api/v3/search/issues?per_page=1&q=repo%3Aacme/cursors%20is%3Aissue", 200, {"total_count": 30})
+        move.answer(
+            "cursors", "/issues?state=all&per_page=1", [{}], Link='</x?after=Y3Vy>; rel="next"'
+        )
+        move.host.answer(
+            "GET /api/v3/search/issues?per_page=1&q=repo%3Aacme/cursors%20is%3Aissue",
+            200,
+            {"total_count": 30},
+        )
         printed = await move.shell.run(f"repo import --all {move.host.url}/acme")
         unknown = "(cannot be counted in 1 repository)"
         assert f"left at the source: 35 issues {unknown}, 6 pull requests {unknown}" in printed.out
@@ -237,10 +315,15 @@ async def test_git_is_tried_again_if_the_source_answers_again(tmp_path, capsys, 
 async def test_a_single_import_says_that_it_copies_only_git_data(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         move.add("web")
-        assert "only Git data" in (await move.shell.run(f"repo import {move.host.url}/acme/web.git acme/web")).out
+        assert (
+            "only Git data"
+            in (await move.shell.run(f"repo import {move.host.url}/acme/web.git acme/web")).out
+        )
 
 
-async def test_wrong_arguments_are_refused_before_the_source_is_contacted(tmp_path, capsys, monkeypatch):
+async def test_wrong_arguments_are_refused_before_the_source_is_contacted(
+    tmp_path, capsys, monkeypatch
+):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         for wrong in (
             "--all {} acme/web",

@@ -25,7 +25,8 @@ def node(tmp_path_factory):
 
 
 def history(node, name, *commits):
-    """Creates a repository. Each item of ``commits`` lists the sizes of the incompressible files to add in one commit."""
+    """Creates a repository.
+    Each item of ``commits`` lists the sizes of the incompressible files to add in one commit."""
     path = node.work(name, commits=1)
     noise = random.Random(name)
     for number, sizes in enumerate(commits):
@@ -39,7 +40,9 @@ def send(node, path, name):
     """Sends all refs, and returns them."""
     lines = node.git("for-each-ref", "--format=%(refname) %(objectname)", cwd=path).out.splitlines()
     refs = dict(line.split() for line in lines)
-    sender = Sender(f"http://127.0.0.1:{node.port}", name, path / ".git", Recorder(), purpose="import")
+    sender = Sender(
+        f"http://127.0.0.1:{node.port}", name, path / ".git", Recorder(), purpose="import"
+    )
     sender.write(refs, "refs/heads/main")
     sender.finish()
     return refs
@@ -74,7 +77,9 @@ def test_an_interrupted_transfer_resumes_without_resending_data(node, monkeypatc
     for _ in range(2):
         with pytest.raises(KeyboardInterrupt):
             send(node, path, "team/resumed")
-        assert {ref.startswith(INCOMPLETE_PREFIXES) for ref in refs_of(url, "team/resumed")} == {True}
+        assert {ref.startswith(INCOMPLETE_PREFIXES) for ref in refs_of(url, "team/resumed")} == {
+            True
+        }
     assert send(node, path, "team/resumed") == refs_of(url, "team/resumed")
     assert 5 * 9000 < sum(sizes) < 6 * 9000
 

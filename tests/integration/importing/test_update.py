@@ -1,4 +1,5 @@
-"""``gitquorum repo import --update``, and imports that are interrupted, against a real single-node cluster."""
+"""``gitquorum repo import --update``, and imports that are interrupted, against a real single-node
+cluster."""
 
 import shutil
 
@@ -36,15 +37,28 @@ def node(tmp_path_factory):
     [
         ({MAIN: "12"}, {MAIN: "1"}, Plan(writes={MAIN: "12"}), Plan(writes={MAIN: "12"})),
         ({MAIN: "1"}, {MAIN: "12"}, Plan(), Plan(writes={MAIN: "1"})),
-        ({"refs/tags/v1": "12"}, {"refs/tags/v1": "1"}, Plan(), Plan(writes={"refs/tags/v1": "12"})),
+        (
+            {"refs/tags/v1": "12"},
+            {"refs/tags/v1": "1"},
+            Plan(),
+            Plan(writes={"refs/tags/v1": "12"}),
+        ),
         ({MAIN: "1"}, {MAIN: "1", A: "1"}, Plan(), Plan(deletions=[A])),
         ({A_B: "1"}, {A: "1"}, Plan(), Plan([A], {A_B: "1"})),
         ({A: "1"}, {A_B: "1"}, Plan(), Plan([A_B], {A: "1"})),
-        ({}, {"refs/conflicts/eu/1": "1", "refs/recovered/eu/1": "1", "refs/tmp/1": "1"}, Plan(), Plan()),
+        (
+            {},
+            {"refs/conflicts/eu/1": "1", "refs/recovered/eu/1": "1", "refs/tmp/1": "1"},
+            Plan(),
+            Plan(),
+        ),
     ],
 )
 def test_refs_are_overwritten_or_deleted_only_with_the_prune_option(there, here, kept, pruned):
-    checks = {"is_imported": lambda ref: "tmp" not in ref, "is_ancestor": lambda old, new: new.startswith(old)}
+    checks = {
+        "is_imported": lambda ref: "tmp" not in ref,
+        "is_ancestor": lambda old, new: new.startswith(old),
+    }
     assert plan(there, here, prune=False, **checks) == kept
     assert plan(there, here, prune=True, **checks) == pruned
 
@@ -74,7 +88,10 @@ def test_an_update_overwrites_diverged_branches_only_with_the_prune_option(node,
     # One commit with its tree and its file.
     assert diverged.value.code == Exit.FAILED
     assert counts == [3]
-    assert refs_of(node.url, "team/web").items() >= {MAIN: ours, "refs/heads/mine": ours, "refs/heads/next": theirs}.items()
+    assert (
+        refs_of(node.url, "team/web").items()
+        >= {MAIN: ours, "refs/heads/mine": ours, "refs/heads/next": theirs}.items()
+    )
     assert get(node.url, "/repos/team/web").body["head"] == "refs/heads/next"
 
     newest = node.server.commit(path, "newest")
@@ -110,7 +127,9 @@ def test_an_update_deletes_nothing_if_the_source_is_missing_or_empty(node, monke
 
 
 @pytest.mark.slow
-def test_an_interrupted_import_reuses_its_download_even_if_the_source_has_changed(node, monkeypatch):
+def test_an_interrupted_import_reuses_its_download_even_if_the_source_has_changed(
+    node, monkeypatch
+):
     path = node.server.work("moving", commits=1)
     job = Job(str(path), "team/moving", about="The shop", archived=True)
 
@@ -126,7 +145,9 @@ def test_an_interrupted_import_reuses_its_download_even_if_the_source_has_change
         with pytest.raises(CommandError, match="to continue"):
             import_repository(node.url, job, Recorder())
     clone = repository.Remote.clone
-    monkeypatch.setattr(repository.Remote, "clone", lambda *_: pytest.fail("the source was downloaded again"))
+    monkeypatch.setattr(
+        repository.Remote, "clone", lambda *_: pytest.fail("the source was downloaded again")
+    )
     newest = node.server.commit(path, "newest")
     assert not import_repository(node.url, job, Recorder()).problem
     assert refs_of(node.url, job.name).keys() == {MAIN, "refs/tags/v1"}
@@ -134,39 +155,65 @@ def test_an_interrupted_import_reuses_its_download_even_if_the_source_has_change
 
     monkeypatch.setattr(repository.Remote, "clone", clone)
     node.server.commit(path, "after archiving")
-    assert import_repository(node.url, Job(str(path), job.name, archived=True, update=True), Recorder()).written == 1
-    assert node.do("GET", "/access")["records"][job.name].items() >= {"about": "The shop", "archived": True}.items()
+    assert (
+        import_repository(
+            node.url, Job(str(path), job.name, archived=True, update=True), Recorder()
+        ).written
+        == 1
+    )
+    assert (
+        node.do("GET", "/access")["records"][job.name].items()
+        >= {"about": "The shop", "archived": True}.items()
+    )
 
 
 @pytest.mark.slow
 def test_a_repository_is_marked_as_incomplete_during_a_slow_download(node, monkeypatch):
     def slow(*arguments):
-        wait(lambda: is_half("import", refs_of(node.url, "team/slow")), 30, "the repository is marked", 0.1)
+        wait(
+            lambda: is_half("import", refs_of(node.url, "team/slow")),
+            30,
+            "the repository is marked",
+            0.1,
+        )
         return download(*arguments)
 
     download = repository.download
     monkeypatch.setattr(repository, "download", slow)
     monkeypatch.setattr(repository, "QUICK_S", 0)
-    report = import_repository(node.url, Job(str(node.server.work("slow", commits=1)), "team/slow"), Recorder())
+    report = import_repository(
+        node.url, Job(str(node.server.work("slow", commits=1)), "team/slow"), Recorder()
+    )
     assert refs_of(node.url, "team/slow") == report.refs
 
 
 @pytest.mark.slow
 def test_a_failed_update_does_not_leave_an_empty_repository_marked_as_incomplete(node, monkeypatch):
     def failing(*arguments):
-        wait(lambda: is_half("import", refs_of(node.url, "team/empty")), 30, "the repository is marked", 0.1)
+        wait(
+            lambda: is_half("import", refs_of(node.url, "team/empty")),
+            30,
+            "the repository is marked",
+            0.1,
+        )
         raise CommandError("git clone failed")
 
     monkeypatch.setattr(repository, "download", failing)
     monkeypatch.setattr(repository, "QUICK_S", 0)
     node.do("POST", "/repos", {"repo_id": "team/empty"})
     with pytest.raises(CommandError, match=r"clone failed.*team/empty was left"):
-        import_repository(node.url, Job(str(node.server.work("failing", commits=1)), "team/empty", update=True), Recorder())
+        import_repository(
+            node.url,
+            Job(str(node.server.work("failing", commits=1)), "team/empty", update=True),
+            Recorder(),
+        )
     assert node.git("ls-remote", node.remote("team/empty")).out == ""
 
 
 @pytest.mark.slow
-def test_an_import_succeeds_even_if_a_hook_refuses_to_create_or_delete_the_marker_ref(tmp_path, monkeypatch):
+def test_an_import_succeeds_even_if_a_hook_refuses_to_create_or_delete_the_marker_ref(
+    tmp_path, monkeypatch
+):
     hook = tmp_path / "hook"
     refused = tmp_path / "refused"
     hook.write_text(f"#!/bin/sh\n! grep -E -f {refused}\n")
@@ -174,7 +221,10 @@ def test_an_import_succeeds_even_if_a_hook_refuses_to_create_or_delete_the_marke
     monkeypatch.setattr(ref_batches, "SPLIT_MIN", 1)
     with operated(tmp_path / "node", pre_receive=hook) as node:
         path = node.server.work(commits=1)
-        for name, pattern, warnings in (("team/unmarked", "refs/gitquorum/", 1), ("team/marked", " 0+ refs/", 0)):
+        for name, pattern, warnings in (
+            ("team/unmarked", "refs/gitquorum/", 1),
+            ("team/marked", " 0+ refs/", 0),
+        ):
             refused.write_text(f"{pattern}\n")
             report = import_repository(node.url, Job(str(path), name), output := Recorder())
             assert refs_of(node.url, name) == report.refs
@@ -204,5 +254,7 @@ def test_a_mirror_follows_changes_to_the_repository_name_and_description(tmp_pat
         rename(node.url, "alice/project", "alice/shop", Recorder(), keep_access=False)
         node.do("PATCH", "/access", {"alice/shop": {"about": "-The shop"}})
         mirror(node.url, "alice/shop", target, Recorder())
-        assert node.git("remote", "get-url", "origin", cwd=target).out.strip() == node.server.url("alice/shop")
+        assert node.git("remote", "get-url", "origin", cwd=target).out.strip() == node.server.url(
+            "alice/shop"
+        )
         assert (target / "description").read_text() == "-The shop\n"

@@ -1,6 +1,8 @@
-"""Tests what a sweep removes, what it keeps, and how it handles concurrent pushes (K3). Uses full nodes with real git.
+"""Tests what a sweep removes, what it keeps, and how it handles concurrent pushes (K3). Uses full
+nodes with real git.
 
-``GITQUORUM_TEST_SWEEP_STEPS`` (default 150) sets the length of the random run. Each ``--seed`` tests different steps.
+``GITQUORUM_TEST_SWEEP_STEPS`` (default 150) sets the length of the random run. Each ``--seed``
+tests different steps.
 """
 
 import asyncio
@@ -73,7 +75,9 @@ async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path
             await mark(cluster, C)
             assert await swept(cluster) == names(*main, *tagged)
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
-        assert "1 sweep replaced 3 packs and saved " in cluster[B].service.status.state().maintenance
+        assert (
+            "1 sweep replaced 3 packs and saved " in cluster[B].service.status.state().maintenance
+        )
         activity = await cluster[C].service.overview.activity(lambda _: True, 20, earlier=True)
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
 
@@ -81,7 +85,8 @@ async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path
 async def test_a_rejoining_node_hides_downloaded_packs_that_a_sweep_has_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first page of history is written before the node learns of the sweep. The repository is idle afterwards."""
+    """The first page of history is written before the node learns of the sweep.
+    The repository is idle afterwards."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 4)
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.05)
     async with InProcessCluster(disks=tmp_path) as cluster:
@@ -95,7 +100,10 @@ async def test_a_rejoining_node_hides_downloaded_packs_that_a_sweep_has_replaced
         await cluster[C].start()
         folder = cluster[C].store.path(str(NAME)) / "objects" / "pack"
         await until(lambda: any(folder.glob("*.replaced")), 30, every_s=0.02)
-        await until(lambda: {path.stem for path in folder.glob("*.idx")} == set(replica.register.packs), every_s=0.02)
+        await until(
+            lambda: {path.stem for path in folder.glob("*.idx")} == set(replica.register.packs),
+            every_s=0.02,
+        )
 
 
 async def test_recently_reachable_objects_are_kept_for_the_retention_period(tmp_path: Path) -> None:
@@ -111,26 +119,40 @@ async def test_recently_reachable_objects_are_kept_for_the_retention_period(tmp_
         assert await swept(cluster) == names(*main, *old, *young)
         clock.wall_ms = lambda: wall_ms() + 15 * DAY_MS  # type: ignore[method-assign]
         await mark(cluster, now=False)
-        assert await swept(cluster) == names(*main, *old[:3], *young), "a young commit keeps its old parent"
+        assert await swept(cluster) == names(*main, *old[:3], *young), (
+            "a young commit keeps its old parent"
+        )
         await mark(cluster)
         assert await swept(cluster) == names(*main)
         await mark(cluster, now=False)
-        assert await swept(cluster) == names(*main), "it does not ask for what the last sweep has taken"
+        assert await swept(cluster) == names(*main), (
+            "it does not ask for what the last sweep has taken"
+        )
 
 
 @pytest.mark.parametrize("held", ["before the sweep", "before the old packs are hidden"])
 @pytest.mark.parametrize("sends", ["nothing", "a commit", "a large file"])
-async def test_marked_objects_are_kept_if_a_push_depends_on_them(tmp_path: Path, held: str, sends: str) -> None:
+async def test_marked_objects_are_kept_if_a_push_depends_on_them(
+    tmp_path: Path, held: str, sends: str
+) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         store = cluster[A].store
         reached, go_on = (
-            held_up(store.repacker, "collect") if held == "before the sweep" else held_up(store.obsolete_packs, "leave_out")
+            held_up(store.repacker, "collect")
+            if held == "before the sweep"
+            else held_up(store.obsolete_packs, "leave_out")
         )
         await mark(cluster)
         await asyncio.wait_for(reached.wait(), 30)
-        new = [] if sends == "nothing" else history(1, os.urandom(LARGE_BYTES) if "large" in sends else b"new", gone[2])
-        assert (await create(cluster, A, AGAIN, (gone[:3] + new)[-1], *new)).kind is OutcomeKind.COMMITTED
+        new = (
+            []
+            if sends == "nothing"
+            else history(1, os.urandom(LARGE_BYTES) if "large" in sends else b"new", gone[2])
+        )
+        assert (
+            await create(cluster, A, AGAIN, (gone[:3] + new)[-1], *new)
+        ).kind is OutcomeKind.COMMITTED
         go_on.set()
         assert await swept(cluster) == names(*main, *gone[:3], *new)
 
@@ -146,7 +168,9 @@ async def test_a_small_push_cannot_depend_on_objects_that_a_sweep_removed(tmp_pa
 
 
 @pytest.mark.parametrize("size", [10, LARGE_BYTES])
-async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(tmp_path: Path, size: int) -> None:
+async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(
+    tmp_path: Path, size: int
+) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await cluster.read(B)
@@ -162,7 +186,9 @@ async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(tmp_p
         assert await swept(cluster) == names(*main, *gone[:3], *new)
 
 
-async def test_a_push_blames_a_deletion_and_not_the_garbage_collection_that_it_interrupts(tmp_path: Path) -> None:
+async def test_a_push_blames_a_deletion_and_not_the_garbage_collection_that_it_interrupts(
+    tmp_path: Path,
+) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         collecting, _ = held_up(cluster[A].store.repacker, "collect")
@@ -180,20 +206,30 @@ async def test_a_push_blames_a_deletion_and_not_the_garbage_collection_that_it_i
 
 
 @pytest.mark.parametrize("lie", ["loses an object", "keeps one too many"])
-async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(tmp_path: Path, lie: str) -> None:
+async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(
+    tmp_path: Path, lie: str
+) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         liar = cluster[A].store.repacker
         honest = cluster[A].store.repacker.collect
-        _, go_on = zip(*(held_up(cluster[node].store.repacker, "collect") for node in (B, C)), strict=True)
+        _, go_on = zip(
+            *(held_up(cluster[node].store.repacker, "collect") for node in (B, C)), strict=True
+        )
 
-        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()) -> PackRef:
-            return await honest(name, packs, [main[2].oid] if lie == "loses an object" else [*roots, gone[0].oid])
+        async def lying(
+            name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()
+        ) -> PackRef:
+            return await honest(
+                name, packs, [main[2].oid] if lie == "loses an object" else [*roots, gone[0].oid]
+            )
 
         liar.collect, liar.check_collected = lying, lambda *_: asyncio.sleep(0)
         with capture_logs() as logs:
             await mark(cluster)
-            await until(lambda: any(line["event"] in ("packs not swept", "packs swept") for line in logs))
+            await until(
+                lambda: any(line["event"] in ("packs not swept", "packs swept") for line in logs)
+            )
         assert any(line["event"] == "joined pack refused" for line in logs)
         assert (await cluster.read(A)).marked_packs
         for each in go_on:
@@ -202,7 +238,8 @@ async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(tmp_path: 
 
 
 async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path: Path) -> None:
-    """A node runs one maintenance git process at a time, so its own sweep would delay its check of the peer's pack."""
+    """A node runs one maintenance git process at a time, so its own sweep would delay its check of
+    the peer's pack."""
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         slow = cluster[A].store.repacker
@@ -221,11 +258,17 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path
         with capture_logs() as logs:
             go_on.set()
             assert await swept(cluster) == names(*main)
-        assert f"{B} finished first" in {line["reason"] for line in logs if line["event"] == "packing called off"}
-        await until(lambda: cluster[A].service.status.state().maintenance.startswith("1 sweep replaced"))
+        assert f"{B} finished first" in {
+            line["reason"] for line in logs if line["event"] == "packing called off"
+        }
+        await until(
+            lambda: cluster[A].service.status.state().maintenance.startswith("1 sweep replaced")
+        )
 
 
-async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(tmp_path: Path) -> None:
+async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(
+    tmp_path: Path,
+) -> None:
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         liar = cluster[A].store.repacker
@@ -234,10 +277,17 @@ async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(tmp
         rounds = asyncio.Queue[None]()
         pauses_s = []
 
-        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()) -> PackRef:
+        async def lying(
+            name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()
+        ) -> PackRef:
             await reached.wait()
             reached.clear()
-            pauses_s.append([insides.packing(cluster[node].runtime)._collections[NAME.key].pause_s for node in (A, B)])
+            pauses_s.append(
+                [
+                    insides.packing(cluster[node].runtime)._collections[NAME.key].pause_s
+                    for node in (A, B)
+                ]
+            )
             rounds.put_nowait(None)
             return await honest(name, packs, [*roots, gone[0].oid])
 
@@ -245,11 +295,14 @@ async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(tmp
         await mark(cluster)
         for _ in range(2):
             await asyncio.wait_for(rounds.get(), 60)
-        assert pauses_s[1][0] > pauses_s[1][1], "they would begin together for ever, and the liar would win"
+        assert pauses_s[1][0] > pauses_s[1][1], (
+            "they would begin together for ever, and the liar would win"
+        )
 
 
 async def test_a_second_sweep_request_cancels_the_first_sweep(tmp_path: Path) -> None:
-    """The admin forgets --now, then repeats the command with --now. Removing a leaked password must not take two sweeps."""
+    """The admin forgets --now, then repeats the command with --now.
+    Removing a leaked password must not take two sweeps."""
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         repacker = cluster[A].store.repacker
@@ -276,21 +329,27 @@ async def test_the_staged_pack_expires_if_a_sweep_is_cancelled_late(tmp_path: Pa
             loop.call_soon_threadsafe(job.cancel)
 
         repacker._stage.adopt = cancelling
-        job = asyncio.create_task(repacker.collect(str(NAME), replica.register.needs(0).packs, [main[-1].oid]))
+        job = asyncio.create_task(
+            repacker.collect(str(NAME), replica.register.needs(0).packs, [main[-1].oid])
+        )
         await asyncio.wait([job])
         assert job.cancelled()
         assert [left_s < 900 for left_s in staged(cluster, A).values()] == [True]
 
 
 async def test_a_repack_during_a_sweep_combines_only_unmarked_packs(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, join_packs=4, join_quiet_s=400.0, **SOON) as cluster:
+    async with InProcessCluster(
+        disks=tmp_path, join_packs=4, join_quiet_s=400.0, **SOON
+    ) as cluster:
         main, _ = await with_garbage(cluster)
         _, go_on = held_up(cluster[A].store.repacker, "collect")
         await mark(cluster)
         for number in range(4):
             await push(cluster, B, MAIN, main[-1], new := history(1, b"%d" % number, main[-1]))
             main += new
-        insides.packing(cluster[B].runtime)._plans[NAME.key] = pack_scheduler._Plan(0.0, quiet=False)
+        insides.packing(cluster[B].runtime)._plans[NAME.key] = pack_scheduler._Plan(
+            0.0, quiet=False
+        )
         replica = await cluster[B].replica()
         await until(lambda: len(replica.register.packs) == 3)
         assert len(replica.register.marked_packs) == 2
@@ -298,7 +357,9 @@ async def test_a_repack_during_a_sweep_combines_only_unmarked_packs(tmp_path: Pa
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_node_that_was_down_during_the_sweep_removes_the_objects_too(tmp_path: Path) -> None:
+async def test_a_node_that_was_down_during_the_sweep_removes_the_objects_too(
+    tmp_path: Path,
+) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await cluster.read(C)
@@ -330,7 +391,9 @@ async def test_a_repository_without_refs_is_left_empty_and_accepts_pushes(tmp_pa
         assert await swept(cluster) == names(*things)
 
 
-@pytest.mark.parametrize(("days", "share", "goes"), [(15, 0.25, True), (13, 0.25, False), (15, 0.0, False)])
+@pytest.mark.parametrize(
+    ("days", "share", "goes"), [(15, 0.25, True), (13, 0.25, False), (15, 0.0, False)]
+)
 async def test_the_scrub_starts_a_sweep_if_it_would_free_enough_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, days: int, share: float, goes: bool
 ) -> None:
@@ -342,21 +405,30 @@ async def test_the_scrub_starts_a_sweep_if_it_would_free_enough_space(
         reached, go_on = held_up(insides.garbage_collector(cluster[A].runtime), "consider")
         go_on.set()
         cluster[A].runtime.integrity.begin(None)
-        await until(reached.is_set if share else lambda: cluster[A].runtime.integrity.state().ended_at_ms, 30)
+        await until(
+            reached.is_set if share else lambda: cluster[A].runtime.integrity.state().ended_at_ms,
+            30,
+        )
         await asyncio.sleep(2 * pack_scheduler.TICK_S)
         await until(lambda: not insides.packing(cluster[A].runtime)._working)
         assert await swept(cluster) == names(*main, *([] if goes else gone))
 
 
-async def test_a_requested_sweep_has_priority_over_automatic_sweeps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A thorough scrub suggests a sweep for every repository, and does so faster than the node can process them."""
+async def test_a_requested_sweep_has_priority_over_automatic_sweeps(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A thorough scrub suggests a sweep for every repository, and does so faster than the node can
+    process them."""
     monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 100)
-    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.25)  # processing all suggestions would take four minutes
+    # Processing all suggestions would take four minutes.
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.25)
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         register = await cluster.read(A)
         for number in range(1000):
-            cluster[A].runtime.storage.dirty.walked(replace(register, repository=RepoId(f"other/r{number}")))
+            cluster[A].runtime.storage.dirty.walked(
+                replace(register, repository=RepoId(f"other/r{number}"))
+            )
         await asyncio.sleep(2 * pack_scheduler.TICK_S)
         await mark(cluster)
         assert await swept(cluster) == names(*main)
@@ -370,7 +442,9 @@ async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
         )
 
 
-async def test_a_slow_repair_does_not_bring_back_a_pack_that_a_sweep_removed(tmp_path: Path) -> None:
+async def test_a_slow_repair_does_not_bring_back_a_pack_that_a_sweep_removed(
+    tmp_path: Path,
+) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         register = await cluster.read(B)
@@ -404,7 +478,9 @@ def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
     """Returns the number of seconds until each staged file expires."""
     stage = cluster[node].store._stage
     return {
-        key[:8]: round(at - time.monotonic()) for key, at in stage._condemned.items() if (stage.folder / f"{key}.pack").exists()
+        key[:8]: round(at - time.monotonic())
+        for key, at in stage._condemned.items()
+        if (stage.folder / f"{key}.pack").exists()
     }
 
 
@@ -422,7 +498,12 @@ async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_pa
         await (await cluster[B].replica()).write_out()
         cluster[C]._runtime = away
         cluster.network.down.discard(C)
-        await until(lambda: not any(insides.peers(cluster[node].runtime).suspected for node in cluster.nodes), every_s=0.02)
+        await until(
+            lambda: (
+                not any(insides.peers(cluster[node].runtime).suspected for node in cluster.nodes)
+            ),
+            every_s=0.02,
+        )
         await cluster.read(C)
         await push(cluster, A, TOPIC, gone[-1], [])
         await mark(cluster)
@@ -432,7 +513,8 @@ async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_pa
 
 
 async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path: Path) -> None:
-    """When B tries to become coordinator, A looks up the packs of the change that A last accepted and has already applied."""
+    """When B tries to become coordinator, A looks up the packs of the change that A last accepted
+    and has already applied."""
     async with one_repository(disks=tmp_path, **SOON) as cluster:
         things = history(1, os.urandom(LARGE_BYTES))
         await push(cluster, A, MAIN, None, things)
@@ -449,7 +531,11 @@ async def test_a_repaired_pack_is_unstaged_within_15_minutes(tmp_path: Path) -> 
         register = await cluster.read(B)
         replica = await cluster[B].replica()
         await until(lambda: replica.synced >= register.position.version)
-        (cluster[B].store.path(str(NAME)) / "objects/pack" / f"{register.needs(0).packs[-1].name}.pack").unlink()
+        (
+            cluster[B].store.path(str(NAME))
+            / "objects/pack"
+            / f"{register.needs(0).packs[-1].name}.pack"
+        ).unlink()
         await cluster[B].runtime.integrity.repair(NAME.key)
         await mark(cluster)
         await swept(cluster)
@@ -461,7 +547,9 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
         await with_garbage(cluster)
         await mark(cluster)
         folder = cluster[C].store.path(str(NAME))
-        await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), every_s=0.02)
+        await until(
+            lambda: any(file.endswith(".replaced") for file in pack_files(folder)), every_s=0.02
+        )
         await cluster[C].release().stop()
         cluster[C].store = DiskObjects(tmp_path / C, GitLimits(free_bytes_min=0))
         await cluster[C].start()
@@ -469,7 +557,9 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
         await until(lambda: pack_files(folder) == files_of(register), every_s=0.02)
 
 
-async def test_a_superseded_sweep_releases_its_staged_pack_within_15_minutes(tmp_path: Path) -> None:
+async def test_a_superseded_sweep_releases_its_staged_pack_within_15_minutes(
+    tmp_path: Path,
+) -> None:
     """The first sweep has already built its pack."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster, os.urandom(100_000))
@@ -487,7 +577,8 @@ async def test_a_superseded_sweep_releases_its_staged_pack_within_15_minutes(tmp
 
 
 class Client:
-    """A client that pushes and deletes its own branches, and builds on old commits without resending them."""
+    """A client that pushes and deletes its own branches, and builds on old commits without
+    resending them."""
 
     def __init__(self, cluster: InProcessCluster, seed: int, counts: Counter[str]) -> None:
         self._cluster = cluster
@@ -503,7 +594,9 @@ class Client:
         ref = RefName(f"refs/heads/{self._seed}-{rng.randrange(3)}")
         draw = rng.random()
         if draw < 0.05:
-            outcome = await self._cluster[node].service.writes.mark(NAME, by=Credential(), now=rng.random() < 0.8)
+            outcome = await self._cluster[node].service.writes.mark(
+                NAME, by=Credential(), now=rng.random() < 0.8
+            )
             self._counts[f"mark {outcome.kind.value}"] += 1
         elif draw < 0.3 and ref in self.refs:
             await self._push(node, "deletion", ref, ZERO_OID)
@@ -513,35 +606,51 @@ class Client:
             size = LARGE_BYTES if draw > 0.99 else MEDIUM_BYTES
             file = blob(rng.randbytes(size) if draw > 0.98 else b"%d %d\n" % (self._seed, number))
             root = tree((b"100644", b"file", file))
-            made = commit(root, *rng.sample(self._commits[-6:], min(len(self._commits), rng.choice((0, 1, 1, 2)))))
+            made = commit(
+                root,
+                *rng.sample(self._commits[-6:], min(len(self._commits), rng.choice((0, 1, 1, 2)))),
+            )
             if await self._push(node, "new commit", ref, made.oid, file, root, made):
                 self._commits.append(made)
 
     async def push_a_removed_commit(self, left: set[str]) -> None:
         for gone in [each for each in self._commits if each.oid not in left][-1:]:
-            assert not await self._push(A, "removed commit", RefName(f"refs/heads/{self._seed}-0"), gone.oid)
+            assert not await self._push(
+                A, "removed commit", RefName(f"refs/heads/{self._seed}-0"), gone.oid
+            )
 
     async def _push(self, node: NodeId, what: str, ref: RefName, new: Oid, *sent: Thing) -> bool:
         command = Command(ref, self.refs.get(ref, ZERO_OID), new)
         try:
-            kind = (await push_to(self._cluster[node].service, NAME, [command], pack_of(*sent))).kind
+            kind = (
+                await push_to(self._cluster[node].service, NAME, [command], pack_of(*sent))
+            ).kind
         except PackRefused:
             kind = OutcomeKind.REJECTED
         assert kind in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED)
         self._counts[f"{what} {kind.value}"] += 1
         if kind is OutcomeKind.COMMITTED:
-            self.refs = {name: oid for name, oid in {**self.refs, ref: new}.items() if oid != ZERO_OID}
+            self.refs = {
+                name: oid for name, oid in {**self.refs, ref: new}.items() if oid != ZERO_OID
+            }
         return kind is OutcomeKind.COMMITTED
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(0)
-async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(tmp_path: Path, pytestconfig: pytest.Config) -> None:
+async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(
+    tmp_path: Path, pytestconfig: pytest.Config
+) -> None:
     steps = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "150"))
     counts = Counter[str]()
-    async with one_repository(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
+    async with one_repository(
+        disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON
+    ) as cluster:
         await push(cluster, A, MAIN, None, history(1))
-        clients = [Client(cluster, 3 * int(pytestconfig.getoption("seed")) + number, counts) for number in range(3)]
+        clients = [
+            Client(cluster, 3 * int(pytestconfig.getoption("seed")) + number, counts)
+            for number in range(3)
+        ]
 
         async def run(client: Client, first: int) -> None:
             for number in range(first, first + 25):
@@ -560,7 +669,9 @@ async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(tmp_path: Pat
             ref: oid for client in clients for ref, oid in client.refs.items()
         }
         report = cluster[A].runtime.activity.report
-    sys.stdout.write(f"{report.collections} sweeps, {report.repacks} joins, {dict(sorted(counts.items()))}\n")
+    sys.stdout.write(
+        f"{report.collections} sweeps, {report.repacks} joins, {dict(sorted(counts.items()))}\n"
+    )
     assert report.collections
     assert counts["old commit committed"]
     assert counts["removed commit rejected"], "no push came after its objects had gone"
@@ -570,4 +681,8 @@ async def quiet(cluster: InProcessCluster) -> None:
     """Waits until no node has a repack or a sweep to do."""
     packings = [insides.packing(cluster[node].runtime) for node in cluster.nodes]
     await asyncio.sleep(0.1)
-    await until(lambda: not any(each._working or each._collections or each._plans for each in packings), 120, every_s=0.02)
+    await until(
+        lambda: not any(each._working or each._collections or each._plans for each in packings),
+        120,
+        every_s=0.02,
+    )

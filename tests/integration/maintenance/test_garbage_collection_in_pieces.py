@@ -17,7 +17,16 @@ from node.protocol.levels import HIGHEST
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.in_process import insides
-from tests.support.in_process.garbage import SOON, TOPIC, create, held_up, mark, names, short_delays, swept  # noqa: F401
+from tests.support.in_process.garbage import (
+    SOON,
+    TOPIC,
+    create,
+    held_up,
+    mark,
+    names,
+    short_delays,
+    swept,
+)  # noqa: F401
 from tests.support.in_process.repacked import push
 from tests.support.in_process.runtime import A, B, InProcessCluster
 from tests.support.values.git import MAIN, NAME, Thing, history
@@ -72,13 +81,18 @@ async def test_a_sweep_keeps_its_finished_pieces_after_a_restart(tmp_path: Path)
             await cluster[A].start()
             assert await swept(cluster) == names(*main, *meanwhile)
         after = await cluster.read(A)
-        assert [after.packs[piece.name] for piece in pieces] == [halfway.packs[piece.name] for piece in pieces]
+        assert [after.packs[piece.name] for piece in pieces] == [
+            halfway.packs[piece.name] for piece in pieces
+        ]
         assert sum(line["event"] == "sweep piece stored" for line in logs) == 3
         assert after.pack_bytes < 320_000
 
 
-async def test_a_second_node_can_finish_a_sweep_after_a_concurrent_push_and_repack(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, join_quiet_s=3600.0, **SOON) as cluster:  # no node takes over automatically
+async def test_a_second_node_can_finish_a_sweep_after_a_concurrent_push_and_repack(
+    tmp_path: Path,
+) -> None:
+    # No node takes over automatically.
+    async with InProcessCluster(disks=tmp_path, join_quiet_s=3600.0, **SOON) as cluster:
         main = await filled(cluster)
         revived = history(1, b"deleted, and pushed again\n", main[-1])
         await push(cluster, A, TOPIC, None, revived)
@@ -96,11 +110,18 @@ async def test_a_second_node_can_finish_a_sweep_after_a_concurrent_push_and_repa
 
         with capture_logs() as logs:
             go_on.set()
-            await until(lambda: any(line["event"] in ("packs not swept", "packing called off") for line in logs), 60)
+            await until(
+                lambda: any(
+                    line["event"] in ("packs not swept", "packing called off") for line in logs
+                ),
+                60,
+            )
         assert await swept(cluster) == names(*main, *revived)
 
 
-async def test_a_piece_with_extra_or_missing_objects_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_piece_with_extra_or_missing_objects_is_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main = await filled(cluster)
         packs = (await cluster.read(A)).needs(0).packs

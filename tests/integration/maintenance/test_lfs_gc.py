@@ -1,4 +1,5 @@
-"""Uses real git to test which pushes of LFS pointers are refused (L4), and which LFS files a sweep deletes (L5)."""
+"""Uses real git to test which pushes of LFS pointers are refused (L4), and which LFS files a sweep
+deletes (L5)."""
 
 import asyncio
 import os
@@ -16,7 +17,16 @@ from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.lfs import file_named_by
 from node.service.write.command import Command
 from node.storage.git.read import lfs_pointers
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, one_repository, push_to
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    one_repository,
+    push_to,
+)
 from tests.support.values.git import Thing, blob, commit, pack_of, tree
 from tests.support.values.lfs import download, file_of, pointer, upload
 from tests.support.waiting import until
@@ -26,13 +36,16 @@ STEPS = int(os.environ.get("STEPS", "60"))
 
 
 def pointing(content: bytes, padding: int = 0) -> list[Thing]:
-    """Returns the objects of a commit with one LFS pointer. A large ``padding`` forces the node to read the pack with git."""
+    """Returns the objects of a commit with one LFS pointer.
+    A large ``padding`` forces the node to read the pack with git."""
     blobs = [blob(pointer(content)), *(blob(os.urandom(500)) for _ in range(padding))]
     root = tree(*((b"100644", b"%06d" % number, each) for number, each in enumerate(blobs)))
     return [*blobs, root, commit(root)]
 
 
-async def push(cluster: InProcessCluster, node: NodeId, ref: str, things: list[Thing], *options: bytes) -> Outcome:
+async def push(
+    cluster: InProcessCluster, node: NodeId, ref: str, things: list[Thing], *options: bytes
+) -> Outcome:
     old = (await cluster.read(node)).refs.get(ref)
     command = Command(ref, old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID)
     return await push_to(cluster[node].service, NAME, [command], pack_of(*things), options=options)
@@ -61,15 +74,29 @@ def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_o
 
 
 @pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
-async def test_lfs_pointers_are_checked_only_in_a_repository_with_large_files(tmp_path: Path, padding: int) -> None:
-    """Once a repository has a large file, a push is refused if a new pointer lacks its file (L4)."""
+async def test_lfs_pointers_are_checked_only_in_a_repository_with_large_files(
+    tmp_path: Path, padding: int
+) -> None:
+    """Once a repository has a large file, a push is refused if a new pointer lacks its file
+    (L4)."""
     async with one_repository(disks=tmp_path) as cluster:
-        assert (await push(cluster, A, MAIN, pointing(b"lost", padding))).kind is OutcomeKind.COMMITTED
+        assert (
+            await push(cluster, A, MAIN, pointing(b"lost", padding))
+        ).kind is OutcomeKind.COMMITTED
         await upload(cluster, A, b"logo")
-        assert (await push(cluster, B, MAIN, pointing(b"logo", padding))).kind is OutcomeKind.COMMITTED
-        assert "was not uploaded" in (await push(cluster, C, MAIN, pointing(b"film", padding))).rejections[0][1]
-        assert (await push(cluster, C, MAIN, pointing(b"film", padding), b"missing-files")).kind is OutcomeKind.COMMITTED
-        assert (await push(cluster, A, "refs/heads/old", pointing(b"lost", 1))).kind is OutcomeKind.COMMITTED, "no news"
+        assert (
+            await push(cluster, B, MAIN, pointing(b"logo", padding))
+        ).kind is OutcomeKind.COMMITTED
+        assert (
+            "was not uploaded"
+            in (await push(cluster, C, MAIN, pointing(b"film", padding))).rejections[0][1]
+        )
+        assert (
+            await push(cluster, C, MAIN, pointing(b"film", padding), b"missing-files")
+        ).kind is OutcomeKind.COMMITTED
+        assert (
+            await push(cluster, A, "refs/heads/old", pointing(b"lost", 1))
+        ).kind is OutcomeKind.COMMITTED, "no news"
 
 
 async def test_ordinary_pushes_skip_the_pointer_scan_until_a_large_file_is_uploaded(
@@ -87,7 +114,8 @@ async def test_ordinary_pushes_skip_the_pointer_scan_until_a_large_file_is_uploa
 
 
 async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None:
-    """A recent upload is kept by default, because the push that refers to it may still arrive (L5)."""
+    """A recent upload is kept by default, because the push that refers to it may still arrive
+    (L5)."""
     async with one_repository(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
         for content in (b"secret", b"logo"):
             await upload(cluster, A, content)
@@ -98,7 +126,10 @@ async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None
         await swept(cluster)
         assert list((await cluster.read(B)).files) == [file_of(b"logo").sha256]
         await until(lambda: len(list(tmp_path.glob("*/.lfs/??/*"))) == 3, every_s=0.05)
-        assert "was not uploaded" in (await push(cluster, B, MAIN, pointing(b"secret"))).rejections[0][1]
+        assert (
+            "was not uploaded"
+            in (await push(cluster, B, MAIN, pointing(b"secret"))).rejections[0][1]
+        )
 
 
 async def test_a_file_that_outlives_its_pointer_is_dropped_only_as_an_orphan(tmp_path, monkeypatch):
@@ -107,7 +138,8 @@ async def test_a_file_that_outlives_its_pointer_is_dropped_only_as_an_orphan(tmp
         await push(cluster, A, MAIN, pointing(b"draft"))
         await push(cluster, A, MAIN, pointing(b""))
         with monkeypatch.context() as patch:
-            patch.setattr(lfs_gc, "old_files", lambda *_: set())  # the file is too new for the first collection
+            # The file is too new for the first collection.
+            patch.setattr(lfs_gc, "old_files", lambda *_: set())
             await swept(cluster, orphans=False)
         await swept(cluster, orphans=False)
         assert await download(cluster, B, b"draft") == b"draft"
@@ -116,7 +148,9 @@ async def test_a_file_that_outlives_its_pointer_is_dropped_only_as_an_orphan(tmp
 
 
 @pytest.mark.timeout(420 + STEPS)
-async def test_random_sweeps_never_drop_a_referenced_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_random_sweeps_never_drop_a_referenced_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Four clients behave like git-lfs, while sweeps drop files as aggressively as allowed (L5)."""
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.01)
     rng = random.Random(STEPS)
@@ -132,15 +166,22 @@ async def test_random_sweeps_never_drop_a_referenced_file(tmp_path: Path, monkey
                 if file_of(content).sha256 not in (register := await cluster.read(node)).files:
                     counts[f"upload {(await upload(cluster, node, content)).kind.value}"] += 1
                 await asyncio.sleep(0.05 * rng.random())
-                counts[f"push {(await push(cluster, node, ref, pointing(content))).kind.value}"] += 1
+                counts[
+                    f"push {(await push(cluster, node, ref, pointing(content))).kind.value}"
+                ] += 1
                 register = await cluster.read(node)
-                assert all(file_of(contents[each.oid]).sha256 in register.files for each in register.refs.values())
+                assert all(
+                    file_of(contents[each.oid]).sha256 in register.files
+                    for each in register.refs.values()
+                )
                 counts[f"dropped at {register.dropped}"] = 0
                 if step % 10 == 5:  # A short run must not depend on chance for its sweeps.
                     await swept(cluster)
 
         await upload(cluster, A, b"first")
-        await asyncio.gather(*(client(f"refs/heads/{branch}") for branch in ("main", "b", "c", "d")))
+        await asyncio.gather(
+            *(client(f"refs/heads/{branch}") for branch in ("main", "b", "c", "d"))
+        )
         for ref in (await cluster.read(A)).refs.values():
             assert await download(cluster, C, contents[ref.oid]) == contents[ref.oid]
     drops = sum(key.startswith("dropped") for key in counts) - 1

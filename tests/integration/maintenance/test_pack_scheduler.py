@@ -1,4 +1,5 @@
-"""Full nodes with real git: who repacks and when (K8), who verifies packs (K2), and when obsolete packs are deleted (K4)."""
+"""Full nodes with real git: who repacks and when (K8), who verifies packs (K2), and when obsolete
+packs are deleted (K4)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -40,10 +41,13 @@ SOON: dict[str, Any] = {"join_packs": 4, "replaced_packs_keep_s": 0.05}
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(syncer, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
-    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
+    # At low priority, git would take seconds while other tests run.
+    monkeypatch.setattr(repacker, "NICE", 0)
 
 
-async def pushes(cluster: InProcessCluster, nodes: Sequence[NodeId], parent: Thing | None = None) -> Thing:
+async def pushes(
+    cluster: InProcessCluster, nodes: Sequence[NodeId], parent: Thing | None = None
+) -> Thing:
     """Pushes one commit through each of ``nodes``. Returns the last commit."""
     for node in nodes:
         things = history(1, parent.raw if parent else b"", parent)
@@ -55,7 +59,11 @@ async def pushes(cluster: InProcessCluster, nodes: Sequence[NodeId], parent: Thi
 
 async def joins(cluster: InProcessCluster, node: NodeId = A) -> list[Change]:
     await cluster[node].journal.flush()
-    return [it.change for it in await cluster[node].journal.history(NAME.key, 0, 1000) if it.change.kind is ChangeKind.PACK]
+    return [
+        it.change
+        for it in await cluster[node].journal.history(NAME.key, 0, 1000)
+        if it.change.kind is ChangeKind.PACK
+    ]
 
 
 def files(cluster: InProcessCluster, node: NodeId) -> set[str]:
@@ -68,10 +76,15 @@ async def tidy(cluster: InProcessCluster, count: int) -> Register:
         if cluster[node].up:
             replica = await cluster[node].replica()
             await until(
-                lambda it=replica, node=node: len(it.register.packs) == count and files(cluster, node) == files_of(it.register),  # type: ignore[misc]
+                lambda it=replica, node=node: (
+                    len(it.register.packs) == count
+                    and files(cluster, node) == files_of(it.register)
+                ),  # type: ignore[misc]
                 every_s=0.02,
             )
-            assert "missing" not in git("-C", cluster[node].store.path(str(NAME)), "fsck", "--strict")
+            assert "missing" not in git(
+                "-C", cluster[node].store.path(str(NAME)), "fsck", "--strict"
+            )
     return replica.register
 
 
@@ -80,12 +93,20 @@ async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_
         with capture_logs() as logs:
             tip = await pushes(cluster, (A, A, C, B))
             register = await tidy(cluster, 1)
-        assert [(change.requests[0].node, len(change.requests[0].replaces)) for change in await joins(cluster)] == [(B, 4)]
+        assert [
+            (change.requests[0].node, len(change.requests[0].replaces))
+            for change in await joins(cluster)
+        ] == [(B, 4)]
         assert register.refs[MAIN].oid == tip.oid
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
-        assert "1 repack replaced 4 packs and saved " in cluster[C].service.status.state().maintenance
+        assert (
+            "1 repack replaced 4 packs and saved " in cluster[C].service.status.state().maintenance
+        )
         await until(lambda: cluster[B].service.status.state().maintenance.endswith(": 4 so far"))
-        read = {(reading.name, *reading.labels): reading.value for reading in cluster[B].runtime.readings()}
+        read = {
+            (reading.name, *reading.labels): reading.value
+            for reading in cluster[B].runtime.readings()
+        }
         assert read["writes_total", "committed"] == 1, "a join is no client's write"
         assert read["packs_total", "replaced"] == read["packs_total", "deleted"] == 4
         assert read["packs_saved_bytes_total",]
@@ -94,8 +115,11 @@ async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_
 
 
 async def test_another_node_repacks_if_the_first_node_stalls(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05) as cluster:
-        cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()  # A's repack never finishes
+    async with InProcessCluster(
+        disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05
+    ) as cluster:
+        # A's repack never finishes.
+        cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()
         await cluster.create()
         await pushes(cluster, (A, A, A))
         await cluster.read(B)
@@ -106,7 +130,8 @@ async def test_another_node_repacks_if_the_first_node_stalls(tmp_path: Path) -> 
 
 
 async def test_a_repack_that_loses_an_object_is_refused(tmp_path: Path) -> None:
-    """A faulty node omits one pack from its repack, and its own check is broken too. Its peers must refuse the result (K2)."""
+    """A faulty node omits one pack from its repack, and its own check is broken too.
+    Its peers must refuse the result (K2)."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         liar = cluster[A].store.repacker
         honest = cluster[A].store.repacker.join
@@ -118,8 +143,14 @@ async def test_a_repack_that_loses_an_object_is_refused(tmp_path: Path) -> None:
         await cluster.create()
         with capture_logs() as logs:
             await pushes(cluster, (A,) * 4)
-            await until(lambda: any(line["event"] in ("packs not joined", "packs joined") for line in logs))
-        assert ["lacks object" in line["reason"] for line in logs if line["event"] == "joined pack refused"] == [True, True]
+            await until(
+                lambda: any(line["event"] in ("packs not joined", "packs joined") for line in logs)
+            )
+        assert [
+            "lacks object" in line["reason"]
+            for line in logs
+            if line["event"] == "joined pack refused"
+        ] == [True, True]
         assert await joins(cluster) == []
 
 
@@ -130,12 +161,15 @@ async def test_a_node_verifies_the_result_of_its_own_repack(tmp_path: Path) -> N
         await cluster.create()
         with capture_logs() as logs:
             await pushes(cluster, (A,) * 4)
-            await until(lambda: any(line["event"] in ("packs not joined", "packs joined") for line in logs))
+            await until(
+                lambda: any(line["event"] in ("packs not joined", "packs joined") for line in logs)
+            )
         assert await joins(cluster) == []
 
 
 async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path: Path) -> None:
-    """The same pack is pushed again after a repack made it obsolete, but before it is removed (K4)."""
+    """The same pack is pushed again after a repack made it obsolete, but before it is removed
+    (K4)."""
     async with one_repository((A,), disks=tmp_path, **SOON) as cluster:
         branch = history(1, b"branch")
         steps = cluster[A].store.obsolete_packs
@@ -164,12 +198,17 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
 
 
 async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
-    """A restart drops the staging area's reference to the pack, so that reference cannot protect the pack (K4)."""
+    """A restart drops the staging area's reference to the pack, so that reference cannot protect
+    the pack (K4)."""
     async with one_repository(disks=tmp_path, **SOON) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.0
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Vote | Commit) else 0.0
+        )
         pushing = asyncio.create_task(pushes(cluster, (A,)))
         replica = await cluster[B].replica()
-        await until(lambda: (doubt := replica.voter.record.in_doubt) is not None and bool(doubt.packs))
+        await until(
+            lambda: (doubt := replica.voter.record.in_doubt) is not None and bool(doubt.packs)
+        )
         assert not replica.register.packs
         assert len(replica.packs_needed() or ()) == 1
         cluster.network.rule = lambda sender, to, message: 0.0
@@ -189,7 +228,11 @@ async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Pat
         store.sync = stalled
         await pushes(cluster, (A,) * 4)
         replica = await cluster[A].replica()
-        await until(lambda: len(replica.register.packs) == 1 and files_of(replica.register) <= files(cluster, A))
+        await until(
+            lambda: (
+                len(replica.register.packs) == 1 and files_of(replica.register) <= files(cluster, A)
+            )
+        )
         await asyncio.sleep(0.5)
         shown = [file for file in files(cluster, A) if file.endswith(".idx")]
         go_on.set()
@@ -197,11 +240,17 @@ async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Pat
         await tidy(cluster, 1)
 
 
-async def test_hidden_packs_and_stray_packs_are_deleted_only_when_they_are_old(tmp_path: Path) -> None:
-    async with one_repository((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
+async def test_hidden_packs_and_stray_packs_are_deleted_only_when_they_are_old(
+    tmp_path: Path,
+) -> None:
+    async with one_repository(
+        (A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0
+    ) as cluster:
         await pushes(cluster, (A,) * 4)
         await (await cluster[A].replica()).write_out()
-        await until(lambda: sum(file.endswith(".replaced") for file in files(cluster, A)) == 4, every_s=0.02)
+        await until(
+            lambda: sum(file.endswith(".replaced") for file in files(cluster, A)) == 4, every_s=0.02
+        )
         insides.packing(cluster[A].runtime)._obsolete_in = lambda *_: None  # type: ignore[method-assign]  # as a restart forgets it
         insides.packing(cluster[A].runtime)._obsolete_at.clear()
         await asyncio.sleep(0.5)
@@ -212,7 +261,9 @@ async def test_hidden_packs_and_stray_packs_are_deleted_only_when_they_are_old(t
         await tidy(cluster, 1)
 
 
-async def test_a_repack_yields_to_queued_pushes_for_a_limited_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_repack_yields_to_queued_pushes_for_a_limited_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Queued pushes delay a repack by at most ``GIVE_WAY_S_MAX`` (K8)."""
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         insides.packing(cluster[A].runtime)._pushes = SimpleNamespace(load=Load(1, 1, 1, 0))
@@ -240,7 +291,9 @@ async def test_a_node_catches_up_after_missing_the_deletion_of_packs(tmp_path: P
             assert (await tidy(cluster, 1)).refs[MAIN].oid == tip.oid
         reasons = [line["reason"] for line in logs if line["event"] == "history is not the way"]
         assert reasons
-        assert not [reason for reason in reasons if "cannot be downloaded" in reason], "it is told that they are gone"
+        assert not [reason for reason in reasons if "cannot be downloaded" in reason], (
+            "it is told that they are gone"
+        )
 
 
 async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path) -> None:
@@ -252,7 +305,10 @@ async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path)
         await until(lambda: cluster[A].runtime.activity.report.packs_deleted > 0)
         rights = await cluster.read(A, ACCESS_REPOSITORY)
         wanted = {ref.oid for ref in rights.refs.values()}
-        assert set(await (await cluster[A].replica(ACCESS_REPOSITORY)).read_blobs(rights, wanted)) == wanted
+        assert (
+            set(await (await cluster[A].replica(ACCESS_REPOSITORY)).read_blobs(rights, wanted))
+            == wanted
+        )
         assert len(rights.packs) < len(names) <= len(wanted)
 
 
@@ -266,7 +322,9 @@ def test_a_repack_appears_in_the_audit_but_not_in_events_or_data_loss_reports() 
     assert span.pushes == 0
     assert span.by == set()
     assert dataloss._moved(change) == ()
-    assert [(row["what"], row["change"]) for row in audit._of_request(change, change.requests[0])] == [("packs", "2 joined")]
+    assert [
+        (row["what"], row["change"]) for row in audit._of_request(change, change.requests[0])
+    ] == [("packs", "2 joined")]
 
 
 @pytest.mark.slow
@@ -274,7 +332,11 @@ async def test_only_the_new_voters_take_part_in_a_repack_after_a_move(tmp_path, 
     monkeypatch.setattr(handovers, "KEEP_S", 0.1)
     monkeypatch.setattr(rebalancer, "PASS_S", 0.05)
     async with InProcessCluster(node_ids(4), disks=tmp_path, replicas=3, **SOON) as cluster:
-        await until(lambda: all(box.runtime.cluster.catalog.complete for box in cluster.boxes.values()), 60, 0.05)
+        await until(
+            lambda: all(box.runtime.cluster.catalog.complete for box in cluster.boxes.values()),
+            60,
+            0.05,
+        )
         await cluster.create(A, NAME)
         leaver, stayer, _ = (await cluster[A].replica(NAME)).voters.nodes
         tip = await pushes(cluster, [leaver] * 2)
@@ -284,8 +346,14 @@ async def test_only_the_new_voters_take_part_in_a_repack_after_a_move(tmp_path, 
         await pushes(cluster, [stayer] * 2, tip)
         cluster.nodes = tuple(node for node in cluster.nodes if node != leaver)
         await tidy(cluster, 1)
-        stages = [(to, message) for _, to, message in cluster.network.log if isinstance(message, Stage)]
-        assert set() < {to for to, message in stages if message.repository == NAME.key} <= set(cluster.nodes)
+        stages = [
+            (to, message) for _, to, message in cluster.network.log if isinstance(message, Stage)
+        ]
+        assert (
+            set()
+            < {to for to, message in stages if message.repository == NAME.key}
+            <= set(cluster.nodes)
+        )
 
 
 async def test_a_low_push_size_limit_does_not_stop_repacks(tmp_path: Path) -> None:

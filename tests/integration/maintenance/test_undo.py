@@ -1,4 +1,5 @@
-"""Restoring a ref must protect all of the ref's objects from a sweep. If that is impossible, the restore is refused."""
+"""Restoring a ref must protect all of the ref's objects from a sweep.
+If that is impossible, the restore is refused."""
 
 import pytest
 
@@ -14,13 +15,16 @@ from tests.support.values.git import NAME
 
 
 async def test_a_branch_that_is_restored_during_a_sweep_keeps_its_objects(tmp_path, monkeypatch):
-    monkeypatch.setattr(GarbageCollector, "collect", GarbageCollector.collect)  # restores the method that held_up replaces
+    # Restores the method that held_up replaces.
+    monkeypatch.setattr(GarbageCollector, "collect", GarbageCollector.collect)
     reached, resume = held_up(GarbageCollector, "collect")
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await mark(cluster)
         await reached.wait()
-        outcome = await restore_ref(cluster[A].service.pushes, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential())
+        outcome = await restore_ref(
+            cluster[A].service.pushes, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential()
+        )
         assert outcome.kind is OutcomeKind.COMMITTED
         resume.set()
         assert await swept(cluster) == names(*main, *gone)
@@ -32,4 +36,9 @@ async def test_restoring_a_swept_branch_is_refused(tmp_path):
         await mark(cluster)
         await swept(cluster)
         with pytest.raises(NotRestored, match="garbage collection"):
-            await restore_ref(cluster[A].service.pushes, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential())
+            await restore_ref(
+                cluster[A].service.pushes,
+                NAME,
+                RefUpdate(TOPIC, ZERO_OID, gone[-1].oid),
+                Credential(),
+            )

@@ -1,4 +1,5 @@
-"""A node with damaged journal rows starts without removing any repository. One failed replay does not block the others."""
+"""A node with damaged journal rows starts without removing any repository.
+One failed replay does not block the others."""
 
 import asyncio
 import sqlite3
@@ -43,15 +44,24 @@ def change(tmp_path: Path, *statements: str) -> None:
         db.commit()
 
 
-@pytest.mark.parametrize("damage", ["name = 'alice/projecT'", "present = 0", "head = 'refs/heads/x'"])
-async def test_a_repository_whose_row_is_damaged_is_not_removed_from_the_disk(tmp_path: Path, damage: str) -> None:
+@pytest.mark.parametrize(
+    "damage", ["name = 'alice/projecT'", "present = 0", "head = 'refs/heads/x'"]
+)
+async def test_a_repository_whose_row_is_damaged_is_not_removed_from_the_disk(
+    tmp_path: Path, damage: str
+) -> None:
     folder = await lived(tmp_path)
     before = git("-C", folder, "for-each-ref")
     change(tmp_path, f"UPDATE registers SET {damage}")
     node = subject(tmp_path, "second")
     await node.start()
     try:
-        await scan_folders(node.runtime.env.config, node.runtime.storage, node.runtime.cluster.catalog, replicas(node.runtime))
+        await scan_folders(
+            node.runtime.env.config,
+            node.runtime.storage,
+            node.runtime.cluster.catalog,
+            replicas(node.runtime),
+        )
         assert folder.is_dir(), "what is on the disk may be all there is"
         assert git("-C", folder, "for-each-ref") == before
         assert any(found.part is DamagedPart.VALUE for found in node.journal.damages)
@@ -62,12 +72,17 @@ async def test_a_repository_whose_row_is_damaged_is_not_removed_from_the_disk(tm
 DAMAGES: list[tuple[str, tuple[str, ...]]] = [
     ("value", ("UPDATE registers SET head = 'refs/heads/x', synced = 0",)),
     ("refs", ("UPDATE refs SET peeled = 'x'", "UPDATE registers SET synced = 1")),
-    ("who needs which pack", ("INSERT INTO pack_uses VALUES ('aa', 'alice/project', 'accepted', 1, 12345)",)),
+    (
+        "who needs which pack",
+        ("INSERT INTO pack_uses VALUES ('aa', 'alice/project', 'accepted', 1, 12345)",),
+    ),
 ]
 
 
 @pytest.mark.parametrize(("what", "statements"), DAMAGES, ids=[what for what, _ in DAMAGES])
-async def test_a_damaged_row_does_not_prevent_startup(tmp_path: Path, what: str, statements: tuple[Any, ...]) -> None:
+async def test_a_damaged_row_does_not_prevent_startup(
+    tmp_path: Path, what: str, statements: tuple[Any, ...]
+) -> None:
     folder = await lived(tmp_path)
     change(tmp_path, *statements)
     node = subject(tmp_path, "second")
@@ -79,7 +94,9 @@ async def test_a_damaged_row_does_not_prevent_startup(tmp_path: Path, what: str,
         await node.stop()
 
 
-async def test_accepting_data_loss_sets_aside_a_repository_that_the_journal_does_not_list(tmp_path: Path) -> None:
+async def test_accepting_data_loss_sets_aside_a_repository_that_the_journal_does_not_list(
+    tmp_path: Path,
+) -> None:
     folder = await lived(tmp_path)
     tip = git("-C", folder, "rev-parse", MAIN).strip()
     (tmp_path / "data" / FOLDER_NAME / FILE_NAME).write_bytes(b"no journal any more")
@@ -100,13 +117,18 @@ async def test_accepting_data_loss_sets_aside_a_repository_that_the_journal_does
 
 
 @pytest.mark.parametrize("torn", ["emptied", "zeroed", "gone"])
-async def test_f4_startup_repairs_the_pack_of_an_undecided_change_after_a_power_cut(tmp_path: Path, torn: str) -> None:
-    """A power cut can leave an empty index, which must be repaired before the change in doubt is settled (F4)."""
+async def test_f4_startup_repairs_the_pack_of_an_undecided_change_after_a_power_cut(
+    tmp_path: Path, torn: str
+) -> None:
+    """A power cut can leave an empty index, which must be repaired before the change in doubt is
+    settled (F4)."""
     script = next(script for script in all_scripts() if script.name == "commit-small")
     script.make(tmp_path / "packs")
 
     def voter(epoch: str) -> Subject:
-        return Subject(tmp_path / "data", script.nodes, lambda kind, **facts: None, None, script.packs, epoch)
+        return Subject(
+            tmp_path / "data", script.nodes, lambda kind, **facts: None, None, script.packs, epoch
+        )
 
     node = voter("first")
     pack = script.packs[0]
@@ -128,14 +150,19 @@ async def test_f4_startup_repairs_the_pack_of_an_undecided_change_after_a_power_
     try:
         assert (await node.replica()).in_doubt
         found = {file.suffix: file.read_bytes() for file in folder.glob("objects/pack/pack-*")}
-        assert found == ({} if torn == "gone" else {".pack": pack.inline.pack, ".idx": pack.inline.index})
+        assert found == (
+            {} if torn == "gone" else {".pack": pack.inline.pack, ".idx": pack.inline.index}
+        )
         assert await node.store.checker.verify_objects(str(NAME)) is None
     finally:
         await node.stop()
 
 
-async def test_a_deletion_is_synced_before_the_journal_records_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without the sync, a power cut could bring back the old folder, which would be mistaken for the recreated repository."""
+async def test_a_deletion_is_synced_before_the_journal_records_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without the sync, a power cut could bring back the old folder, which would be mistaken for
+    the recreated repository."""
     folder = await lived(tmp_path)
     synced = list[str]()
     node = subject(tmp_path, "second")

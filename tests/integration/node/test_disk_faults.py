@@ -33,8 +33,26 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.fakes.fakes import FakePeers, Network
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, cluster_with_repository, simulated
-from tests.support.values.git import MAIN, NAME, change_of, created, git, history, moved, pack_of, pushed, receive
+from tests.support.in_process.runtime import (
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
+from tests.support.values.git import (
+    MAIN,
+    NAME,
+    change_of,
+    created,
+    git,
+    history,
+    moved,
+    pack_of,
+    pushed,
+    receive,
+)
 
 SYNCED_S = (DEFERRED_DELAYS + 2) * SYNC_DELAY_S
 
@@ -160,13 +178,16 @@ async def test_repositories_can_be_deleted_but_not_created_when_disk_space_is_lo
 
 
 async def test_the_failure_detector_can_be_cancelled_while_a_probe_is_pending() -> None:
-    """Python 3.11's ``wait_for`` can swallow the cancellation, which would keep the node from stopping."""
+    """Python 3.11's ``wait_for`` can swallow the cancellation, which would keep the node from
+    stopping."""
     config = InProcessCluster((A, B), heartbeat_s=30.0, suspect_after_s=60.0).config(A)
     journal = MemoryJournal(A)
     clock = SystemClock()
     seen = SeenEpochs(journal.epochs)
     peers = FakePeers(Network(), A)
-    heartbeats = Heartbeats(config, Nodes(config), peers, clock, journal, seen, Supervisor(clock), Mock(), Mock())
+    heartbeats = Heartbeats(
+        config, Nodes(config), peers, clock, journal, seen, Supervisor(clock), Mock(), Mock()
+    )
     running = asyncio.create_task(heartbeats.run())
     await asyncio.sleep(0.01)
     heartbeats.doubt(B)
@@ -260,7 +281,9 @@ async def test_replay_rewrites_files_even_if_they_are_readable(objects: DiskObje
     assert [path.name for path, inode in inodes.items() if path.stat().st_ino == inode] == []
 
 
-def test_a_short_write_is_resumed_and_a_failed_write_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_short_write_is_resumed_and_a_failed_write_leaves_no_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     real = os.write
     monkeypatch.setattr(os, "write", lambda descriptor, content: real(descriptor, content[:3]))
     rewrite_all(tmp_path / "whole", tmp_path / "whole.lock", b"0123456789")
@@ -292,7 +315,8 @@ async def test_linking_a_file_onto_itself_leaves_no_temporary_file(objects: Disk
         await objects.apply((change,), after, ())
         packs = objects.path(after.name) / "objects" / "pack"
         (index,) = packs.glob("*.idx")
-        index.unlink()  # simulates a crash after the pack was linked but before its index was linked
+        # Simulates a crash after the pack was linked but before its index was linked.
+        index.unlink()
         await objects.apply((change,), after, ())
         assert sorted(path.suffix for path in packs.iterdir()) == [".idx", ".pack"]
 

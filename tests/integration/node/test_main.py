@@ -34,7 +34,9 @@ def run(home: Home, *arguments: str) -> int:
     return command.main(["--directory", str(home.folder), *arguments])
 
 
-@pytest.mark.parametrize("arguments", [["status"], ["kill", "1"], ["start", "1"], ["repo", "list"], ["broker", "kill"]])
+@pytest.mark.parametrize(
+    "arguments", [["status"], ["kill", "1"], ["start", "1"], ["repo", "list"], ["broker", "kill"]]
+)
 def test_commands_explain_how_to_create_a_cluster_if_none_exists(
     home: Home, capsys: pytest.CaptureFixture[str], arguments: list[str]
 ) -> None:
@@ -46,7 +48,9 @@ def test_commands_explain_how_to_create_a_cluster_if_none_exists(
     assert not home.folder.exists()
 
 
-@pytest.mark.parametrize("arguments", [["nonsense"], ["kill"], ["up", "--nodes", "x"], ["up", "--broker", "rabbit"]])
+@pytest.mark.parametrize(
+    "arguments", [["nonsense"], ["kill"], ["up", "--nodes", "x"], ["up", "--broker", "rabbit"]]
+)
 def test_a_wrong_command_line_exits_with_2(home: Home, arguments: list[str]) -> None:
     assert run(home, *arguments) == Exit.USAGE
 
@@ -57,7 +61,12 @@ def test_stdout_contains_only_json(home: Home, capsys: pytest.CaptureFixture[str
     up = capsys.readouterr()
     assert [node["id"] for node in json.loads(up.out)["nodes"]] == ["node-1", "node-2", "node-3"]
     assert "no broker: direct transport" in up.err
-    for arguments in (["status", "--json"], ["repo", "list", "--json"], ["doctor", "--json"], ["kill", "2", "--json"]):
+    for arguments in (
+        ["status", "--json"],
+        ["repo", "list", "--json"],
+        ["doctor", "--json"],
+        ["kill", "2", "--json"],
+    ):
         assert run(home, *arguments) == Exit.OK
         json.loads(capsys.readouterr().out)
     assert run(home, "down", "--json") == Exit.OK
@@ -72,7 +81,9 @@ def test_gitquorum_home_sets_the_cluster_folder(
     assert json.loads(capsys.readouterr().out)["directory"] == str(home.folder)
 
 
-def test_a_second_init_fails_and_suggests_another_folder(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_second_init_fails_and_suggests_another_folder(
+    home: Home, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(home, "init") == Exit.OK
     assert run(home, "init") == Exit.FAILED
     assert "--directory" in capsys.readouterr().err
@@ -93,7 +104,16 @@ def test_an_expected_failure_has_no_traceback(
 def test_every_command_has_help(capsys: pytest.CaptureFixture[str]) -> None:
     built = typer.main.get_command(command.app)
     names = list(command_names(built))
-    assert {"up", "env", "broker kill", "repo import", "tx show", "user add", "token operator", "access export"} <= set(names)
+    assert {
+        "up",
+        "env",
+        "broker kill",
+        "repo import",
+        "tx show",
+        "user add",
+        "token operator",
+        "access export",
+    } <= set(names)
     for name in names:
         assert built.main([*name.split(), "--help"], standalone_mode=False) == Exit.OK
         assert "Usage:" in capsys.readouterr().out
@@ -102,7 +122,9 @@ def test_every_command_has_help(capsys: pytest.CaptureFixture[str]) -> None:
 def test_the_help_text_groups_commands_by_task_and_starts_with_the_up_command(capsys):
     assert command.main(["--help"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()
-    headings = {line.strip("╭─╮ "): number for number, line in enumerate(lines) if line.startswith("╭")}
+    headings = {
+        line.strip("╭─╮ "): number for number, line in enumerate(lines) if line.startswith("╭")
+    }
     assert list(headings) == ["Options", *SECTIONS]
     assert lines[headings["Get started"] + 1].split()[1] == "up"
 
@@ -134,14 +156,23 @@ def test_doctor_suggests_a_command_to_fix_each_problem(home: Home) -> None:
     cluster = init(home, nodes=3, base_port=base_port())
     first, second, third = cluster.nodes
     first.key.chmod(0o644)
-    second.config.write_text(second.config.read_text() + '\n[[members]]\nid = "-"\nurl = "x"\npublic_keys = []\n')
+    second.config.write_text(
+        second.config.read_text() + '\n[[members]]\nid = "-"\nurl = "x"\npublic_keys = []\n'
+    )
     third.process.write_text('{"pid": 1, "created_at": 0}')
     output = Recorder()
     with pytest.raises(CommandError) as refused:
         doctor(home, output)
     assert refused.value.code is Exit.FAILED
     found = [*settings.configurations(home, cluster), *running.stale_pids(home, cluster)]
-    assert [finding.state for finding in found] == ["problem", "problem", "ok", "problem", "problem", "problem"]
+    assert [finding.state for finding in found] == [
+        "problem",
+        "problem",
+        "ok",
+        "problem",
+        "problem",
+        "problem",
+    ]
     assert found[0].fix == f"chmod 600 {first.key}"
     assert "http:// or https://" in found[1].detail
     assert "\n" not in found[1].detail
@@ -155,13 +186,18 @@ def test_doctor_warns_before_a_certificate_expires(
     cluster = init(home, nodes=1, base_port=base_port())
     (node,) = cluster.nodes
     certify(node.folder, timedelta(days=days))
-    node.config.write_text('tls_certificate = "cert.pem"\ntls_key = "tls.pem"\n' + node.config.read_text())
+    node.config.write_text(
+        'tls_certificate = "cert.pem"\ntls_key = "tls.pem"\n' + node.config.read_text()
+    )
     (found,) = settings.configurations(home, cluster)
     assert found.state == state
     if state != "problem":
-        with capture_logs():  # a shared server from other tests may still write logs in this process
+        # A shared server from other tests may still write logs in this process.
+        with capture_logs():
             capsys.readouterr()
-            assert run(Home(node.folder), "doctor", "--json") == Exit.FAILED, "the node does not run"
+            assert run(Home(node.folder), "doctor", "--json") == Exit.FAILED, (
+                "the node does not run"
+            )
             shown = asdict(found) | {"commands": [], "may_lose": [], "elsewhere": []}
             assert shown in json.loads(capsys.readouterr().out), "the folder of one node is enough"
 
@@ -170,16 +206,27 @@ def test_doctor_compares_the_machine_reports_of_all_nodes() -> None:
     def state(**health: object) -> dict[str, object]:
         return {"running": True, "serving": True, "ready": True, "reason": None, "health": health}
 
-    places = [ClusterNode(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
+    places = [
+        ClusterNode(f"node-{number}", 0, Path(), "https://git.example.org")
+        for number in range(1, 5)
+    ]
     answers = (
         state(encrypted=True, pre_receive="3f2a"),
         state(encrypted=False, pre_receive=""),
         state(encrypted=None, pre_receive="3f2a"),
-        {"running": False, "serving": False, "ready": False, "reason": "it does not answer", "health": None},
+        {
+            "running": False,
+            "serving": False,
+            "ready": False,
+            "reason": "it does not answer",
+            "health": None,
+        },
     )
     said = dict(zip(places, answers, strict=True))
     assert [found.state for found in nodes.nodes_reachable(said)] == ["ok", "ok", "ok", "problem"]
-    assert [(found.state, found.detail.split(": ")[1]) for found in disks.disks_encrypted(said)] == [
+    assert [
+        (found.state, found.detail.split(": ")[1]) for found in disks.disks_encrypted(said)
+    ] == [
         ("ok", "node-1"),
         ("note", "node-2"),
         ("note", "node-3"),
@@ -192,11 +239,15 @@ def test_doctor_compares_the_machine_reports_of_all_nodes() -> None:
 
 
 def test_doctor_lists_the_nodes_whose_history_is_incomplete() -> None:
-    places = [ClusterNode(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
+    places = [
+        ClusterNode(f"node-{number}", 0, Path(), "https://git.example.org")
+        for number in range(1, 5)
+    ]
     healths = (
         {"standing": "member", "history_whole": True},
         {"standing": "member", "history_whole": False},
-        {"standing": "rejoining", "history_whole": False},  # another check reports that this node is not ready
+        # Another check reports that this node is not ready.
+        {"standing": "rejoining", "history_whole": False},
         None,
     )
     said = {place: {"health": health} for place, health in zip(places, healths, strict=True)}
@@ -210,10 +261,14 @@ def test_doctor_lists_the_nodes_whose_history_is_incomplete() -> None:
 def test_doctor_relays_the_warnings_of_a_node() -> None:
     place = ClusterNode("node-2", 0, Path(), "https://git.example.org")
     serving = {"running": False, "serving": True, "ready": True}
-    (found,) = nodes.nodes_reachable({place: {**serving, "reason": "cert.pem expires on 2026-12-24"}})
+    (found,) = nodes.nodes_reachable(
+        {place: {**serving, "reason": "cert.pem expires on 2026-12-24"}}
+    )
     assert found.state == "note"
     assert all(words in found.detail for words in ("node-2", "cert.pem expires on 2026-12-24"))
-    (found,) = nodes.nodes_reachable({place: {**serving, "serving": False, "reason": "not accepted: certificate has expired"}})
+    (found,) = nodes.nodes_reachable(
+        {place: {**serving, "serving": False, "reason": "not accepted: certificate has expired"}}
+    )
     assert found.state == "problem"
     assert found.fix.startswith("on its machine: gitquorum renew-certificate;")
 

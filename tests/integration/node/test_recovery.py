@@ -1,4 +1,5 @@
-"""Nodes converge and lose nothing after outages, restarts, eviction of idle replicas and invalid messages."""
+"""Nodes converge and lose nothing after outages, restarts, eviction of idle replicas and invalid
+messages."""
 
 import asyncio
 import copy
@@ -18,7 +19,16 @@ from node.replica import replicas as registry_module
 from tests.support.fakes.fakes import pack_of
 from tests.support.in_process.insides import loaded, peers, replicas, rows
 from tests.support.in_process.messaging import reply_to
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    oid,
+    simulated,
+)
 from tests.support.values.git import moved
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -47,7 +57,11 @@ async def test_a_node_that_was_down_catches_up_automatically_while_pushes_contin
             for step in range(count):
                 number = step % 5
                 outcome = await cluster.push(
-                    (A, B)[step % 2], values[number] + 1, values[number], content=b"%d %d" % (number, step), name=named(number)
+                    (A, B)[step % 2],
+                    values[number] + 1,
+                    values[number],
+                    content=b"%d %d" % (number, step),
+                    name=named(number),
                 )
                 assert outcome.kind is COMMITTED
                 values[number] += 1
@@ -120,7 +134,9 @@ async def test_catch_up_continues_when_peers_fail_to_serve_a_pack() -> None:
     async with cluster_with_repository(settle_s=2) as cluster:
         await cluster[C].crash()
         await cluster.push(A, 1, content=b"L" * 200_000)
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, History | HistoryPage) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, History | HistoryPage) else 0.001
+        )
         await cluster[C].start()
         await cluster.settle(60)
         assert (await cluster[C].replica()).applied == 1
@@ -147,12 +163,18 @@ async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
 
 @simulated
 async def test_a_lagging_node_needs_no_certificate_to_learn_a_committed_change() -> None:
-    """B misses the commit message but infers the commit (V2). C then learns the change from the position that B reports."""
+    """B misses the commit message but infers the commit (V2).
+    C then learns the change from the position that B reports."""
     async with cluster_with_repository(settle_s=2) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to == C else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Commit) or to == C else 0.001
+        )
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
-        # A crashes before it decides the next change. B infers from that change's base that the previous change committed.
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to in (C, A) else 0.001
+        # A crashes before it decides the next change. B infers from that change's base that the
+        # previous change committed.
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Commit) or to in (C, A) else 0.001
+        )
         pushing = asyncio.create_task(cluster.push(A, 2, 1, content=b"y"))
         await asyncio.sleep(0.05)
         assert (await cluster[B].replica()).register.position.version == 2
@@ -168,7 +190,11 @@ async def test_a_lagging_node_needs_no_certificate_to_learn_a_committed_change()
 async def test_every_acknowledged_push_survives_the_crash_of_all_nodes() -> None:
     async with cluster_with_repository() as cluster:
         for number in range(1, 11):
-            assert (await cluster.push((A, B, C)[number % 3], number, number - 1, content=b"%d" % number)).kind is COMMITTED
+            assert (
+                await cluster.push(
+                    (A, B, C)[number % 3], number, number - 1, content=b"%d" % number
+                )
+            ).kind is COMMITTED
         for node in (A, B, C):
             await cluster[node].crash()
         for node in (A, B, C):
@@ -214,13 +240,17 @@ async def test_a_failed_sync_is_tried_again_until_it_succeeds() -> None:
 
 
 @simulated
-async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(registry_module, "REPLICAS_MAX", 3)
     async with InProcessCluster() as cluster:
         for number in range(6):
             await cluster.create(A, named(number))
         await cluster.settle(5)
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Prepare) else 0.001
+        )
         doubtful = await cluster[A].replica(named(0))
         pushing = asyncio.create_task(cluster.push(A, 1, name=named(0)))
         await asyncio.sleep(0.1)
@@ -240,13 +270,18 @@ async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(monkeypatch: p
 
 
 @simulated
-async def test_a_repository_that_fails_to_load_does_not_block_the_recovery_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two repositories have undecided changes. The first has a damaged row, but the second must still be settled."""
+async def test_a_repository_that_fails_to_load_does_not_block_the_recovery_of_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Two repositories have undecided changes.
+    The first has a damaged row, but the second must still be settled."""
     async with InProcessCluster() as cluster:
         for number in (0, 1):
             await cluster.create(A, named(number))
         await cluster.settle(3)
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Vote) else 0.001
+        )
         pushes = [asyncio.create_task(cluster.push(A, 1, name=named(number))) for number in (0, 1)]
         await cluster.settle(0.1)
         for node in (A, B, C):
@@ -266,7 +301,9 @@ async def test_a_repository_that_fails_to_load_does_not_block_the_recovery_of_ot
         cluster.network.rule = lambda sender, to, message: 0.001
         await cluster[B].start()
         await cluster.settle(1)
-        assert replicas(cluster[B].runtime).peek(named(1).key) is not None, "whoever is loaded settles"
+        assert replicas(cluster[B].runtime).peek(named(1).key) is not None, (
+            "whoever is loaded settles"
+        )
 
 
 @simulated
@@ -326,7 +363,9 @@ async def test_an_exception_in_the_state_machine_takes_the_replica_out_of_servic
 @simulated
 async def test_waiting_requests_are_answered_at_once_when_a_replica_is_set_aside() -> None:
     async with cluster_with_repository(settle_s=2) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Download) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Download) else 0.001
+        )
         replica = await cluster[B].replica()
         runtime = cluster[B].runtime
         assert runtime is not None
@@ -400,7 +439,9 @@ async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pu
     async with cluster_with_repository() as cluster:
         committed: set[int] = set()
         aborted: set[int] = set()
-        cluster.network.rule = lambda sender, to, message: None if chance.random() < 0.03 else chance.random() * 0.03
+        cluster.network.rule = lambda sender, to, message: (
+            None if chance.random() < 0.03 else chance.random() * 0.03
+        )
         ended = False
 
         async def write(first: int) -> None:
@@ -409,14 +450,19 @@ async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pu
                 if ended or not up:
                     break
                 ref = RefName(f"refs/heads/b{number}")
-                pushing = asyncio.create_task(cluster.push(chance.choice(up), number, ref=ref, content=b"%d" % number))
+                pushing = asyncio.create_task(
+                    cluster.push(chance.choice(up), number, ref=ref, content=b"%d" % number)
+                )
                 try:
                     outcome = await pushing
                 except (AssertionError, asyncio.CancelledError):
                     continue
-                {COMMITTED: committed, OutcomeKind.ABORTED: aborted}.get(outcome.kind, set()).add(number)
+                {COMMITTED: committed, OutcomeKind.ABORTED: aborted}.get(outcome.kind, set()).add(
+                    number
+                )
                 if outcome.kind is not COMMITTED:
-                    await asyncio.sleep(0.3)  # without this pause, all remaining pushes would fail during one outage
+                    # Without this pause, all remaining pushes would fail during one outage.
+                    await asyncio.sleep(0.3)
 
         async def crash() -> None:
             for _ in range(6):
@@ -441,4 +487,6 @@ async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pu
             replica = await cluster[node].replica()
             assert not replica.aside
             assert not replica.in_doubt
-            assert not replica.busy, f"{replica!r} {replica._tasks} {replica._messaging.owed} {replica._answers}"
+            assert not replica.busy, (
+                f"{replica!r} {replica._tasks} {replica._messaging.owed} {replica._answers}"
+            )

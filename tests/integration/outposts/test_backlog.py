@@ -18,14 +18,17 @@ async def no_files(*_):
     return False
 
 
-async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interruption(tmp_path, monkeypatch):
+async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interruption(
+    tmp_path, monkeypatch
+):
     run = Carrier._run
     stored = []
     heads = set()
 
     async def interrupted(carrier, *arguments):
         outcome = await run(carrier, *arguments)
-        if len(arguments) == 7:  # only the transfer of a piece has a seventh argument: the commit to store
+        # Only the transfer of a piece has a seventh argument: the commit to store.
+        if len(arguments) == 7:
             stored.append(arguments[6])
             heads.add(w.refs()[MAIN])
             if len(stored) == 1:
@@ -38,9 +41,14 @@ async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interrupt
         bob = await w.clone("bob", w.leader())
         name = sha256(b"film").hexdigest()
         before = w.refs()[MAIN]
-        with patch.object(Carrier, "_run", interrupted), patch.object(FileSync, "to_home", no_files):
+        with (
+            patch.object(Carrier, "_run", interrupted),
+            patch.object(FileSync, "to_home", no_files),
+        ):
             with w.paused():
-                assert (await w.call(w.leader(), "PUT", f"/{WEB}.git/info/lfs/objects/{name}", b"film")).status == 200
+                assert (
+                    await w.call(w.leader(), "PUT", f"/{WEB}.git/info/lfs/objects/{name}", b"film")
+                ).status == 200
                 await bob.commit("film", pointer(b"film").decode())
                 commits = [await bob.commit(file, os.urandom(35_000).hex()) for file in "abc"]
                 await bob.push()
@@ -58,7 +66,9 @@ async def test_an_outpost_is_marked_as_incomplete_until_it_has_all_refs(tmp_path
     mark = "refs/gitquorum/incomplete/import/x"
 
     async def noted(carrier, pushed, *arguments):
-        order.extend(update.ref for update in pushed.updates if update.ref.startswith((mark, "refs/tags/")))
+        order.extend(
+            update.ref for update in pushed.updates if update.ref.startswith((mark, "refs/tags/"))
+        )
         return await push(carrier, pushed, *arguments)
 
     monkeypatch.setattr(reconciler, "PAGE", 1)

@@ -1,4 +1,5 @@
-"""The home region applies an outpost's push even if the credential has expired. A revoked credential causes a conflict (H6)."""
+"""The home region applies an outpost's push even if the credential has expired.
+A revoked credential causes a conflict (H6)."""
 
 from unittest.mock import patch
 
@@ -23,12 +24,19 @@ from tests.support.in_process.runtime import OPERATOR, A, push_to
 
 
 async def token(w, name, holder=WEB, *, may="write", days=None, rotate=False, **limits):
-    made = await w.site.service.edits.create_token(OPERATOR, TokenRequest(holder, name, may, days, rotate, **limits))
+    made = await w.site.service.edits.create_token(
+        OPERATOR, TokenRequest(holder, name, may, days, rotate, **limits)
+    )
     return Credential.of(made.secret)
 
 
 async def key(w, name, **fields):
-    line = Ed25519PrivateKey.generate().public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+    line = (
+        Ed25519PrivateKey.generate()
+        .public_key()
+        .public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+        .decode()
+    )
     await w.site.edit({"bob": {"keys": {name: {"key": line, **fields}}}})
     return Credential(key=fingerprint_of_line(line))
 
@@ -39,13 +47,16 @@ async def push_branches(w, credentials):
     name = service.access.nearest(await resolved(w, w.leader()))
     assert name.outpost
     for branch, by in credentials.items():
-        outcome = await push_to(service, name, [Command(f"refs/heads/{branch}", ZERO_OID, w.first)], EMPTY_PACK, by=by)
+        outcome = await push_to(
+            service, name, [Command(f"refs/heads/{branch}", ZERO_OID, w.first)], EMPTY_PACK, by=by
+        )
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
     return outcome.change.requests[0]
 
 
 async def arrived(w):
-    """Returns the new branches in the home region, and the branches that were stored as conflicts."""
+    """Returns the new branches in the home region, and the branches that were stored as
+    conflicts."""
     refs = (await w.equal()).keys() - {"refs/heads/main"}
     conflicts = {ref for ref in refs if ref.startswith("refs/conflicts/")}
     names = refs - conflicts, (conflict_of(ref)[1] for ref in conflicts)
@@ -60,7 +71,9 @@ async def arrived(w):
         pytest.param(False, 100, id="level 2", marks=[pytest.mark.slow, pytest.mark.long]),
     ],
 )
-async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, monkeypatch, stamped, inline):
+async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(
+    tmp_path, monkeypatch, stamped, inline
+):
     monkeypatch.setattr(parts, "INLINE_MAX", inline)
     async with world(tmp_path) as w:
         await w.add_outpost()
@@ -87,13 +100,26 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, mon
                 assert bool((await push_branches(w, good | bad)).access_version) == stamped
             for name in ("rotated", "rotated", "leaked"):
                 await token(w, name, "bob", rotate=True)
-            await w.site.edit({WEB: {"tokens": {"revoked": None}, "protect": {"refs/heads/protected": {"push": ["bob"]}}}})
+            await w.site.edit(
+                {
+                    WEB: {
+                        "tokens": {"revoked": None},
+                        "protect": {"refs/heads/protected": {"push": ["bob"]}},
+                    }
+                }
+            )
             await w.site.edit({"bob": {"tokens": {"leaked~": None}, "keys": {"stolen": None}}})
-            await w.site.service.names.rename(await resolved(w), RepositoryName.parse("acme/shop"), by=OPERATOR)
+            await w.site.service.names.rename(
+                await resolved(w), RepositoryName.parse("acme/shop"), by=OPERATOR
+            )
 
             for node in w.regions:
                 w.cluster[node].clock.ahead_ms += 3 * 86_400_000
-            await w.wait_for(lambda: access.state.token(bad["revoked-late"].sha256).token.ended(access.time.earliest))
+            await w.wait_for(
+                lambda: access.state.token(bad["revoked-late"].sha256).token.ended(
+                    access.time.earliest
+                )
+            )
             await token(w, "reused", may="read")
             await token(w, "revoked")
             await token(w, "next", "eve")
@@ -103,7 +129,8 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, mon
 
 
 async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_path):
-    """The outpost is partitioned, so it accepts the old credentials even after new credentials have reused their names."""
+    """The outpost is partitioned, so it accepts the old credentials even after new credentials have
+    reused their names."""
     async with world(tmp_path) as w:
         await w.add_outpost()
 
@@ -111,11 +138,19 @@ async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_pa
             job = {"issuer": "sso", "sub": f"job-{subject}"}
             with patch.object(access_edits, "check_issuers"):
                 await w.site.edit({WEB: {"jobs": {"job": job}}, "bob": {"links": {"sso": subject}}})
-            return [Credential(login=Login("sso", each, frozenset())) for each in (job["sub"], subject)]
+            return [
+                Credential(login=Login("sso", each, frozenset())) for each in (job["sub"], subject)
+            ]
 
         async def issue(age):
             made = (await token(w, "ci"), await key(w, "laptop"), *await logins(age))
-            return dict(zip((f"{age}-{kind}" for kind in ("token", "key", "job", "login")), made, strict=True))
+            return dict(
+                zip(
+                    (f"{age}-{kind}" for kind in ("token", "key", "job", "login")),
+                    made,
+                    strict=True,
+                )
+            )
 
         old = await issue("old")
         near = w.cluster[w.leader()].service
@@ -126,7 +161,9 @@ async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_pa
             new = await issue("new")
             await push_branches(w, old)
             w.heal()
-            await w.wait_for(lambda: near.access.state.records == w.cluster[A].service.access.state.records)
+            await w.wait_for(
+                lambda: near.access.state.records == w.cluster[A].service.access.state.records
+            )
             await push_branches(w, new)
             await token(w, "unrelated")
         assert await arrived(w) == (set(new), set(old))
@@ -135,7 +172,11 @@ async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_pa
 async def test_renaming_an_account_and_a_group_is_not_a_revocation(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
-        good = {"kept": await token(w, "kept", "bob"), "job": await token(w, "job"), "key": await key(w, "laptop")}
+        good = {
+            "kept": await token(w, "kept", "bob"),
+            "job": await token(w, "job"),
+            "key": await key(w, "laptop"),
+        }
         good["rotated"] = await token(w, "rotated", "bob")
         with w.paused():
             await push_branches(w, good | {"revoked": await token(w, "revoked", "bob")})

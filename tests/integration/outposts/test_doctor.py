@@ -23,9 +23,14 @@ async def findings(w, nodes=None, who="ada"):
     """Runs the outpost check of ``doctor``, treating the nodes as a local cluster."""
 
     def check():
-        places = [ClusterNode(node, int(w.site.url(node).rpartition(":")[2]), w.site.folder) for node in nodes or w.regions]
+        places = [
+            ClusterNode(node, int(w.site.url(node).rpartition(":")[2]), w.site.folder)
+            for node in nodes or w.regions
+        ]
         with acting_with(SimpleNamespace(secret=lambda _: w.tokens[who])):
-            return outposts.outposts_reconciled({each: node_status(replace(each, address=each.url)) for each in places})
+            return outposts.outposts_reconciled(
+                {each: node_status(replace(each, address=each.url)) for each in places}
+            )
 
     return await asyncio.to_thread(check)
 
@@ -84,9 +89,14 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
         home = w.site.service
         await w.cut()
         await w.wait_for(
-            lambda: report(w).problem == Reason.HOME_UNREACHABLE.sentence() and home.outposts.of(WEB)[0].report is None
+            lambda: (
+                report(w).problem == Reason.HOME_UNREACHABLE.sentence()
+                and home.outposts.of(WEB)[0].report is None
+            )
         )
-        assert [(each.state, "cannot reach home" in each.detail) for each in await findings(w)] == [("note", True)]
+        assert [(each.state, "cannot reach home" in each.detail) for each in await findings(w)] == [
+            ("note", True)
+        ]
         await home.names.delete(await resolved(w), by=OPERATOR, key=None)
         await w.site.create(WEB)
         (found,) = await findings(w)
@@ -96,7 +106,9 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
 
         await home.nodes.update("operator", near, NodeUpdate(draining=True))
         own = w.cluster[A].runtime.cluster.outposts.own
-        await w.wait_for(lambda: key in own and own[key].problem == Reason.VOTERS_UNREACHABLE.sentence())
+        await w.wait_for(
+            lambda: key in own and own[key].problem == Reason.VOTERS_UNREACHABLE.sentence()
+        )
         (found,) = await findings(w, [A])
         assert found.state == "problem"
         assert f"the removal of {WEB}@eu waits" in found.detail
@@ -105,18 +117,26 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
         operator = operator_secret(w)
         await shell.run(command, code=1)
-        await shell.run(command.replace("--no-outpost eu", "--no-outpost us"), token=operator, code=2)
+        await shell.run(
+            command.replace("--no-outpost eu", "--no-outpost us"), token=operator, code=2
+        )
         await shell.run(command, token=operator)
         assert await findings(w, [A]) == []
         assert w.lists.get(key).state == "abandoned"
 
 
 def operator_secret(w):
-    return operators.secret("gitquorum", A, w.cluster[A].clock.wall_ms() // 1000, w.cluster.signers[A].sign)
+    return operators.secret(
+        "gitquorum", A, w.cluster[A].clock.wall_ms() // 1000, w.cluster.signers[A].sign
+    )
 
 
 def test_doctor_suggests_raising_the_pack_limit_if_a_region_runs_an_older_release():
-    shown = dict.fromkeys(("unsent_refs", "conflicts"), 0) | {"repo_id": WEB, "region": "eu", "problem": "too large"}
+    shown = dict.fromkeys(("unsent_refs", "conflicts"), 0) | {
+        "repo_id": WEB,
+        "region": "eu",
+        "problem": "too large",
+    }
     (found,) = outposts._findings(shown | {"pack_bytes_needed": 5000}, "active", [])
     assert found.state == "problem"
     assert "set pack_bytes_max = 5000 on the nodes of eu" in found.fix

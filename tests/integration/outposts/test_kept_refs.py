@@ -1,4 +1,5 @@
-"""A push deletes a conflict ref, or a copy of a conflict ref, only if the push names that ref explicitly."""
+"""A push deletes a conflict ref, or a copy of a conflict ref, only if the push names that ref
+explicitly."""
 
 import json
 import shlex
@@ -32,10 +33,15 @@ async def mirror_of(clone, name):
 
 
 def refs_of(w, name):
-    return {ref: each.oid for ref, each in replicas(w.cluster[A].runtime).peek(name).register.refs.items()}
+    return {
+        ref: each.oid
+        for ref, each in replicas(w.cluster[A].runtime).peek(name).register.refs.items()
+    }
 
 
-async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_deleted_by_name(tmp_path, capsys):
+async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_deleted_by_name(
+    tmp_path, capsys
+):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada = await w.clone("ada", A)
@@ -49,7 +55,13 @@ async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_delete
         await lacking.git("fetch", str(ada.path), "main:main", "main:new")
         await lacking.git("push", "--mirror", "--atomic")
         assert await w.equal() == before | {"refs/heads/new": before[MAIN]}
-        await ada.git("push", "--prune", bob.url, "refs/heads/*:refs/heads/*", "refs/conflicts/*:refs/conflicts/*")
+        await ada.git(
+            "push",
+            "--prune",
+            bob.url,
+            "refs/heads/*:refs/heads/*",
+            "refs/conflicts/*:refs/conflicts/*",
+        )
         assert await w.equal() == before
         version = w.register().position.version
         await having.git("push", "--mirror", "--atomic")
@@ -58,21 +70,38 @@ async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_delete
         copy = kept.replace("conflicts", "recovered")
         await shell.run(f"repo import {shell.remote(WEB)} acme/imported")
         await w.site.create("acme/copy")
-        assert "stored below refs/recovered/" in (await having.git("push", "--mirror", shell.remote("acme/copy"))).err
+        assert (
+            "stored below refs/recovered/"
+            in (await having.git("push", "--mirror", shell.remote("acme/copy"))).err
+        )
         for mirror in (having, lacking, having):
             await mirror.git("push", "--mirror", shell.remote("acme/copy"))
-        assert refs_of(w, "acme/copy") == refs_of(w, "acme/imported") == {MAIN: before[MAIN], copy: theirs}
+        assert (
+            refs_of(w, "acme/copy")
+            == refs_of(w, "acme/imported")
+            == {MAIN: before[MAIN], copy: theirs}
+        )
         await ada.git("push", shell.remote("acme/copy"), f":{copy}", "main:refs/recovered/mine")
         assert refs_of(w, "acme/copy").keys() == {MAIN, "refs/recovered/mine"}
         await having.git("push", "--mirror", shell.remote("acme/copy"))
-        assert refs_of(w, "acme/copy").keys() == {MAIN, copy}, "a ref that a user has named is pruned as usual"
+        assert refs_of(w, "acme/copy").keys() == {MAIN, copy}, (
+            "a ref that a user has named is pruned as usual"
+        )
 
-        job = json.loads((await shell.run(f"token create job --repo {WEB} --refs 'ci/*' --json")).out)["token"]
-        assert "limited to" in (await ada.git("push", shell.remote(WEB, job), f":{kept}", ok=False)).err
+        job = json.loads(
+            (await shell.run(f"token create job --repo {WEB} --refs 'ci/*' --json")).out
+        )["token"]
+        assert (
+            "limited to"
+            in (await ada.git("push", shell.remote(WEB, job), f":{kept}", ok=False)).err
+        )
         await bob.push(f":{kept}")
         assert (await w.equal()).keys() == {MAIN}
         assert "deleting a non-existent ref" in await ada.push(f":{kept}")
-        assert "limited to" in (await having.git("push", "--mirror", shell.remote(WEB, job), ok=False)).err
+        assert (
+            "limited to"
+            in (await having.git("push", "--mirror", shell.remote(WEB, job), ok=False)).err
+        )
 
         with w.paused():
             await bob.push("HEAD:refs/heads/refused")
@@ -88,7 +117,9 @@ async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_delete
 @pytest.mark.long
 async def test_a_mirror_push_over_ssh_keeps_conflicts(tmp_path):
     need("ssh")
-    async with world(tmp_path, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as w:
+    async with world(
+        tmp_path, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key"
+    ) as w:
         await w.add_outpost()
         ada = await w.clone("ada", A)
         bob = await w.clone("bob", w.leader())
@@ -101,7 +132,11 @@ async def test_a_mirror_push_over_ssh_keeps_conflicts(tmp_path):
         async with ssh_port(w.site) as base:
             await w.site.edit({"acme": {"members": {"ada": "write"}}})
             for mirror in (lacking, having):
-                await mirror.git("push", "--mirror", f"{base}/{WEB}.git", GIT_SSH_COMMAND=ssh_command(tmp_path))
+                await mirror.git(
+                    "push", "--mirror", f"{base}/{WEB}.git", GIT_SSH_COMMAND=ssh_command(tmp_path)
+                )
                 assert w.refs() == before
-            await ada.git("push", f"{base}/{WEB}.git", f":{kept}", GIT_SSH_COMMAND=ssh_command(tmp_path))
+            await ada.git(
+                "push", f"{base}/{WEB}.git", f":{kept}", GIT_SSH_COMMAND=ssh_command(tmp_path)
+            )
         assert (await w.equal()).keys() == {MAIN}

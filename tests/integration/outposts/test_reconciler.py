@@ -31,7 +31,8 @@ def kept(branch, oid, region="eu"):
 
 
 async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules(tmp_path):
-    """The home region rechecks an outpost's pushes when they arrive, and stores refused pushes as conflicts (H6)."""
+    """The home region rechecks an outpost's pushes when they arrive, and stores refused pushes as
+    conflicts (H6)."""
     program = tmp_path / "pre-receive"
     program.write_text(f"#!/bin/sh\n! [ -e {tmp_path}/strict ] || ! grep -q vetoed\n")
     program.chmod(0o755)
@@ -44,7 +45,12 @@ async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules
             await bob.push("main:fine", "main:vetoed", "main:release")
             await w.site.edit({WEB: {"protect": {"refs/heads/release": {"push": ["admin"]}}}})
             (tmp_path / "strict").touch()
-        refs = {MAIN: w.first, "refs/heads/fine": his, kept("vetoed", his): his, kept("release", his): his}
+        refs = {
+            MAIN: w.first,
+            "refs/heads/fine": his,
+            kept("vetoed", his): his,
+            kept("release", his): his,
+        }
         assert await w.equal() == refs
         with w.paused():
             await bob.push("main:shared")
@@ -53,15 +59,22 @@ async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules
             await ada.push("main:shared", "main:own")
             await w.site.edit({"bob": {"disabled": True}})
         assert await w.equal() == refs | {kept("shared", hers): hers, "refs/heads/own": hers}
-        assert any("bob is disabled" in each["reason"] for each in w.logs if each["event"] == "conflict kept")
+        assert any(
+            "bob is disabled" in each["reason"]
+            for each in w.logs
+            if each["event"] == "conflict kept"
+        )
 
 
 async def test_large_files_are_copied_between_home_and_outpost_in_both_directions(tmp_path):
-    """Large files are copied before refs are updated, so that no LFS pointer refers to a missing file (H9)."""
+    """Large files are copied before refs are updated, so that no LFS pointer refers to a missing
+    file (H9)."""
 
     async def upload(node, content):
         name = sha256(content).hexdigest()
-        assert (await w.call(node, "PUT", f"/{WEB}.git/info/lfs/objects/{name}", content)).status == 200
+        assert (
+            await w.call(node, "PUT", f"/{WEB}.git/info/lfs/objects/{name}", content)
+        ).status == 200
         return name
 
     async with world(tmp_path, ("us", "eu", "eu", "us"), replicas=2) as w:
@@ -73,18 +86,24 @@ async def test_large_files_are_copied_between_home_and_outpost_in_both_direction
         await w.equal()
         for node in w.regions:
             await w.wait_for(lambda node=node: not w.cluster[node].runtime.activity.files.wanted)
-            assert (await w.call(node, "GET", f"/{WEB}.git/info/lfs/objects/{new}")).body == b"from the outpost"
+            assert (
+                await w.call(node, "GET", f"/{WEB}.git/info/lfs/objects/{new}")
+            ).body == b"from the outpost"
 
         home = w.register()
         voter = w.cluster[A].runtime.cluster.catalog.wanted(WEB)[0]
         drop = LfsUpdate(drops=(old, new), searched=home.position.version)
-        await w.cluster[voter].service.outposts._scheduler._parts.carrier.change(ChangeKind.DROP, home, lfs=drop)
+        await w.cluster[voter].service.outposts._scheduler._parts.carrier.change(
+            ChangeKind.DROP, home, lfs=drop
+        )
         bob = await w.clone("bob", w.leader())
         await bob.commit("plain")
         await bob.push()
         await w.equal()
         assert not w.register().files
-        await bob.commit("large", f"version https://git-lfs.github.com/spec/v1\noid sha256:{old}\nsize 9\n")
+        await bob.commit(
+            "large", f"version https://git-lfs.github.com/spec/v1\noid sha256:{old}\nsize 9\n"
+        )
         await bob.push()
         await w.equal()
         assert w.register().files.keys() == {old}
@@ -106,10 +125,15 @@ async def test_the_later_push_wins_regardless_of_the_order_of_reconciliation(tmp
                 await ada.push("main:b")
             await w.equal("eu")
         winners = {MAIN: w.first, "refs/heads/a": his, "refs/heads/b": hers}
-        assert await w.equal("eu", "asia") == winners | {kept("a", hers, "asia"): hers, kept("b", his, "asia"): his}
+        assert await w.equal("eu", "asia") == winners | {
+            kept("a", hers, "asia"): hers,
+            kept("b", his, "asia"): his,
+        }
 
 
-async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is_merged(tmp_path, capsys):
+async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is_merged(
+    tmp_path, capsys
+):
     async with world(tmp_path) as w:
         await w.add_outpost(policy="manual")
         ada = await w.clone("ada", A)
@@ -124,7 +148,9 @@ async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is
         await bob.commit("more")
         assert f"merge or delete {kept('main', theirs)}" in await bob.push(ok=False)
         shell = Terminal(w.site.url(w.leader()), w.tokens["bob"], tmp_path, capsys)
-        for command in json.loads((await shell.run(f"repo conflicts {WEB} --json")).out)["conflicts"][0]["commands"]:
+        for command in json.loads((await shell.run(f"repo conflicts {WEB} --json")).out)[
+            "conflicts"
+        ][0]["commands"]:
             await bob.git(*shlex.split(command)[1:])
         assert await w.equal() == {MAIN: (await bob.git("rev-parse", "HEAD")).out.strip()}
 
@@ -154,15 +180,29 @@ async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_rep
                 theirs = await bob.commit("eu")
                 await ada.git("tag", "v1"), await bob.git("tag", "-am", "v1", "v1")
                 await ada.push("main:a", "v1", ":gone", "main:trunk", f"main:{long}")
-                await w.site.service.pushes.set_head(await resolved(w), "refs/heads/trunk", by=OPERATOR)
+                await w.site.service.pushes.set_head(
+                    await resolved(w), "refs/heads/trunk", by=OPERATOR
+                )
                 await bob.push(":x")
-                await bob.push("main:a/b", "main:x/y", "v1", f"main:{long}", *(f"main:{ref}" for ref in many))
+                await bob.push(
+                    "main:a/b", "main:x/y", "v1", f"main:{long}", *(f"main:{ref}" for ref in many)
+                )
             refs = await w.equal()
         tag = (await bob.git("rev-parse", "v1")).out.strip()
         assert refs == {
             MAIN: w.first,
-            **dict.fromkeys(("refs/heads/a", "refs/tags/v1", "refs/heads/trunk", f"refs/heads/{long}"), ours),
-            **dict.fromkeys((*many, "refs/heads/x/y", kept("a/b", theirs), f"refs/conflicts/eu/conflicts/{theirs}"), theirs),
+            **dict.fromkeys(
+                ("refs/heads/a", "refs/tags/v1", "refs/heads/trunk", f"refs/heads/{long}"), ours
+            ),
+            **dict.fromkeys(
+                (
+                    *many,
+                    "refs/heads/x/y",
+                    kept("a/b", theirs),
+                    f"refs/conflicts/eu/conflicts/{theirs}",
+                ),
+                theirs,
+            ),
             f"refs/conflicts/eu/tags/v1/{tag[:10]}": tag,
         }
         assert lost[0].kind == OutcomeKind.COMMITTED
@@ -203,8 +243,17 @@ async def test_an_outpost_serves_reads_from_its_local_copy(tmp_path):
             near = await w.call(w.leader(), "GET", refs)
             assert len(near.json["refs"]) == 1
             assert near.headers["x-gitquorum-consistency"] == "local"
-            assert len((await w.call(w.leader(), "GET", refs, X_Gitquorum_Consistency="bounded=1")).json["refs"]) == 2
-            assert (await w.call(w.leader(), "GET", f"/api/v3/repos/{WEB}/git/ref/home/3/heads/main")).status == 404
+            assert (
+                len(
+                    (
+                        await w.call(w.leader(), "GET", refs, X_Gitquorum_Consistency="bounded=1")
+                    ).json["refs"]
+                )
+                == 2
+            )
+            assert (
+                await w.call(w.leader(), "GET", f"/api/v3/repos/{WEB}/git/ref/home/3/heads/main")
+            ).status == 404
             await bob.commit("random", os.urandom(20_000).hex())
             await bob.push()
             assert await w.site.service.quotas.count("acme") > 20_000
@@ -235,7 +284,9 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
         with pytest.raises(RecordRefused, match="remove the outposts first"):
             await home.names.delete(name, by=OPERATOR, key=None, permanent=True)
         with pytest.raises(AccessRefused):
-            await home.outposts.remove(name, "asia", by=Credential.of(w.tokens["ada"]), accept_loss=True)
+            await home.outposts.remove(
+                name, "asia", by=Credential.of(w.tokens["ada"]), accept_loss=True
+            )
         await home.outposts.remove(name, "asia", by=OPERATOR, accept_loss=True)
 
         with w.paused():
@@ -243,17 +294,27 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
             await bob.push("main:topic")
             routed = service.access.nearest(await resolved(w, near))
             listed = w.cluster[near].runtime.cluster.catalog.version
-            assert (await home.names.delete(name, by=OPERATOR, key=None)).kind is OutcomeKind.COMMITTED
+            assert (
+                await home.names.delete(name, by=OPERATOR, key=None)
+            ).kind is OutcomeKind.COMMITTED
             with pytest.raises(RecordRefused, match="remove the outposts first"):
                 await home.names.purge(WEB, by=OPERATOR)
-            await w.wait_for(lambda: w.cluster[near].runtime.cluster.catalog.get(WEB).state == "trash")
+            await w.wait_for(
+                lambda: w.cluster[near].runtime.cluster.catalog.get(WEB).state == "trash"
+            )
             await w.wait_for(lambda: w.register("eu").labeled)
 
             async def lagging(*_):
                 return listed
 
             with patch.object(w.cluster[near].runtime.cluster.catalog, "confirm", lagging):
-                late = await push_to(service, routed, [Command("refs/heads/late", ZERO_OID, tip)], EMPTY_PACK, by=OPERATOR)
+                late = await push_to(
+                    service,
+                    routed,
+                    [Command("refs/heads/late", ZERO_OID, tip)],
+                    EMPTY_PACK,
+                    by=OPERATOR,
+                )
             assert late.kind == OutcomeKind.REJECTED
             assert w.outpost().state == "removing"
             await home.names.undelete(WEB, None, by=OPERATOR)

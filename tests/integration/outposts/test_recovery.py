@@ -1,4 +1,5 @@
-"""If an outpost or its home permanently loses its majority, the data on the surviving nodes stays reachable (H12)."""
+"""If an outpost or its home permanently loses its majority, the data on the surviving nodes stays
+reachable (H12)."""
 
 import asyncio
 import json
@@ -22,11 +23,15 @@ pytestmark = pytest.mark.slow
 
 
 async def refs_of(shell, name):
-    return {each["name"]: each["oid"] for each in (await shell.rest("GET", f"/repos/{name}/refs")).body["refs"]}
+    return {
+        each["name"]: each["oid"]
+        for each in (await shell.rest("GET", f"/repos/{name}/refs")).body["refs"]
+    }
 
 
 async def remove(w, node, through):
-    """Removes the node with retries, because a removal is refused while a recovered repository is being handed over."""
+    """Removes the node with retries, because a removal is refused while a recovered repository is
+    being handed over."""
     async with asyncio.timeout(30):
         while True:
             with suppress(NodeChangeRefused):
@@ -34,7 +39,10 @@ async def remove(w, node, through):
             await asyncio.sleep(0.2)
 
 
-@pytest.mark.parametrize("home", ["trash", *(pytest.param(each, marks=pytest.mark.long) for each in ("live", "refusing"))])
+@pytest.mark.parametrize(
+    "home",
+    ["trash", *(pytest.param(each, marks=pytest.mark.long) for each in ("live", "refusing"))],
+)
 async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, home):
     async with world(tmp_path, ("us", "eu", "eu")) as w:
         shell = OperatorTerminal(w.site, A, w.tokens["ada"], capsys)
@@ -48,25 +56,41 @@ async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, ho
             unsent = await bob.commit("eu")
             await bob.push()
             await w.wait_for(
-                lambda: replicas(w.cluster[survivor].runtime).peek(outpost).applied_register.refs[MAIN].oid == unsent
+                lambda: (
+                    replicas(w.cluster[survivor].runtime)
+                    .peek(outpost)
+                    .applied_register.refs[MAIN]
+                    .oid
+                    == unsent
+                )
             )
             await switch_off(w.site, [dead])
         if home == "trash":
             await shell.run(f"repo delete {WEB} --yes")
         await shell.run(f"node drain {dead}")
-        assert f"{WEB} (outpost, --id {outpost})" in (await shell.run(f"node remove {dead}", code=1)).err
-        assert "kept: 1 ref that home lacks" in (await shell.run(f"repo recover --id {outpost}")).out
+        assert (
+            f"{WEB} (outpost, --id {outpost})"
+            in (await shell.run(f"node remove {dead}", code=1)).err
+        )
+        assert (
+            "kept: 1 ref that home lacks" in (await shell.run(f"repo recover --id {outpost}")).out
+        )
 
         if home == "refusing":
             with patch.object(Carrier, "push", side_effect=PackRefused("too large")):
-                name = json.loads((await shell.run(f"repo recover --id {outpost} --accept-loss --json")).out)["kept_in"]
+                name = json.loads(
+                    (await shell.run(f"repo recover --id {outpost} --accept-loss --json")).out
+                )["kept_in"]
             assert await refs_of(shell, name) == {MAIN: unsent}
             assert await refs_of(shell, WEB) == {MAIN: w.first}
         else:
             await shell.run("repo recover --all --accept-loss")
             if home == "trash":
                 await shell.run(f"repo undelete {WEB}")
-            assert await refs_of(shell, WEB) == {MAIN: w.first, f"refs/conflicts/eu/heads/main/{unsent[:10]}": unsent}
+            assert await refs_of(shell, WEB) == {
+                MAIN: w.first,
+                f"refs/conflicts/eu/heads/main/{unsent[:10]}": unsent,
+            }
             assert unsent[:10] in (await shell.run(f"repo conflicts {WEB}")).out
         assert w.lists.get(WEB).outposts == ()
         await remove(w, dead, A)
@@ -96,12 +120,23 @@ async def test_a_repository_is_recovered_together_with_its_outpost(tmp_path, cap
         def refs(key):
             replica = replicas(w.cluster[far].runtime).peek(key)
             return (
-                {ref: each.oid for ref, each in replica.applied_register.refs.items() if "/home/" not in ref} if replica else {}
+                {
+                    ref: each.oid
+                    for ref, each in replica.applied_register.refs.items()
+                    if "/home/" not in ref
+                }
+                if replica
+                else {}
             )
 
         new_id = w.cluster[far].runtime.cluster.catalog.id_of(WEB)
-        wanted = {MAIN if copy_is_left else f"refs/conflicts/eu/heads/main/{sent[:10]}": sent, "refs/heads/topic": unsent}
-        await w.wait_for(lambda: refs(new_id).items() >= wanted.items() and refs(new_id) == refs(outpost))
+        wanted = {
+            MAIN if copy_is_left else f"refs/conflicts/eu/heads/main/{sent[:10]}": sent,
+            "refs/heads/topic": unsent,
+        }
+        await w.wait_for(
+            lambda: refs(new_id).items() >= wanted.items() and refs(new_id) == refs(outpost)
+        )
         assert new_id != WEB
         assert refs(new_id) == wanted
         await remove(w, dead, far)

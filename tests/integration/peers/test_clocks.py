@@ -22,13 +22,15 @@ DAY_MS = 86_400_000
 
 
 def set_clocks(cluster, *days):
-    """Sets each node's clock ahead by ``days``. Clocks are a second apart, so timestamps are equal only if one is a copy."""
+    """Sets each node's clock ahead by ``days``.
+    Clocks are a second apart, so timestamps are equal only if one is a copy."""
     for number, (node, ahead) in enumerate(zip(cluster.nodes, days, strict=True)):
         cluster[node].clock.ahead_ms = ahead * DAY_MS + 1000 * number
 
 
 async def deleted_branch(cluster):
-    """Each node stamps the pushes with its own clock, as it does while too few of the other clocks are known."""
+    """Each node stamps the pushes with its own clock, as it does while too few of the other clocks
+    are known."""
     for node in cluster.nodes:
         clock = cluster[node].runtime.env.clock
         clock.wall_ms = clock.own_ms
@@ -59,7 +61,9 @@ async def sweep(cluster, node=C):
         pytest.param((0, 0, 0), (15, 15, 15), B, False, id="old, with a node down"),
     ],
 )
-async def test_a_sweep_computes_ages_from_the_clocks_of_a_majority(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
+async def test_a_sweep_computes_ages_from_the_clocks_of_a_majority(
+    tmp_path, monkeypatch, at_push, at_sweep, down, kept
+):
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, *at_push)
@@ -130,13 +134,21 @@ async def test_a_wrong_clock_is_reported_in_health_in_metrics_and_by_doctor(days
         await cluster.settle()
         skews = {node: cluster[node].service.status.state().clock_skew_s for node in cluster.nodes}
         assert skews == {A: 0, B: 0, C: days * 86_400}
-        assert [each.value for each in cluster[C].runtime.readings() if each.name == "clock_skew_seconds"] == [skews[C]]
-    (check,) = clocks_agree({ClusterNode(node, 0, Path()): {"health": {"clock_skew_s": skews[node]}} for node in skews})
+        assert [
+            each.value
+            for each in cluster[C].runtime.readings()
+            if each.name == "clock_skew_seconds"
+        ] == [skews[C]]
+    (check,) = clocks_agree(
+        {ClusterNode(node, 0, Path()): {"health": {"clock_skew_s": skews[node]}} for node in skews}
+    )
     assert check.state == "problem"
     assert check.detail == f"the clock of {C} is {said} its peers"
 
 
-async def test_a_jump_of_the_clock_does_not_shorten_the_grace_period_of_obsolete_packs(tmp_path, monkeypatch):
+async def test_a_jump_of_the_clock_does_not_shorten_the_grace_period_of_obsolete_packs(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
     async with InProcessCluster((C,), disks=tmp_path, replaced_packs_keep_s=600.0) as cluster:

@@ -19,18 +19,34 @@ class FakePeers(SimpleNamespace):
     take_recovered = Peers.take_recovered
 
     def __init__(self, ask, *, suspected=frozenset(), silent=frozenset()) -> None:
-        super().__init__(request=ask, suspected=suspected, silent=silent, conditions={}, explain=str, declined=lambda _: None)
+        super().__init__(
+            request=ask,
+            suspected=suspected,
+            silent=silent,
+            conditions={},
+            explain=str,
+            declined=lambda _: None,
+        )
 
 
 async def distributed(peers: FakePeers) -> str:
-    env = SimpleNamespace(config=InProcessCluster().config(A), clock=SimpleNamespace(now=asyncio.get_running_loop().time))
-    return await Distributor(env, SimpleNamespace(peers=peers, nodes=SimpleNamespace(quorum=lambda *_: 2))).on_peers(
-        Register(NAME.key, env.config.voters), (LARGE,), lambda _: None, replaces=("pack-" + "d" * 40,)
+    env = SimpleNamespace(
+        config=InProcessCluster().config(A),
+        clock=SimpleNamespace(now=asyncio.get_running_loop().time),
+    )
+    return await Distributor(
+        env, SimpleNamespace(peers=peers, nodes=SimpleNamespace(quorum=lambda *_: 2))
+    ).on_peers(
+        Register(NAME.key, env.config.voters),
+        (LARGE,),
+        lambda _: None,
+        replaces=("pack-" + "d" * 40,),
     )
 
 
 async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tuple[str, float]:
-    """Distributes a large pack to peers whose check lasts ``takes_s``. Returns the error, if any, and the elapsed seconds."""
+    """Distributes a large pack to peers whose check lasts ``takes_s``.
+    Returns the error, if any, and the elapsed seconds."""
 
     async def ask(to: NodeId, message: Stage, *, timeout_s: float) -> Staged:
         await asyncio.sleep(takes_s)
@@ -56,7 +72,8 @@ async def test_a_pack_goes_to_a_peer_that_has_recovered_if_the_chosen_one_fails(
 
 @simulated
 async def test_a_busy_peer_may_take_half_an_hour_to_check_a_large_pack() -> None:
-    """Busy peers have needed over 378 s to check the git/git repository. A timeout would restart the sweep."""
+    """Busy peers have needed over 378 s to check the git/git repository.
+    A timeout would restart the sweep."""
     assert (await checked(1800.0))[0] == ""
 
 

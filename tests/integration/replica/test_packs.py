@@ -1,4 +1,5 @@
-"""Pack transfers: staging, stalls, stragglers, and cleanup after a refused or abandoned push (O1–O4)."""
+"""Pack transfers: staging, stalls, stragglers, and cleanup after a refused or abandoned push
+(O1–O4)."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -19,7 +20,17 @@ from node.storage.git.packs.stage import DiskStage
 from node.storage.threads import Threads
 from tests.support.fakes.fakes import pack_of
 from tests.support.in_process.insides import transfers, unanswered
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, oid, one_repository, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    oid,
+    one_repository,
+    push_to,
+    simulated,
+)
 from tests.support.waiting import until
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -50,7 +61,9 @@ async def test_a_large_pack_reaches_a_quorum_before_the_change_is_prepared() -> 
 @simulated
 async def test_a_slow_transfer_completes_without_delaying_other_pushes() -> None:
     async with one_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: 2.0 if isinstance(message, Download) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            2.0 if isinstance(message, Download) else 0.001
+        )
         slow = asyncio.create_task(cluster.push(A, 1, content=BIG))
         await asyncio.sleep(1.0)
         began = asyncio.get_running_loop().time()
@@ -58,13 +71,17 @@ async def test_a_slow_transfer_completes_without_delaying_other_pushes() -> None
         assert asyncio.get_running_loop().time() - began < 0.2
         outcome = await slow
         assert outcome.kind is COMMITTED
-        assert asyncio.get_running_loop().time() - began > 30, "far longer than the deadline and the stall time"
+        assert asyncio.get_running_loop().time() - began > 30, (
+            "far longer than the deadline and the stall time"
+        )
 
 
 @simulated
 async def test_a_stalled_transfer_is_abandoned_after_the_stall_timeout() -> None:
     async with one_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Download) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Download) else 0.001
+        )
         began = asyncio.get_running_loop().time()
         outcome = await cluster.push(A, 1, content=BIG)
         assert outcome.kind is ABORTED
@@ -78,7 +95,9 @@ async def test_a_stalled_transfer_is_abandoned_after_the_stall_timeout() -> None
 @simulated
 async def test_a_push_waits_only_briefly_for_the_slowest_peer() -> None:
     async with one_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Download) and C in (sender, to) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            1.0 if isinstance(message, Download) and C in (sender, to) else 0.001
+        )
         began = asyncio.get_running_loop().time()
         outcome = await cluster.push(A, 1, content=BIG)
         assert outcome.kind is COMMITTED
@@ -167,7 +186,9 @@ async def test_the_pack_of_a_large_atomic_push_is_not_sent_if_one_ref_is_stale()
 @simulated
 async def test_a_cancelled_push_ends_its_transfers() -> None:
     async with one_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Download) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            1.0 if isinstance(message, Download) else 0.001
+        )
         pushing = asyncio.create_task(cluster.push(A, 1, content=BIG))
         await asyncio.sleep(5)
         pushing.cancel()
@@ -209,7 +230,8 @@ async def test_the_state_machine_does_not_hang_after_an_unexpected_store_error()
 
 @simulated
 async def test_a_promise_is_given_even_if_the_object_lookup_fails() -> None:
-    """Otherwise the claim would hang. With a broker, the unanswered claim would also block the inbox."""
+    """Otherwise the claim would hang.
+    With a broker, the unanswered claim would also block the inbox."""
     async with one_repository() as cluster:
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if to == A else 0.001
@@ -255,11 +277,15 @@ async def test_an_unread_fetch_releases_its_slot() -> None:
         register = await cluster.read(A)
         service = cluster[A].service
         for number in range(5):
-            stream = service.fetches.upload_pack(register, UploadPackRequest(b"r", "", b"%d" % number))
+            stream = service.fetches.upload_pack(
+                register, UploadPackRequest(b"r", "", b"%d" % number)
+            )
             await stream.aclose()  # type: ignore[attr-defined]
             await stream.aclose()  # type: ignore[attr-defined]
         for number in range(5):
-            answer = service.fetches.upload_pack(register, UploadPackRequest(b"r", "", b"%d" % number))
+            answer = service.fetches.upload_pack(
+                register, UploadPackRequest(b"r", "", b"%d" % number)
+            )
             assert [piece async for piece in answer] == [b"pack for r"]
 
 
@@ -269,7 +295,9 @@ async def test_a_cached_fetch_response_is_not_reused_after_a_push() -> None:
         for number in range(2):
             register = await cluster.read(A)
             for _ in range(2):
-                answer = cluster[A].service.fetches.upload_pack(register, UploadPackRequest(b"%d" % number, "", b"same"))
+                answer = cluster[A].service.fetches.upload_pack(
+                    register, UploadPackRequest(b"%d" % number, "", b"same")
+                )
                 assert [piece async for piece in answer] == [b"pack for %d" % number]
             await cluster.push(A, number + 1)
 
@@ -297,7 +325,8 @@ def put(stage: DiskStage, content: bytes) -> Path:
 
 
 async def test_an_unreferenced_staged_pack_expires(stage: DiskStage) -> None:
-    """Peers are not notified when a push is refused or abandoned, so each peer must drop the staged pack by itself."""
+    """Peers are not notified when a push is refused or abandoned, so each peer must drop the staged
+    pack by itself."""
     path = put(stage, BIG)
     await stage.download(pack_of(BIG)[0], no_bytes)
     assert path.exists()

@@ -1,4 +1,5 @@
-"""Replay of a partly damaged journal: the node starts, removes nothing intact, and replays the rest."""
+"""Replay of a partly damaged journal: the node starts, removes nothing intact, and replays the
+rest."""
 
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
@@ -58,8 +59,11 @@ async def journal(tmp_path: Path, store: DiskObjects) -> AsyncIterator[SqliteJou
     await journal.close()
 
 
-async def pushed(journal: SqliteJournal, store: DiskObjects, name: RepositoryName, value: Register | None = None) -> Register:
-    """Creates a repository with one committed and applied push that is not yet synced. ``value`` is the initial register."""
+async def pushed(
+    journal: SqliteJournal, store: DiskObjects, name: RepositoryName, value: Register | None = None
+) -> Register:
+    """Creates a repository with one committed and applied push that is not yet synced.
+    ``value`` is the initial register."""
     value = value or register(name)
     change = creation(value, name)
     await journal.write(CommitOp(name.key, change), at_ms=1)
@@ -105,10 +109,16 @@ KINDS: list[tuple[str, Callable[[Path], None], bool]] = [
 
 
 @pytest.mark.parametrize(
-    ("where", "change", "repaired"), KINDS, ids=[f"{where or 'all'}{do.__name__}" for where, do, _ in KINDS]
+    ("where", "change", "repaired"),
+    KINDS,
+    ids=[f"{where or 'all'}{do.__name__}" for where, do, _ in KINDS],
 )
 async def test_a_path_of_the_wrong_file_type_does_not_prevent_startup(
-    journal: SqliteJournal, store: DiskObjects, where: str, change: Callable[[Path], None], repaired: bool
+    journal: SqliteJournal,
+    store: DiskObjects,
+    where: str,
+    change: Callable[[Path], None],
+    repaired: bool,
 ) -> None:
     """A folder in place of one repository's HEAD must not keep the node from serving the others."""
     value = await pushed(journal, store, NAME)
@@ -131,7 +141,9 @@ async def damaged(journal: SqliteJournal, sql: str) -> None:
     await damage(journal, sql)
 
 
-async def test_a_repository_whose_row_is_damaged_keeps_its_files(journal: SqliteJournal, store: DiskObjects) -> None:
+async def test_a_repository_whose_row_is_damaged_keeps_its_files(
+    journal: SqliteJournal, store: DiskObjects
+) -> None:
     """A repository whose row is unreadable must not be mistaken for an orphan and removed."""
     value = await pushed(journal, store, NAME)
     await journal.mark_synced(NAME.key, value.position.version)
@@ -149,8 +161,14 @@ async def test_a_repository_whose_row_is_damaged_keeps_its_files(journal: Sqlite
 @pytest.mark.parametrize(
     ("sql", "part"),
     [
-        ("UPDATE registers SET head = 'refs/heads/maim' WHERE repository = 'alice/project'", DamagedPart.VALUE),
-        ("UPDATE refs SET oid = replace(oid, '6', '7') WHERE repository = 'alice/project'", DamagedPart.REFS),
+        (
+            "UPDATE registers SET head = 'refs/heads/maim' WHERE repository = 'alice/project'",
+            DamagedPart.VALUE,
+        ),
+        (
+            "UPDATE refs SET oid = replace(oid, '6', '7') WHERE repository = 'alice/project'",
+            DamagedPart.REFS,
+        ),
         ("UPDATE refs SET name = name || 'x' WHERE repository = 'alice/project'", DamagedPart.REFS),
         ("UPDATE packs SET version = 1 WHERE repository = 'alice/project'", DamagedPart.REFS),
         ("UPDATE inline_packs SET pack_index = x'00'", DamagedPart.PACK),
@@ -176,14 +194,19 @@ async def test_damage_in_one_repository_does_not_prevent_startup(
 async def test_replay_moves_a_folder_aside_only_if_it_is_certainly_an_orphan(
     journal: SqliteJournal, store: DiskObjects, tmp_path: Path
 ) -> None:
-    """A repository must not be removed as an orphan just because damaged rows precede its own row."""
+    """A repository must not be removed as an orphan just because damaged rows precede its own
+    row."""
     names = [RepositoryName("alice", f"p{number}") for number in range(3)]
     for name in names:
         value = await pushed(journal, store, name)
         await store.sync(str(name))
         await journal.mark_synced(name.key, value.position.version)
     await created(store, OTHER)
-    await damaged(journal, "UPDATE registers SET value_sum = value_sum + 1 WHERE repository IN ('alice/p0', 'alice/p1')")
+    await damaged(
+        journal,
+        "UPDATE registers SET value_sum = value_sum + 1 WHERE repository IN ('alice/p0', "
+        "'alice/p1')",
+    )
     await journal.mark_rejoining("a test says so", 1)
     await replay(CONFIG, journal, store)
     for name in names:
@@ -216,13 +239,17 @@ async def test_replay_removes_the_old_folder_if_a_name_is_reused_in_another_case
         change = make(value)
         await journal.write(CommitOp(old.key, change), at_ms=1)
         value = value.applied(change)
-    await store.apply((change,), value, ())  # after a simulated power cut, the old and the new folder both exist
+    # After a simulated power cut, the old and the new folder both exist.
+    await store.apply((change,), value, ())
     await replay(CONFIG, journal, store)
     assert await store.cleanup.namesakes(old.key) == [str(new)]
 
 
-async def test_replaying_a_deletion_does_not_remove_newer_packs(journal: SqliteJournal, store: DiskObjects) -> None:
-    """A damaged row makes the node forget its synced version. The only copy of the packs is in the repository's folder."""
+async def test_replaying_a_deletion_does_not_remove_newer_packs(
+    journal: SqliteJournal, store: DiskObjects
+) -> None:
+    """A damaged row makes the node forget its synced version.
+    The only copy of the packs is in the repository's folder."""
     value = register(NAME)
     for make in (lambda value: creation(value, NAME), deletion):
         change = make(value)
@@ -242,18 +269,30 @@ async def test_replaying_a_deletion_does_not_remove_newer_packs(journal: SqliteJ
     assert refs_by_git(store.path(str(NAME))) == refs_of(value)
 
 
-async def test_a_lossy_restore_rescues_packs_that_the_journal_lacks(journal: SqliteJournal, store: DiskObjects) -> None:
+async def test_a_lossy_restore_rescues_packs_that_the_journal_lacks(
+    journal: SqliteJournal, store: DiskObjects
+) -> None:
     """Otherwise the packs would count as obsolete and be deleted ten minutes later."""
     value = await pushed(journal, store, NAME)
     storage = SimpleNamespace(journal=journal, store=store, dirty=DirtySet(128))
-    parts = SimpleNamespace(config=CONFIG, clock=LoopClock()), storage, None, SimpleNamespace(transfers=None)
+    parts = (
+        SimpleNamespace(config=CONFIG, clock=LoopClock()),
+        storage,
+        None,
+        SimpleNamespace(transfers=None),
+    )
     wanted = Restore(NAME.key, CONFIG.voters, NO_BALLOT, None, value.position, ())
     rescued = store.path(str(NAME)).parents[1] / ".rescued"
     assert await Restoring(*parts, wanted, CONFIG.voters, lossy=True).restore() == ""
     assert not rescued.exists()
     await journal.epochs.forget(NAME.key)
     for _ in range(2):
-        assert await Restoring(*parts, replace(wanted, committed=ORIGIN), CONFIG.voters, lossy=True).restore() == ""
+        assert (
+            await Restoring(
+                *parts, replace(wanted, committed=ORIGIN), CONFIG.voters, lossy=True
+            ).restore()
+            == ""
+        )
     (copy,) = rescued.iterdir()
     assert refs_by_git(copy) == refs_of(value)
     assert len(list(copy.glob("objects/pack/*.pack"))) == 1

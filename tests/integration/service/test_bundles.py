@@ -1,4 +1,5 @@
-"""When a node builds, replaces and drops bundles. ``tests/cluster/clients/test_bundles.py`` tests them with git and a cache."""
+"""When a node builds, replaces and drops bundles.
+``tests/cluster/clients/test_bundles.py`` tests them with git and a cache."""
 
 import os
 

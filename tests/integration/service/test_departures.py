@@ -1,4 +1,5 @@
-"""Disabling and removing accounts and groups: what is shown, what is revoked or handed over, and what is cleaned up."""
+"""Disabling and removing accounts and groups: what is shown, what is revoked or handed over, and
+what is cleaned up."""
 
 import asyncio
 import json
@@ -57,8 +58,12 @@ async def world(tmp_path):
         await web.create(
             "acme/web",
             grants={"bob": "admin"},
-            protect={"refs/heads/release": {"push": ["bob"]}, "refs/heads/shared": {"push": ["bob", "ada"]}},
-            tokens={"read": tokens("acme/web", "read")["read"] | {"by": "bob/browser"}} | tokens("acme/web", "write"),
+            protect={
+                "refs/heads/release": {"push": ["bob"]},
+                "refs/heads/shared": {"push": ["bob", "ada"]},
+            },
+            tokens={"read": tokens("acme/web", "read")["read"] | {"by": "bob/browser"}}
+            | tokens("acme/web", "write"),
             keys={"deploy": {"key": public_line(), "by": "bob/browser"}},
         )
         await web.create("solo/tool")
@@ -70,7 +75,10 @@ async def world(tmp_path):
 
 
 def by_fate(effects):
-    return {fate: {each["text"] for each in effects if each["fate"] == fate} for fate in {each["fate"] for each in effects}}
+    return {
+        fate: {each["text"] for each in effects if each["fate"] == fate}
+        for fate in {each["fate"] for each in effects}
+    }
 
 
 async def ran(shell, line):
@@ -84,14 +92,18 @@ async def doctor(shell):
         return await asyncio.to_thread(left_behind, {node: {"ready": True}}, every=False)
 
 
-async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(world, capsys, monkeypatch):
+async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(
+    world, capsys, monkeypatch
+):
     async with terminal(world, capsys) as shell:
         root = await world.account("boss", admin=True)
         before = world.service.access.state
         assert by_fate((await ran(shell, "user disable bob --dry-run"))["effects"]) == BOBS
         page = await root.post("/-/admin/accounts/bob", {"do": "disable"})
         printed = await shell.run("user remove bob --dry-run")
-        assert all(text in words(page) and text in printed.out for texts in BOBS.values() for text in texts)
+        assert all(
+            text in words(page) and text in printed.out for texts in BOBS.values() for text in texts
+        )
         assert "/secret" not in words(page) + printed.out
 
         monkeypatch.setattr(departures, "EXAMINED_MAX", 1)
@@ -117,12 +129,18 @@ async def test_disabling_names_commands_that_work_as_printed(world, capsys):
     async with terminal(world, capsys) as shell:
         result = await ran(shell, "user disable bob")
         await until(lambda: world.service.access.state.user("bob").disabled)
-        assert result["may_know"] == [{"key": "deploy", "repository": "acme/web"}, {"token": "read", "repository": "acme/web"}]
+        assert result["may_know"] == [
+            {"key": "deploy", "repository": "acme/web"},
+            {"token": "read", "repository": "acme/web"},
+        ]
         commands = [each["command"] for each in result["effects"] if each["command"]]
         assert len(commands) == 4
         for command in commands:
             await shell.run(command.removeprefix("gitquorum "))
-        assert not any(each["revocable"] for each in (await ran(shell, "user disable bob --dry-run"))["effects"])
+        assert not any(
+            each["revocable"]
+            for each in (await ran(shell, "user disable bob --dry-run"))["effects"]
+        )
 
 
 async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_rest(world, capsys):
@@ -130,7 +148,12 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
         access = world.service.access
         await shell.run("user remove bob --yes")
         assert "bob" not in (await shell.run("group list")).out
-        await until(lambda: access.state.members("acme") == {"ada": "admin"} and not access.state.named(WEB.key).grants)
+        await until(
+            lambda: (
+                access.state.members("acme") == {"ada": "admin"}
+                and not access.state.named(WEB.key).grants
+            )
+        )
         assert access.state.named(WEB.key).protect["refs/heads/shared"].push == ("ada",)
         await shell.run("user add bob", code=2)
         await shell.run("user remove bob --yes", code=3)
@@ -140,7 +163,9 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
         assert "revokes credentials, locks and the webhooks that cannot be handed over" in note.fix
         await shell.run(note.commands[0].removeprefix("gitquorum "))
         await until(lambda: access.state.members("solo") == {"root": "admin"})
-        await until(lambda: access.state.named(WEB.key).protect["refs/heads/release"].push == ("root",))
+        await until(
+            lambda: access.state.named(WEB.key).protect["refs/heads/release"].push == ("root",)
+        )
         now = access.state
         assert set(now.named(WEB.key).tokens) == {"write"}
         assert now.named(WEB.key).keys == {}
@@ -163,7 +188,11 @@ async def test_a_handover_on_the_page_needs_the_token_and_keeps_credentials_work
     await world.service.access.try_refresh()
     now = world.service.access.state
     assert now.user("bob").disabled
-    assert now.named(WEB.key).tokens["read"].by == now.named(WEB.key).keys["deploy"].by == "ada/from-bob"
+    assert (
+        now.named(WEB.key).tokens["read"].by
+        == now.named(WEB.key).keys["deploy"].by
+        == "ada/from-bob"
+    )
     assert now.named(WEB.key).protect["refs/heads/release"].push == ("bob", "ada")
     assert now.members("solo") == {"bob": "admin", "ada": "admin"}
 
@@ -171,11 +200,17 @@ async def test_a_handover_on_the_page_needs_the_token_and_keeps_credentials_work
 async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
     async with terminal(world, capsys) as shell:
         await world.edit(
-            {"acme/web": {"grants": None}, "hook:old": HOOK | {"by": "ada", "repos": ["acme/web"], "owned": False}}
+            {
+                "acme/web": {"grants": None},
+                "hook:old": HOOK | {"by": "ada", "repos": ["acme/web"], "owned": False},
+            }
         )
         result = await ran(shell, "group remove acme --yes --hand-over ada")
         assert by_fate(result["effects"]) == {
-            "stops": {"the roles of the members of acme (2)", "the webhook old to https://ci.example.org, for acme/web"},
+            "stops": {
+                "the roles of the members of acme (2)",
+                "the webhook old to https://ci.example.org, for acme/web",
+            },
             "survives": {"the repository acme/web, with its grants and credentials"},
             "unusable": {
                 "the repository acme/web has no admin left",
@@ -191,7 +226,9 @@ async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
 
 
 @pytest.mark.parametrize("fails", [False, True])
-async def test_the_page_settles_what_an_account_creates_just_before_its_removal(world, monkeypatch, fails):
+async def test_the_page_settles_what_an_account_creates_just_before_its_removal(
+    world, monkeypatch, fails
+):
     root = await world.account("boss", admin=True)
     service = world.service
     settle = service.departures.settle
@@ -208,7 +245,10 @@ async def test_the_page_settles_what_an_account_creates_just_before_its_removal(
         return await settle(*arguments)
 
     monkeypatch.setattr(service.departures, "settle", overtaken)
-    answer = await root.post("/-/admin/accounts/bob", {"do": "remove", "sure": "yes", "revoke": "yes", "token": root.token})
+    answer = await root.post(
+        "/-/admin/accounts/bob",
+        {"do": "remove", "sure": "yes", "revoke": "yes", "token": root.token},
+    )
     await service.access.refresh()
     assert ("late" in service.access.state.named(WEB.key).tokens) == fails
     said = "is removed, but not everything was revoked" if fails else "The account is removed."
@@ -242,7 +282,9 @@ async def test_the_page_shows_what_a_successor_gains_before_it_hands_over(world)
     root = await world.account("boss", admin=True)
     path = "/-/admin/accounts/bob"
     form = {"do": "remove", "sure": "yes", "successor": "ada", "token": root.token}
-    assert "solo: member ada: none → admin" in words(await root.post(path, form | {"previewed": ""}))
+    assert "solo: member ada: none → admin" in words(
+        await root.post(path, form | {"previewed": ""})
+    )
     assert world.service.access.state.user("bob")
     assert (await root.post(path, form | {"previewed": "ada"})).status == 303
 
@@ -254,9 +296,14 @@ async def test_a_dry_run_of_a_patch_lists_its_changes_and_writes_nothing(world, 
         planned = (await shell.rest("PATCH", "/access?dry_run=true", patch)).body
         assert planned["changed"] is False
         assert world.service.access.state == before
-        assert places(planned["changes"]) == {("acme/web", "public", ""), ("acme/web", "grants", "bob")}
+        assert places(planned["changes"]) == {
+            ("acme/web", "public", ""),
+            ("acme/web", "grants", "bob"),
+        }
         assert (await shell.rest("PATCH", "/access", patch)).body["changes"] == planned["changes"]
-        assert (await shell.rest("PATCH", "/access?dry_run=true", {"acme/none": {"public": True}})).status == 404
+        assert (
+            await shell.rest("PATCH", "/access?dry_run=true", {"acme/none": {"public": True}})
+        ).status == 404
 
 
 async def test_a_transfer_lists_the_rights_that_it_changes(world, capsys):
@@ -274,7 +321,9 @@ async def test_a_transfer_from_the_trash_lists_grantees_by_their_present_names(w
     async with terminal(world, capsys) as shell:
         for line in "repo trash --days 7", "repo delete acme/web --yes", "user rename bob rob":
             await shell.run(line)
-        assert ("ada/shop", "grants", "rob") in places((await ran(shell, "repo undelete acme/web --as ada/shop"))["changes"])
+        assert ("ada/shop", "grants", "rob") in places(
+            (await ran(shell, "repo undelete acme/web --as ada/shop"))["changes"]
+        )
 
 
 async def test_a_transfer_lists_only_the_hooks_that_its_caller_may_see(world, capsys):

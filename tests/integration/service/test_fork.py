@@ -14,7 +14,17 @@ from node.service.repositories import fork as forks
 from node.service.repositories.fork import Forked
 from node.service.write.command import Command
 from tests.support.in_process.repacked import push
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, one_repository, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    one_repository,
+    push_to,
+    simulated,
+)
 from tests.support.values.git import git, history, pack_of
 from tests.support.values.lfs import download, upload
 from tests.support.waiting import until
@@ -50,7 +60,8 @@ async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_pa
                 await cluster.read(box.node, name)
                 await (await box.replica(name)).write_out()
                 copies.append(box.store.path(str(name)))
-    for copy in copies:  # checked last, because a running node would delete obsolete packs while fsck reads them
+    # Checked last, because a running node would delete obsolete packs while fsck reads them.
+    for copy in copies:
         await asyncio.to_thread(git, "-C", copy, "fsck", "--strict")
 
 
@@ -65,7 +76,11 @@ async def test_a_fork_copies_refs_and_files_but_not_locks() -> None:
         forked = await fork(cluster)
         await cluster[C].start()
         await cluster.settle()
-        asked = {message.repository for _, _, message in cluster.network.log if isinstance(message, Download)}
+        asked = {
+            message.repository
+            for _, _, message in cluster.network.log
+            if isinstance(message, Download)
+        }
         assert FORK.key not in asked, "also the late node links"
         await cluster.delete()
         await cluster.settle(100)
@@ -80,11 +95,16 @@ async def test_a_fork_copies_refs_and_files_but_not_locks() -> None:
 async def test_an_interrupted_fork_can_be_resumed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forks, "REFS_AT_ONCE", 2)
     async with one_repository() as cluster:
-        commands = [Command(f"refs/heads/{branch}", ZERO_OID, "1" * 40) for branch in ("main", "x", "y", "z")]
+        commands = [
+            Command(f"refs/heads/{branch}", ZERO_OID, "1" * 40)
+            for branch in ("main", "x", "y", "z")
+        ]
         await push_to(cluster[A].service, NAME, commands, b"pack")
 
         def rule(sender: str, to: str, message: object) -> float | None:
-            last = isinstance(message, Prepare) and any(update.ref == MAIN for update in message.change.requests[0].updates)
+            last = isinstance(message, Prepare) and any(
+                update.ref == MAIN for update in message.change.requests[0].updates
+            )
             return None if last else 0.001
 
         cluster.network.rule = rule
@@ -115,7 +135,9 @@ async def test_a_fork_does_not_write_into_someone_elses_empty_repository() -> No
 async def test_a_fork_is_not_reported_as_complete_after_a_concurrent_push() -> None:
     async with one_repository() as cluster:
         await cluster.push(A, 1, content=b"first")
-        cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Stage) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            1.0 if isinstance(message, Stage) else 0.001
+        )
         forking = asyncio.create_task(fork(cluster))
         await cluster.settle(0.5)
         await cluster.push(A, 2, name=FORK)

@@ -1,4 +1,5 @@
-"""The size limit for packs sent inline with a prepare message depends on the cluster level (O1). These tests run real git."""
+"""The size limit for packs sent inline with a prepare message depends on the cluster level (O1).
+These tests run real git."""
 
 import os
 from pathlib import Path
@@ -34,7 +35,11 @@ from tests.support.waiting import until
 
 
 def test_the_inline_pack_limit_rises_at_cluster_level_3() -> None:
-    assert [inline_bytes_max(level) for level in (1, 2, 3)] == [64 * 1024, 64 * 1024, INLINE_PACK_BYTES_MAX]
+    assert [inline_bytes_max(level) for level in (1, 2, 3)] == [
+        64 * 1024,
+        64 * 1024,
+        INLINE_PACK_BYTES_MAX,
+    ]
     assert INLINE_PACK_BYTES_MAX <= INLINE_TOTAL_BYTES_MAX
 
 
@@ -55,17 +60,27 @@ async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: 
 
         def note(sender, to, message):
             if isinstance(message, Prepare | Stage):
-                (carried if isinstance(message, Prepare) else staged).update(pack.sha256 for pack in message.packs)
+                (carried if isinstance(message, Prepare) else staged).update(
+                    pack.sha256 for pack in message.packs
+                )
             return deliver(sender, to, message)
 
         async def route_of(file, base=None):
-            """Pushes the file, as a delta if it extends ``base``. Returns how the pack reached the voters."""
+            """Pushes the file, as a delta if it extends ``base``.
+            Returns how the pack reached the voters."""
             nonlocal tip
             root = tree((b"100644", b"file", file))
             new = commit(root, *([tip] if tip else []))
             if base:
                 size = len(base.content)
-                delta = varint(size) + varint(size + 1) + b"\xf0" + size.to_bytes(3, "little") + b"\x01" + file.content[-1:]
+                delta = (
+                    varint(size)
+                    + varint(size + 1)
+                    + b"\xf0"
+                    + size.to_bytes(3, "little")
+                    + b"\x01"
+                    + file.content[-1:]
+                )
                 pack = pack_of(root, new, extra=[ref_delta(base, delta)])
             else:
                 pack = pack_of(file, root, new)
@@ -74,7 +89,11 @@ async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: 
             outcome = await push_to(cluster[A].service, NAME, [command], pack)
             assert outcome.kind is OutcomeKind.COMMITTED, outcome
             sha256 = (await cluster.read(A)).needs(0).packs[-1].sha256
-            return [route for route, packs in (("prepare", carried), ("stage", staged)) if sha256 in packs]
+            return [
+                route
+                for route, packs in (("prepare", carried), ("stage", staged))
+                if sha256 in packs
+            ]
 
         cluster.network.rule = note
         first = blob(os.urandom(MEDIUM_BYTES))

@@ -1,4 +1,5 @@
-"""Commands, REST, pages and GitHub's API show the last use of tokens and keys. A node keeps it in a SQLite file."""
+"""Commands, REST, pages and GitHub's API show the last use of tokens and keys.
+A node keeps it in a SQLite file."""
 
 import json
 
@@ -23,12 +24,18 @@ async def test_every_front_end_shows_the_last_use_to_admins_only(tmp_path, capsy
         keys = {"deploy": {"key": public_line()}, "spare": {"key": public_line()}}
         await web.create("ada/web", tokens=tokens("ada/web", "read", "write"), keys=keys)
         assert (await shell.rest("GET", "/repos/ada/web", token="ada/web-read")).ok
-        await web.service.access.require(Credential(key=fingerprint_of_line(keys["deploy"]["key"])), Right.FETCH, "ada/web")
+        await web.service.access.require(
+            Credential(key=fingerprint_of_line(keys["deploy"]["key"])), Right.FETCH, "ada/web"
+        )
         today = web.service.access.now.date().isoformat()
 
         first = await shell.rest("GET", "/-/last-use?for=Ada/Web&limit=3", token=ada.token)
-        rest = await shell.rest("GET", f"/-/last-use?for=ada/web&cursor={first.body['next']}", token=ada.token)
-        assert [tuple(each.values()) for each in first.body["credentials"] + rest.body["credentials"]] == [
+        rest = await shell.rest(
+            "GET", f"/-/last-use?for=ada/web&cursor={first.body['next']}", token=ada.token
+        )
+        assert [
+            tuple(each.values()) for each in first.body["credentials"] + rest.body["credentials"]
+        ] == [
             ("deploy", "key", today, today),
             ("read", "token", today, today),
             ("spare", "key", None, today),
@@ -43,7 +50,9 @@ async def test_every_front_end_shows_the_last_use_to_admins_only(tmp_path, capsy
             ("ada/none", None, 404),
             ("a/b/c", None, 422),
         ):
-            assert (await shell.rest("GET", f"/-/last-use?for={holder}", token=token)).status == status, holder
+            assert (
+                await shell.rest("GET", f"/-/last-use?for={holder}", token=token)
+            ).status == status, holder
 
         listed = json.loads((await shell.run("token list --repo ada/web --json")).out)
         assert [each["last_used"] for each in listed] == [today, None]
@@ -52,7 +61,10 @@ async def test_every_front_end_shows_the_last_use_to_admins_only(tmp_path, capsy
         assert (await ada.reads("/ada/web/settings")).count("· not used since ") == 2
         assert f"last used: {web.service.access.now.day} " in await ada.reads("/-/account")
         found = await Api(web, token=ada.token).get("/api/v3/repos/ada/web/keys")
-        assert [each.get("last_used", "absent") for each in found] == [f"{today}T00:00:00Z", "absent"]
+        assert [each.get("last_used", "absent") for each in found] == [
+            f"{today}T00:00:00Z",
+            "absent",
+        ]
 
 
 async def test_the_file_keeps_days_and_reports_its_own_loss(tmp_path):

@@ -1,4 +1,5 @@
-"""A cluster at level 1 refuses names and refs that need level 2. It neither stores them nor sends them to peers."""
+"""A cluster at level 1 refuses names and refs that need level 2. It neither stores them nor sends
+them to peers."""
 
 import pytest
 
@@ -31,7 +32,9 @@ async def test_repository_names_with_a_leading_dot_or_underscore_need_cluster_le
 async def test_refs_in_nonstandard_namespaces_need_cluster_level_2():
     async with at_level_1() as cluster:
         await cluster.create()
-        assert ADVICE in dict((await cluster.push(A, 1, ref="refs/bugs/1")).rejections)["refs/bugs/1"]
+        assert (
+            ADVICE in dict((await cluster.push(A, 1, ref="refs/bugs/1")).rejections)["refs/bugs/1"]
+        )
         assert "refs/bugs/" not in repr(cluster.network.log)
         await cluster[A].service.upgrade.finalize(3)
         await cluster.push(A, 1, ref="refs/bugs/1")
@@ -64,4 +67,7 @@ async def test_rights_apply_regardless_of_the_case_of_the_repository_name(tmp_pa
         assert (await bob.get(moved.headers["location"])).body == b"1"
         assert (await eve.get("/ADA/.github/raw/main:a")).status == 404
         for path in ("/repos/ADA/.github", "/ADA/.github.git/info/refs?service=git-upload-pack"):
-            assert [(await each.get(path, Authorization=f"Bearer {each.token}")).status for each in (bob, eve)] == [200, 404]
+            assert [
+                (await each.get(path, Authorization=f"Bearer {each.token}")).status
+                for each in (bob, eve)
+            ] == [200, 404]

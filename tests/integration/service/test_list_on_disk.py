@@ -1,4 +1,5 @@
-"""Tests names and rights in a real journal and index (N7). They must match those of the nodes with fake ones (K6)."""
+"""Tests names and rights in a real journal and index (N7).
+They must match those of the nodes with fake ones (K6)."""
 
 import shutil
 import subprocess
@@ -21,7 +22,9 @@ def is_on_disk(box):
     return refs.resident is not refs
 
 
-async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tmp_path, monkeypatch):
+async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(
+    tmp_path, monkeypatch
+):
     cluster = InProcessCluster(disks=tmp_path, trash_days=7)
     box = cluster[A]
     folder = tmp_path / A / "gitquorum/access.git"
@@ -33,8 +36,14 @@ async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tm
     async def check(*live):
         client = Client(cluster)
         assert [name for name, _ in box.runtime.cluster.catalog.names("", 9)] == list(live)
-        assert (await client.resolve("acme/old")).key == (await client.resolve("acme/new")).key == "acme/old"
-        assert [key for key, _ in await client.service.names.trash(OPERATOR, "", 9)] == ["acme/gone"]
+        assert (
+            (await client.resolve("acme/old")).key
+            == (await client.resolve("acme/new")).key
+            == "acme/old"
+        )
+        assert [key for key, _ in await client.service.names.trash(OPERATOR, "", 9)] == [
+            "acme/gone"
+        ]
 
     open_disk()
     async with cluster:
@@ -59,14 +68,22 @@ async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tm
         await check("acme/later", "acme/new")
         assert not (await box.runtime.integrity.examine(ACCESS_REPOSITORY.key)).found
 
-        await insides.damage(box.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), entry_tag("acme/later"))
+        await insides.damage(
+            box.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), entry_tag("acme/later")
+        )
         causes = []
         set_aside = box.journal.set_aside
-        monkeypatch.setattr(box.journal, "set_aside", lambda key, aside: causes.append(aside.cause) or set_aside(key, aside))
+        monkeypatch.setattr(
+            box.journal,
+            "set_aside",
+            lambda key, aside: causes.append(aside.cause) or set_aside(key, aside),
+        )
         other = Client(cluster, cluster.nodes[1])
         committed(await other.rename("acme/later", "acme/last"))
         await until(lambda: box.runtime.integrity.state().repaired)
-        await until(lambda: box.runtime.cluster.catalog.names("", 1) == [("acme/last", "acme/later")])
+        await until(
+            lambda: box.runtime.cluster.catalog.names("", 1) == [("acme/last", "acme/later")]
+        )
         assert set(causes) == {Cause.DAMAGED}
         await check("acme/last", "acme/new")
 
@@ -80,6 +97,13 @@ async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tm
         monkeypatch.setattr(box.journal, "receive_list", lambda: received.append(1) or receive())
         box.store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
         await box.start()
-        await until(lambda: box.journal.identity.incarnation > 1 and not box.journal.epochs.unrestored and is_on_disk(box), 30)
+        await until(
+            lambda: (
+                box.journal.identity.incarnation > 1
+                and not box.journal.epochs.unrestored
+                and is_on_disk(box)
+            ),
+            30,
+        )
         assert received
         await check("acme/last", "acme/new")

@@ -1,4 +1,5 @@
-"""Tests how statuses and releases are stored: retention, dates, the cost of a write, and the objects that git reads."""
+"""Tests how statuses and releases are stored: retention, dates, the cost of a write, and the
+objects that git reads."""
 
 import random
 from hashlib import sha256
@@ -38,7 +39,9 @@ class Stored:
 
     def write(self, edit, *, tight=False):
         builder = PackBuilder(ObjectFormat.SHA1, self.now.best_ms)
-        applied = edit.apply(self.tip, Attempt(ACCESS_REPOSITORY, builder, self.now, self.level, tight))
+        applied = edit.apply(
+            self.tip, Attempt(ACCESS_REPOSITORY, builder, self.now, self.level, tight)
+        )
         self.tip = applied.tip
         self.packs.append(builder.finish([self.tip])[1])
         return applied.value
@@ -47,18 +50,27 @@ class Stored:
         return self.write(statuses.adding(Status(commit, state, context, None, None, "ada")))
 
     def compact(self, now, *, crowded=False):
-        text = retention.compacted(chains.text_of(self.tip), ACCESS_REPOSITORY, now, crowded=crowded)
+        text = retention.compacted(
+            chains.text_of(self.tip), ACCESS_REPOSITORY, now, crowded=crowded
+        )
         self.tip = PackBuilder(ObjectFormat.SHA1, 0).commit(text)
 
     def state(self, commit):
-        return statuses.combined_state(retention.latest(statuses._of_commit(chains.messages_of(self.tip), commit)))
+        return statuses.combined_state(
+            retention.latest(statuses._of_commit(chains.messages_of(self.tip), commit))
+        )
 
     def create(self, tag, body=None):
         return self.write(changing(Release(0, tag, "main", "ada", body=body), lambda old, *_: old))
 
     def attach(self, release, name):
         asset = Asset(0, name, None, "text/plain", sha256(name.encode()).hexdigest(), 1, "ada")
-        return self.write(changing(release, lambda old, _, at: replace(old, assets=(*old.assets, replace(asset, id=at)))))
+        return self.write(
+            changing(
+                release,
+                lambda old, _, at: replace(old, assets=(*old.assets, replace(asset, id=at))),
+            )
+        )
 
     def delete(self, release, **how):
         self.write(changing(release, lambda old, *_: replace(old, deleted=True)), **how)
@@ -78,7 +90,9 @@ def test_no_compaction_improves_a_combined_status_now_or_later(monkeypatch, seed
     for _ in range(200):
         commit = f"aa{dice.randrange(4)}"
         context = dice.choice("abAB")
-        status = log.post(commit, dice.choice(["success"] * 4 + ["pending", "failure", "error"]), context)
+        status = log.post(
+            commit, dice.choice(["success"] * 4 + ["pending", "failure", "error"]), context
+        )
         told.setdefault(commit, {})[context.lower()] = status
         if dice.random() < 0.2:
             log.now = Now.exactly(log.now.best_ms + dice.choice([1, 500]) * DAY_MS)
@@ -103,10 +117,16 @@ def test_other_writers_cannot_displace_a_status(monkeypatch):
     assert kept[-1] == reported
 
 
-@pytest.mark.parametrize(("level", "ending"), [(5, b",0,0]\n"), (6, b',0,0,[true,["qa"],false]]\n')])
+@pytest.mark.parametrize(
+    ("level", "ending"), [(5, b",0,0]\n"), (6, b',0,0,[true,["qa"],false]]\n')]
+)
 def test_the_rights_of_a_reporter_are_stored_from_level_6_on(level, ending):
     log = Stored(level)
-    log.write(statuses.adding(Status("aa1", "success", "ci", None, None, "ada", rights=ReportedRights(True, ("qa",)))))
+    log.write(
+        statuses.adding(
+            Status("aa1", "success", "ci", None, None, "ada", rights=ReportedRights(True, ("qa",)))
+        )
+    )
     log.compact(log.now)
     assert chains.text_of(log.tip).endswith(ending)
 
@@ -165,7 +185,9 @@ def test_a_write_stores_about_as_much_at_ten_times_the_size():
         release = assets.create("v1", random.randbytes(5000).hex())
         for number in range(size):
             assets.attach(release, f"file-{number}")
-        for each in [releases.create(f"v{number}", random.randbytes(500).hex()) for number in range(size)][:10]:
+        for each in [
+            releases.create(f"v{number}", random.randbytes(500).hex()) for number in range(size)
+        ][:10]:
             releases.delete(each)
         for _ in range(size * 4):
             log.post("aa1", "success", random.randbytes(20).hex())
@@ -178,7 +200,10 @@ def test_a_write_stores_about_as_much_at_ten_times_the_size():
 @pytest.mark.parametrize("level", [3, 4])
 def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_path, level):
     stored = Stored(level)
-    created = [stored.attach(stored.create(f"v{number}", random.randbytes(2000).hex()), f"{number}") for number in range(40)]
+    created = [
+        stored.attach(stored.create(f"v{number}", random.randbytes(2000).hex()), f"{number}")
+        for number in range(40)
+    ]
     git("init", "--quiet", "--bare", str(tmp_path))
 
     def check():
@@ -190,9 +215,14 @@ def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_
         output = git("log", "-z", f"--format={LOG_FORMAT}", stored.tip.oid, cwd=tmp_path)
         tip = parse_commits(output, [stored.tip.oid])[stored.tip.oid]
         assert sorted(releases_in(tip), key=lambda each: each.id) == created
-        if level == 3:  # what version 0.4.0 does: at most 32 commits with one parent, and the last line of each ID counts
+        # What version 0.4.0 does: at most 32 commits with one parent, and the last line of each ID
+        # counts.
+        if level == 3:
             assert tip.count == len(chains.messages_of(tip)) <= 32
-            lines = {each.id: each for each in msgspec.json.Decoder(Release).decode_lines(chains.text_of(tip))}
+            lines = {
+                each.id: each
+                for each in msgspec.json.Decoder(Release).decode_lines(chains.text_of(tip))
+            }
             assert [each for each in lines.values() if not each.deleted] == created
         listed = git("rev-list", "--objects", tip.oid, cwd=tmp_path).decode().split()
         reached = {word for word in listed if len(word) == 64}
@@ -223,7 +253,9 @@ def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_
     ],
 )
 @pytest.mark.parametrize("as_draft", [False, True])
-def test_make_latest_legacy_prefers_the_higher_version_and_then_the_later_release(tags, latest, without_it, as_draft):
+def test_make_latest_legacy_prefers_the_higher_version_and_then_the_later_release(
+    tags, latest, without_it, as_draft
+):
     releases = []
     for now_ms, tag in enumerate(tags, 1000):
         old = Release(now_ms * 10, tag, "main", "ada", draft=True, latest_ms=UNRANKED)

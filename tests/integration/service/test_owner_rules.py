@@ -1,4 +1,5 @@
-"""An owner's rules apply to all of its repositories, and only those who could lift them can get around them."""
+"""An owner's rules apply to all of its repositories, and only those who could lift them can get
+around them."""
 
 import json
 
@@ -14,7 +15,15 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.metadata_refs import RESTORE_OPTION, STATUSES_PREFIX
 from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, OPERATOR, A, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    OPERATOR,
+    A,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 from tests.support.values.access import NOW, access, group, user
 
 WEB = RepositoryName("acme", "web")
@@ -24,7 +33,8 @@ NEEDS_QA = "protected by the rules of acme: push needs qa"
 
 
 class Company:
-    """``ada`` administers the group ``acme``, ``bob`` only its repository ``web``, and ``eve`` is a writer in ``qa``."""
+    """``ada`` administers the group ``acme``, ``bob`` only its repository ``web``, and ``eve`` is a
+    writer in ``qa``."""
 
     def __init__(self, cluster):
         self.service = cluster[A].service
@@ -34,7 +44,9 @@ class Company:
         await self.edit({**{name: user(name) for name in ("ada", "bob", "eve")}, **groups})
         await self.service.names.create(WEB, by=OPERATOR, head=None, key=None)
         assert await self.push("ada", (MAIN, 0, 5), (TOPIC, 0, 6)) == {}
-        await self.edit({"acme/web": {"grants": {"bob": "admin"}}, "acme": {"protect": rules}}, as_("ada"))
+        await self.edit(
+            {"acme/web": {"grants": {"bob": "admin"}}, "acme": {"protect": rules}}, as_("ada")
+        )
 
     async def edit(self, patch, by=OPERATOR):
         assert (await self.service.edits.edit(by, patch)).kind is OutcomeKind.COMMITTED
@@ -45,7 +57,9 @@ class Company:
 
     async def push(self, who, *moves, to=WEB):
         commands = [Command(ref, oid(old), oid(new)) for ref, old, new in moves]
-        return dict((await push_to(self.service, await self.resolved(to), commands, by=as_(who))).rejections)
+        return dict(
+            (await push_to(self.service, await self.resolved(to), commands, by=as_(who))).rejections
+        )
 
 
 def as_(who):
@@ -57,7 +71,14 @@ async def test_a_push_must_satisfy_the_rules_of_the_owner_and_of_the_repository(
     async with InProcessCluster(access="tokens") as cluster:
         c = Company(cluster)
         await c.begin({"refs/heads/release/*": {"push": ["qa"]}})
-        await c.edit({"acme/web": {"protect": {"refs/heads/release/*": {"push": ["write"], "force": ["write"]}}}}, as_("bob"))
+        await c.edit(
+            {
+                "acme/web": {
+                    "protect": {"refs/heads/release/*": {"push": ["write"], "force": ["write"]}}
+                }
+            },
+            as_("bob"),
+        )
         for who in ("bob", "ada", ""):
             assert await c.push(who, (RELEASE, 0, 5), ("refs/release/1", 0, 5)) == {
                 RELEASE: NEEDS_QA,
@@ -65,9 +86,16 @@ async def test_a_push_must_satisfy_the_rules_of_the_owner_and_of_the_repository(
             }
         assert await c.push("eve", (RELEASE, 0, 5)) == {}
         await cluster.settle(2)  # the fake store knows ancestry only once the refs are written out
-        assert await c.push("eve", (RELEASE, 5, 4)) == {RELEASE: "protected by the rules of acme: force needs admin"}
-        assert "would hide" in (await c.push("bob", ("refs/tags/release/1", 0, 6)))["refs/tags/release/1"]
-        await c.edit({"acme/web": {"protect": {"refs/heads/release/*": {"push": ["bob"]}}}}, as_("bob"))
+        assert await c.push("eve", (RELEASE, 5, 4)) == {
+            RELEASE: "protected by the rules of acme: force needs admin"
+        }
+        assert (
+            "would hide"
+            in (await c.push("bob", ("refs/tags/release/1", 0, 6)))["refs/tags/release/1"]
+        )
+        await c.edit(
+            {"acme/web": {"protect": {"refs/heads/release/*": {"push": ["bob"]}}}}, as_("bob")
+        )
         assert await c.push("eve", (RELEASE, 5, 6)) == {RELEASE: "protected: push needs bob"}
         with pytest.raises(AccessRefused):
             await c.edit({"acme": {"protect": None}}, as_("bob"))
@@ -88,7 +116,9 @@ async def test_only_an_admin_of_the_owner_can_move_a_repository_or_its_default_b
         with pytest.raises(AccessRefused, match=r"admins .*default branch"):
             await c.service.pushes.set_head(WEB, TOPIC, by=as_("bob"))
         assert "change the default branch first" in (await c.push("bob", (MAIN, 5, 0)))[MAIN]
-        assert (await c.service.pushes.set_head(WEB, TOPIC, by=as_("ada"))).kind is OutcomeKind.COMMITTED
+        assert (
+            await c.service.pushes.set_head(WEB, TOPIC, by=as_("ada"))
+        ).kind is OutcomeKind.COMMITTED
 
         await names.delete(await c.resolved(WEB), by=as_("bob"), key=None)
         with pytest.raises(AccessRefused):
@@ -96,7 +126,12 @@ async def test_only_an_admin_of_the_owner_can_move_a_repository_or_its_default_b
         await names.undelete(WEB.key, None, by=as_("ada"))
 
         # The rules follow the present owner, although the repository keeps its ID.
-        await c.edit({"bob": {"protect": {TOPIC: {"push": ["eve"]}}}, "acme": {"protect": {MAIN: {"push": []}}}})
+        await c.edit(
+            {
+                "bob": {"protect": {TOPIC: {"push": ["eve"]}}},
+                "acme": {"protect": {MAIN: {"push": []}}},
+            }
+        )
         await names.rename(await c.resolved(WEB), own, by=OPERATOR)
         refusals = await c.push("bob", (MAIN, 5, 6), (TOPIC, 6, 7), to=own)
         assert refusals == {TOPIC: "protected by the rules of bob: push needs eve"}
@@ -110,7 +145,11 @@ async def test_the_rule_for_the_default_branch_covers_the_first_branch_of_a_new_
         new = RepositoryName("acme", "new")
         await c.service.names.create(new, by=OPERATOR, head=None, key=None)
         assert await c.push("bob", (TOPIC, 0, 1), to=new) == {TOPIC: NEEDS_QA}
-        assert await c.push("eve", (MAIN, 0, 1), to=new) == await c.push("bob", (TOPIC, 0, 1), to=new) == {}
+        assert (
+            await c.push("eve", (MAIN, 0, 1), to=new)
+            == await c.push("bob", (TOPIC, 0, 1), to=new)
+            == {}
+        )
 
 
 @simulated
@@ -132,8 +171,16 @@ async def test_a_push_that_waits_is_refused_if_the_owner_adds_a_rule(monkeypatch
 
 
 def test_an_unreadable_owner_allows_no_push():
-    records = access({"bob": user("bob"), "acme/web": {"grants": {"bob": "admin"}}}).updated({tag_of("acme"): b"{"})
-    found = refused(records, identify(records, as_("bob"), NOW), WEB.key, MAIN, [RefUpdate(TOPIC, oid(0), oid(1))])
+    records = access({"bob": user("bob"), "acme/web": {"grants": {"bob": "admin"}}}).updated(
+        {tag_of("acme"): b"{"}
+    )
+    found = refused(
+        records,
+        identify(records, as_("bob"), NOW),
+        WEB.key,
+        MAIN,
+        [RefUpdate(TOPIC, oid(0), oid(1))],
+    )
     assert list(found.anyway) == [TOPIC]
 
 
@@ -141,7 +188,10 @@ def test_an_unreadable_owner_allows_no_push():
     ("name", "record"),
     [
         *(("acme", {"kind": kind, "protect": {"HEAD": {}}}) for kind in ("user", "group")),
-        *(("acme/web", {"protect": {"HEAD": rule}}) for rule in ({"statuses": []}, {"strict": True}, {"bypass": ["admin"]})),
+        *(
+            ("acme/web", {"protect": {"HEAD": rule}})
+            for rule in ({"statuses": []}, {"strict": True}, {"bypass": ["admin"]})
+        ),
     ],
 )
 def test_the_new_fields_need_level_4(name, record):
@@ -166,7 +216,10 @@ async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_the_repositor
     async with InProcessCluster(access="tokens") as cluster:
         c = Company(cluster)
         await c.begin({"refs/heads/release/*": {"push": ["qa"]}})
-        marker, empty, saved = "refs/gitquorum/incomplete/restore/x", *(RepositoryName("acme", each) for each in "ab")
+        marker, empty, saved = (
+            "refs/gitquorum/incomplete/restore/x",
+            *(RepositoryName("acme", each) for each in "ab"),
+        )
         await c.service.names.create(empty, by=OPERATOR, head=None, key=None)
         await c.service.names.create(saved, by=OPERATOR, head=None, key=f"{RESTORE_KEY_PREFIX}0-0")
         assert "reserved" in (await c.push("ada", (marker, 0, 1), to=saved))[marker]
@@ -177,11 +230,20 @@ async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_the_repositor
             assert await c.push("", (f"{RELEASE}0", 0, 1), to=name) == {f"{RELEASE}0": NEEDS_QA}
             statuses = [Command(f"{STATUSES_PREFIX}00", oid(0), oid(1))]
             with pytest.raises(AccessRefused, match="only an unfinished"):
-                await push_to(c.service, await c.resolved(name), statuses, by=OPERATOR, options=[RESTORE_OPTION])
+                await push_to(
+                    c.service,
+                    await c.resolved(name),
+                    statuses,
+                    by=OPERATOR,
+                    options=[RESTORE_OPTION],
+                )
 
 
 def test_reporters_need_level_5_and_their_default_is_not_stored():
-    assert encode(decode("acme/web", b'{"protect":{"HEAD":{"reporters":["write"]}}}')) == b'{"protect":{"HEAD":{}}}'
+    assert (
+        encode(decode("acme/web", b'{"protect":{"HEAD":{"reporters":["write"]}}}'))
+        == b'{"protect":{"HEAD":{}}}'
+    )
     decoded = decode("acme/web", b'{"protect":{"HEAD":{"reporters":[]}}}')
     check_level(decoded, 5)
     with pytest.raises(RecordRefused, match="needs cluster level 5"):

@@ -19,7 +19,17 @@ from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from node.service.write.protection import REWINDS_MAX
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 from tests.support.values.access import user
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -34,7 +44,11 @@ FORCE = "protected: force needs admin"
 
 
 async def push(
-    cluster: InProcessCluster, by: Credential, *moves: tuple[str, int, int], node: NodeId = A, atomic: bool = False
+    cluster: InProcessCluster,
+    by: Credential,
+    *moves: tuple[str, int, int],
+    node: NodeId = A,
+    atomic: bool = False,
 ) -> Outcome:
     commands = [Command(ref, oid(old), oid(new)) for ref, old, new in moves]
     return await push_to(cluster[node].service, NAME, commands, by=by, atomic=atomic)
@@ -46,7 +60,8 @@ async def edit(cluster: InProcessCluster, patch: dict[str, Any]) -> None:
 
 
 async def begin(cluster: InProcessCluster) -> None:
-    """Sets up admin ada, writer bob and three refs at commit 5. Waits until every node has applied these changes."""
+    """Sets up admin ada, writer bob and three refs at commit 5. Waits until every node has applied
+    these changes."""
     await edit(cluster, {"ada": user("ada", admin=True), "bob": user("bob")})
     await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await edit(cluster, {str(NAME): {"grants": {"bob": "write"}}})
@@ -73,7 +88,9 @@ async def test_ancestry_is_not_checked_if_a_force_push_would_be_allowed() -> Non
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         cluster[A].store.failures["descends"] = StorageError("git was asked")
-        assert (await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/new"), 0, 1))).kind is COMMITTED
+        assert (
+            await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/new"), 0, 1))
+        ).kind is COMMITTED
         assert (await push(cluster, ADA, (MAIN, 5, 4))).kind is COMMITTED
     async with InProcessCluster() as cluster:
         cluster[A].store.failures["descends"] = StorageError("git was asked")
@@ -112,7 +129,9 @@ async def test_a_new_default_branch_is_protected_even_on_a_lagging_node() -> Non
         cluster.network.rule = _only_when_asked
         assert (await cluster[A].service.pushes.set_head(NAME, TOPIC, by=ADA)).kind is COMMITTED
         assert (await cluster.read(C, consistency=Consistency.LOCAL)).head == MAIN
-        outcome = await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/other"), 0, 4), node=C)
+        outcome = await push(
+            cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/other"), 0, 4), node=C
+        )
         assert outcome.kind == COMMITTED
         assert list(dict(outcome.rejections)) == [TOPIC]
         assert outcome.code_of(TOPIC) is Reason.HEAD_MOVED
@@ -124,7 +143,9 @@ async def test_concurrent_first_pushes_all_commit() -> None:
     async with InProcessCluster(access="tokens", repository_writes_max=1) as cluster:
         await edit(cluster, {"ada": user("ada", admin=True)})
         await cluster[A].service.names.create(NAME, by=ADA, head=None, key=None)
-        outcomes = await asyncio.gather(*(push(cluster, ADA, (f"refs/heads/b{n}", 0, 1)) for n in range(5)))
+        outcomes = await asyncio.gather(
+            *(push(cluster, ADA, (f"refs/heads/b{n}", 0, 1)) for n in range(5))
+        )
         assert [outcome.kind for outcome in outcomes] == [COMMITTED] * 5
 
 
@@ -134,7 +155,9 @@ async def test_a_ref_is_refused_once_the_push_has_used_up_its_ancestry_checks() 
         await begin(cluster)
         await edit(cluster, {str(NAME): {"protect": {"refs/heads/*": {}}}})
         branches = [f"refs/heads/b{n}" for n in range(REWINDS_MAX + 1)]
-        assert (await push(cluster, BOB, *((branch, 0, 5) for branch in branches))).kind is COMMITTED
+        assert (
+            await push(cluster, BOB, *((branch, 0, 5) for branch in branches))
+        ).kind is COMMITTED
         outcome = await push(cluster, BOB, *((branch, 5, 6) for branch in branches))
         ((refused, reason),) = outcome.rejections
         assert outcome.kind == COMMITTED
@@ -158,7 +181,8 @@ def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | No
 async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The hook must not occupy the upload slots, because changes to access records need those slots too."""
+    """The hook must not occupy the upload slots, because changes to access records need those slots
+    too."""
     monkeypatch.setattr("node.storage.git.receive.hook.HOOK_S", 60.0)
     program = tmp_path / "judge"
     work = tmp_path / "work"
@@ -168,7 +192,9 @@ async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(
     git("commit", "--quiet", "--allow-empty", "--message", "first", cwd=work)
     tip = Oid(git("rev-parse", "HEAD", cwd=work).decode().strip())
     whole = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=work)
-    async with InProcessCluster((A,), disks=tmp_path / "nodes", access="tokens", pre_receive=program) as cluster:
+    async with InProcessCluster(
+        (A,), disks=tmp_path / "nodes", access="tokens", pre_receive=program
+    ) as cluster:
         service = cluster[A].service
         await service.edits.edit(OPERATOR, {"eve": user("eve")})
         await service.names.create(NAME_OF_EVE, by=Credential.of("eve-all"), head=None, key=None)
@@ -180,7 +206,9 @@ async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(
         pushes = [asyncio.create_task(push(number)) for number in range(12)]
         await asyncio.sleep(1)
         async with asyncio.timeout(20):
-            assert (await service.edits.edit(OPERATOR, {"eve": {"disabled": True}})).kind is COMMITTED
+            assert (
+                await service.edits.edit(OPERATOR, {"eve": {"disabled": True}})
+            ).kind is COMMITTED
         for each in pushes:
             each.cancel()
         await asyncio.gather(*pushes, return_exceptions=True)

@@ -1,4 +1,5 @@
-"""Requests to issuers, buckets and webhooks go through the proxy that the environment names. All hosts are on loopback."""
+"""Requests to issuers, buckets and webhooks go through the proxy that the environment names.
+All hosts are on loopback."""
 
 import asyncio
 import socket
@@ -74,12 +75,17 @@ def _no_proxy_settings(monkeypatch):
 
 @pytest.fixture
 def tls(tmp_path, monkeypatch):
-    """Returns a server's context for the host ``login.test``, which resolves to loopback and which clients trust."""
+    """Returns a server's context for the host ``login.test``, which resolves to loopback and which
+    clients trust."""
     certificate, key = certify(tmp_path, timedelta(days=1), "login.test")
-    monkeypatch.setattr(aiohttp.connector, "_SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=certificate))
+    monkeypatch.setattr(
+        aiohttp.connector, "_SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=certificate)
+    )
     monkeypatch.setattr(aiohttp.connector, "DefaultResolver", aiohttp.ThreadedResolver)
     resolve = socket.getaddrinfo
-    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest, **more: resolve("127.0.0.1", *rest, **more))
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda _, *rest, **more: resolve("127.0.0.1", *rest, **more)
+    )
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(certificate, key)
     return context
@@ -97,9 +103,20 @@ async def proxy(monkeypatch):
 
 async def test_a_sign_in_reaches_the_issuer_through_the_proxy(tmp_path, monkeypatch, proxy, tls):
     async with issuer(tls=tls) as corp:
-        issuers = [{"name": "corp", "url": corp.url, "audience": "gitquorum", "client_id": "web", "create_accounts": True}]
+        issuers = [
+            {
+                "name": "corp",
+                "url": corp.url,
+                "audience": "gitquorum",
+                "client_id": "web",
+                "create_accounts": True,
+            }
+        ]
         async with site(tmp_path, issuers=issuers, public_url="https://example.org/git") as here:
-            corp.user_info, browser = {"sub": "00u1", "preferred_username": "bob"}, World(here, corp).browser()
+            corp.user_info, browser = (
+                {"sub": "00u1", "preferred_username": "bob"},
+                World(here, corp).browser(),
+            )
             await browser.sign_in()
             # For the keys, and for the code.
             assert await browser.account() == "bob"
@@ -138,7 +155,9 @@ async def test_a_node_reaches_its_bucket_through_the_proxy(monkeypatch, proxy, t
 
 
 @pytest.mark.parametrize("scheme", ["https", "http"])
-async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_connection_works(monkeypatch, proxy, tls, scheme):
+async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_connection_works(
+    monkeypatch, proxy, tls, scheme
+):
     async def receive(request):
         with_password.append("Proxy-Authorization" in request.headers)
         return web.Response(status=204)
@@ -169,8 +188,12 @@ async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_conne
 
 
 @pytest.mark.parametrize("scheme", ["https", "http"])
-@pytest.mark.parametrize(("status", "arrives"), [(302, False), (403, False), (451, False), (502, True), (503, True)])
-async def test_a_webhook_bypasses_a_proxy_that_fails_but_not_one_that_refuses(monkeypatch, proxy, tls, scheme, status, arrives):
+@pytest.mark.parametrize(
+    ("status", "arrives"), [(302, False), (403, False), (451, False), (502, True), (503, True)]
+)
+async def test_a_webhook_bypasses_a_proxy_that_fails_but_not_one_that_refuses(
+    monkeypatch, proxy, tls, scheme, status, arrives
+):
     async def receive(request):
         received.append(request.path)
         return web.Response(status=204)

@@ -39,7 +39,9 @@ async def test_all_repositories_of_an_owner_share_one_quota():
         assert await fits(world, "bobby/web", "main")
         assert await fits(world, "bob/api", "main", B)
         await world.settle(2)
-        assert sum(await asyncio.gather(*(fits(world, "bob/web", number) for number in range(8)))) == 2
+        assert (
+            sum(await asyncio.gather(*(fits(world, "bob/web", number) for number in range(8)))) == 2
+        )
         await world.settle(2)
         assert not await fits(world, "bob/api", "more", B)
         await world.drop("bob/api")
@@ -53,11 +55,15 @@ async def test_the_full_size_of_a_fork_counts_toward_the_quota():
         await fits(world, "bob/web", "main")
         await world.edit({"bob": {"quota_bytes": 29_000}})
         for _ in range(2):  # repeating the request uses no additional quota
-            forked = await world.service.forks.fork(WEB, RepositoryName("bob", "one"), by=BOB, key="same")
+            forked = await world.service.forks.fork(
+                WEB, RepositoryName("bob", "one"), by=BOB, key="same"
+            )
             assert forked.outcome.kind is OutcomeKind.COMMITTED
         with pytest.raises(QuotaExceeded):
             await world.service.forks.fork(WEB, RepositoryName("bob", "two"), by=BOB, key=None)
-        assert "bob/two" not in [each.name for each in await world.service.directory.repositories("", 10)]
+        assert "bob/two" not in [
+            each.name for each in await world.service.directory.repositories("", 10)
+        ]
 
 
 @simulated
@@ -65,12 +71,20 @@ async def test_only_a_cluster_admin_changes_a_quota():
     async with HookCluster() as world:
         await world.make("bob/web")
         group = {"kind": "group", "members": {"bob": "admin"}, "quota_bytes": 1}
-        await world.edit({"bob": {"quota_bytes": 1}, "bob/web": {"quota_bytes": 1}, "acme": group}, ADA)
-        for patch in ({"bob": {"quota_bytes": 2}}, {"acme": {"quota_bytes": None}}, {"bob/web": None}):
+        await world.edit(
+            {"bob": {"quota_bytes": 1}, "bob/web": {"quota_bytes": 1}, "acme": group}, ADA
+        )
+        for patch in (
+            {"bob": {"quota_bytes": 2}},
+            {"acme": {"quota_bytes": None}},
+            {"bob/web": None},
+        ):
             with pytest.raises(AccessRefused):
                 await world.edit(patch, BOB)
         await world.edit({"bob/web": {"public": True}}, BOB)
-        assert (await world.service.names.delete(WEB, by=BOB, key=None)).kind is OutcomeKind.COMMITTED
+        assert (
+            await world.service.names.delete(WEB, by=BOB, key=None)
+        ).kind is OutcomeKind.COMMITTED
 
 
 async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, capsys):
@@ -81,10 +95,15 @@ async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, cap
         await here.create("other/web", {"b": "b"})
 
         async def push(*refs):
-            return await asyncio.to_thread(git, "push", shell.remote("root/web"), *refs, cwd=here.client("other/web"), ok=False)
+            return await asyncio.to_thread(
+                git, "push", shell.remote("root/web"), *refs, cwd=here.client("other/web"), ok=False
+            )
 
         used = json.loads((await shell.run("quota set root/web 1KiB --json")).out)["used_bytes"]
-        assert f"root/web uses {round(used / 1024, 2):g} KiB of 1 KiB" in (await push("--atomic", "main:new", ":old")).err
+        assert (
+            f"root/web uses {round(used / 1024, 2):g} KiB of 1 KiB"
+            in (await push("--atomic", "main:new", ":old")).err
+        )
         assert "[deleted]" in (await push("main:new", ":old")).err
         assert (await push(":older")).code == 0
 
@@ -95,8 +114,12 @@ async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, cap
             "Authorization": f"Bearer {shell.token}",
             "Content-Type": "application/vnd.git-lfs+json",
         }
-        batch = json.dumps({"operation": "upload", "objects": [{"oid": sha256, "size": 4}]}).encode()
-        assert (await ask(here.apps[A], "POST", f"{lfs}/batch", batch, headers)).json["objects"][0]["error"]["code"] == 413
+        batch = json.dumps(
+            {"operation": "upload", "objects": [{"oid": sha256, "size": 4}]}
+        ).encode()
+        assert (await ask(here.apps[A], "POST", f"{lfs}/batch", batch, headers)).json["objects"][0][
+            "error"
+        ]["code"] == 413
         assert (await ask(here.apps[A], "PUT", f"{lfs}/{sha256}", b"logo", headers)).status == 413
         register = await here.cluster.read(A, RepositoryName("root", "web"))
         assert list(register.refs) == ["refs/heads/main"]
@@ -105,7 +128,10 @@ async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, cap
         await shell.run(f"quota set root {used + 4}")
         await shell.run("quota set root/web none")
         assert (await ask(here.apps[A], "PUT", f"{lfs}/{sha256}", b"logo", headers)).status == 200
-        assert "uota exceeded: root uses" in (await shell.run("repo fork other/web root/fork", code=1)).err
+        assert (
+            "uota exceeded: root uses"
+            in (await shell.run("repo fork other/web root/fork", code=1)).err
+        )
         assert "is not a size" in (await shell.run("quota set root lots", code=2)).err
         listed = json.loads((await shell.run("quota list --json")).out)
         assert listed == [{"name": "root", "used_bytes": used + 4, "quota_bytes": used + 4}]

@@ -1,4 +1,5 @@
-"""Behind a load balancer, a client may see one node's refs and push to another node that lags slightly."""
+"""Behind a load balancer, a client may see one node's refs and push to another node that lags
+slightly."""
 
 import asyncio
 import random
@@ -33,7 +34,8 @@ WHO = {f"GIT_{role}_{what}": "a" for role in ("AUTHOR", "COMMITTER") for what in
 
 
 class Behind:
-    """Three nodes, of which C lacks the newest commit. The client saw that commit on A. C catches up only by asking peers."""
+    """Three nodes, of which C lacks the newest commit.
+    The client saw that commit on A. C catches up only by asking peers."""
 
     def __init__(self, cluster: InProcessCluster, folder: Path) -> None:
         self.cluster = cluster
@@ -53,24 +55,37 @@ class Behind:
         self.seen = self.commit("seen on another node")
         await GitNode(self.cluster).mirror(self.client, str(NAME))
 
-    async def _read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0) -> Register:
+    async def _read(
+        self, name: RepositoryName, consistency: Consistency, at_least: int = 0
+    ) -> Register:
         self.questions += consistency is Consistency.LINEARIZABLE
         return await self.read(name, consistency, at_least)
 
     def commit(self, text: str, *parents: str, content: bytes = b"line\n" * 200) -> str:
         blob = git("hash-object", "-w", "--stdin", cwd=self.client, stdin=content).decode().strip()
-        tree = git("mktree", cwd=self.client, stdin=f"100644 blob {blob}\tfile\n".encode()).decode().strip()
+        tree = (
+            git("mktree", cwd=self.client, stdin=f"100644 blob {blob}\tfile\n".encode())
+            .decode()
+            .strip()
+        )
         named = [word for parent in parents for word in ("-p", parent)]
-        oid = git("commit-tree", "-m", text, *named, tree, cwd=self.client, env=WHO).decode().strip()
+        oid = (
+            git("commit-tree", "-m", text, *named, tree, cwd=self.client, env=WHO).decode().strip()
+        )
         git("update-ref", "refs/heads/main", oid, cwd=self.client)
         return oid
 
-    def thin_pack(self, content: bytes = b"line\n" * 200 + b"one more\n", onto: str = "") -> tuple[str, bytes]:
-        """Creates a child commit of ``onto`` (default: the client's tip). Returns its ID and a thin pack of the new objects."""
+    def thin_pack(
+        self, content: bytes = b"line\n" * 200 + b"one more\n", onto: str = ""
+    ) -> tuple[str, bytes]:
+        """Creates a child commit of ``onto`` (default: the client's tip).
+        Returns its ID and a thin pack of the new objects."""
         onto = onto or self.seen
         new = self.commit("new", onto, content=content)
         wanted = f"{new}\n^{onto}\n".encode()
-        return new, git("pack-objects", "--quiet", "--thin", "--revs", "--stdout", cwd=self.client, stdin=wanted)
+        return new, git(
+            "pack-objects", "--quiet", "--thin", "--revs", "--stdout", cwd=self.client, stdin=wanted
+        )
 
     async def push(self, new: str, pack: bytes) -> Answer:
         body = push_body([(ZERO_OID, new, "refs/heads/x")], pack, "report-status")
@@ -87,7 +102,8 @@ def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | No
 
 @pytest.fixture
 async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Behind]:
-    monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)  # On a busy machine, catching up can take more than a second.
+    # On a busy machine, catching up can take more than a second.
+    monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
     async with InProcessCluster(disks=tmp_path / "nodes", suspect_after_s=60) as cluster:
         behind = Behind(cluster, tmp_path)
         await behind.begin()
@@ -103,8 +119,12 @@ async def test_a_new_branch_may_point_to_a_commit_known_only_to_peers(node: Behi
     assert answer.headers["x-gitquorum-version"] == "3", "one created, one caught up, one pushed"
 
 
-@pytest.mark.parametrize("content", [b"line\n" * 200 + b"one more\n", b"something else\n"], ids=["delta", "links"])
-async def test_a_node_catches_up_if_it_lacks_the_base_of_a_small_thin_pack(node: Behind, content: bytes) -> None:
+@pytest.mark.parametrize(
+    "content", [b"line\n" * 200 + b"one more\n", b"something else\n"], ids=["delta", "links"]
+)
+async def test_a_node_catches_up_if_it_lacks_the_base_of_a_small_thin_pack(
+    node: Behind, content: bytes
+) -> None:
     new, pack = node.thin_pack(content)
     assert TAKEN in (await node.push(new, pack)).body
     assert node.questions == 1
@@ -113,7 +133,9 @@ async def test_a_node_catches_up_if_it_lacks_the_base_of_a_small_thin_pack(node:
     assert git("rev-parse", "refs/heads/x", cwd=folder).decode().strip() == new
 
 
-async def test_a_push_is_rechecked_after_missing_objects_are_repaired(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_push_is_rechecked_after_missing_objects_are_repaired(
+    node: Behind, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def repaired(register: Register, said: str, repairs: int) -> bool:
         await node.read(NAME, Consistency.LINEARIZABLE)
         return True
@@ -123,7 +145,9 @@ async def test_a_push_is_rechecked_after_missing_objects_are_repaired(node: Behi
     assert node.questions == 0, "the push itself asks nobody"
 
 
-async def test_the_push_error_explains_that_a_repair_is_in_progress(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_push_error_explains_that_a_repair_is_in_progress(
+    node: Behind, monkeypatch: pytest.MonkeyPatch
+) -> None:
     said = "alice/project is being repaired on this node; try again in a moment"
 
     async def repairing(register: Register, words: str, repairs: int) -> bool:
@@ -159,7 +183,9 @@ async def test_a_valid_small_push_needs_no_query(node: Behind) -> None:
     assert node.questions == 0
 
 
-async def test_a_node_queries_its_peers_once_before_refusing_a_push_with_missing_objects(node: Behind) -> None:
+async def test_a_node_queries_its_peers_once_before_refusing_a_push_with_missing_objects(
+    node: Behind,
+) -> None:
     answer = await node.push("1" * 40, EMPTY_PACK)
     assert b"ng refs/heads/x missing necessary objects\n" in answer.body
     answer = await node.push(*node.thin_pack(onto=node.commit("never pushed")))
@@ -168,18 +194,29 @@ async def test_a_node_queries_its_peers_once_before_refusing_a_push_with_missing
     assert not transactions(node.cluster[C].journal)
 
 
-async def test_a_client_is_told_if_recent_pushes_are_not_yet_on_disk(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_is_told_if_recent_pushes_are_not_yet_on_disk(
+    node: Behind, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("node.replica.host.WRITE_OUT_S", 0.05)
-    monkeypatch.setattr(node.cluster[C].runtime.repairs.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
     monkeypatch.setattr(
-        node.cluster[C].runtime.repairs.read_repair, "ensure_intact", lambda *_, **__: asyncio.sleep(0)
+        node.cluster[C].runtime.repairs.read_repair, "failed", lambda *_: asyncio.sleep(0, False)
+    )
+    monkeypatch.setattr(
+        node.cluster[C].runtime.repairs.read_repair,
+        "ensure_intact",
+        lambda *_, **__: asyncio.sleep(0),
     )  # the real ensure_intact could block while the replica is paused
     async with (await node.cluster[C].replica()).paused():
         answer = await node.push(node.seen, EMPTY_PACK)
-    assert b"missing necessary objects (this node has not written the latest pushes to its disk yet; try again)" in answer.body
+    assert (
+        b"missing necessary objects (this node has not written the latest pushes to its "
+        b"disk yet; try again)"
+    ) in answer.body
 
 
-async def test_a_node_without_a_majority_tells_the_client_that_it_may_be_out_of_date(node: Behind) -> None:
+async def test_a_node_without_a_majority_tells_the_client_that_it_may_be_out_of_date(
+    node: Behind,
+) -> None:
     node.cluster.network.down = {A, B}
     answer = await node.push(node.seen, EMPTY_PACK)
     excuse = (
@@ -191,8 +228,11 @@ async def test_a_node_without_a_majority_tells_the_client_that_it_may_be_out_of_
     assert excuse in answer.body.splitlines()[0], "in git's unpack line too"
 
 
-async def test_a_push_succeeds_after_a_partial_catch_up(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node fetches enough history for the push, but then times out while fetching a newer change."""
+async def test_a_push_succeeds_after_a_partial_catch_up(
+    node: Behind, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The node fetches enough history for the push, but then times out while fetching a newer
+    change."""
 
     async def late(name: RepositoryName, consistency: Consistency) -> Register:
         register: Register = await node.read(name, consistency)
@@ -207,18 +247,23 @@ async def test_a_push_succeeds_after_a_partial_catch_up(node: Behind, monkeypatc
 @simulated
 @pytest.mark.alone
 async def test_unresponsive_peers_delay_a_push_by_only_one_timeout_in_total() -> None:
-    """A push may be revalidated twice: once for its pack and once for its tip. The two attempts share one timeout."""
+    """A push may be revalidated twice: once for its pack and once for its tip.
+    The two attempts share one timeout."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         register = await cluster.read(A)
         cluster.network.rule = lambda sender, to, message: None
         runtime = cluster[A].runtime
-        check = Revalidation(runtime.service.reads, runtime.repairs.read_repair, NAME, register, ClientWait())
+        check = Revalidation(
+            runtime.service.reads, runtime.repairs.read_repair, NAME, register, ClientWait()
+        )
         began_at = asyncio.get_running_loop().time()
         assert not await check.moved()
         assert not await check.moved()
         # Each attempt also waits for a few round trips, which take simulated milliseconds.
-        assert asyncio.get_running_loop().time() - began_at == pytest.approx(revalidation.CATCH_UP_S, abs=0.1)
+        assert asyncio.get_running_loop().time() - began_at == pytest.approx(
+            revalidation.CATCH_UP_S, abs=0.1
+        )
         assert "not within 1 s" in check.lag_note
 
 
@@ -231,7 +276,9 @@ async def test_a_pack_is_buffered_up_to_a_limit_and_streamed_beyond_it(more: int
         received = []
         receive = store.receive
 
-        async def noted(name: RepositoryName, txn: str, head: bytes, rest: object, shallow: object, **_: object) -> Any:
+        async def noted(
+            name: RepositoryName, txn: str, head: bytes, rest: object, shallow: object, **_: object
+        ) -> Any:
             received.append((len(head), rest is None))
             return await receive(name, txn, head, rest)
 

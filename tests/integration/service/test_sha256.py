@@ -1,4 +1,5 @@
-"""Tests gitquorum's features on SHA-256 repositories, with stock git and real nodes in one process."""
+"""Tests gitquorum's features on SHA-256 repositories, with stock git and real nodes in one
+process."""
 
 import asyncio
 import hashlib
@@ -40,7 +41,10 @@ WEB = "acme/web"
 ZERO = "0" * 64
 LARGE_FILE = b"a large file"
 LARGE_SHA256 = hashlib.sha256(LARGE_FILE).hexdigest()
-POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{LARGE_SHA256}\nsize {len(LARGE_FILE)}\n"
+POINTER = (
+    f"version https://git-lfs.github.com/spec/v1\noid sha256:{LARGE_SHA256}\n"
+    f"size {len(LARGE_FILE)}\n"
+)
 HOOK = """#!/bin/sh
 while read old new ref; do echo "hook: $old $(git cat-file -t $new)"; done
 """
@@ -64,8 +68,16 @@ async def cloned_tip(remote, folder):
 
 
 def prepare_client(folder, name):
-    """Creates a SHA-256 client repository, which ``WebSite.create`` and ``WebSite.commit`` then push from."""
-    git("init", "--quiet", "--bare", "--object-format=sha256", str(folder / "clients" / name), cwd=folder)
+    """Creates a SHA-256 client repository, which ``WebSite.create`` and ``WebSite.commit`` then
+    push from."""
+    git(
+        "init",
+        "--quiet",
+        "--bare",
+        "--object-format=sha256",
+        str(folder / "clients" / name),
+        cwd=folder,
+    )
 
 
 @pytest.fixture
@@ -83,8 +95,17 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
     hook = tmp_path / "hook"
     hook.write_text(HOOK)
     hook.chmod(0o700)
-    settings = {"pre_receive": hook, "hook_targets": (TARGET,), "bundle_bytes_min": 1, "bitmap_objects": 1, "join_packs": 3}
-    async with forwarding_site(tmp_path, (A,), replicas=1, **settings) as here, terminal(here, capsys) as shell:
+    settings = {
+        "pre_receive": hook,
+        "hook_targets": (TARGET,),
+        "bundle_bytes_min": 1,
+        "bitmap_objects": 1,
+        "join_packs": 3,
+    }
+    async with (
+        forwarding_site(tmp_path, (A,), replicas=1, **settings) as here,
+        terminal(here, capsys) as shell,
+    ):
         work = new_work(tmp_path / "work")
         remote = shell.remote(WEB)
         taken = here.cluster.receiver.taken
@@ -99,26 +120,47 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
         shown = (await shell.rest("GET", f"/repos/{WEB}")).body
         assert shown["object_format"] == "sha256"
         assert shown["object_format_fixed"] is True
-        await until(lambda: sum(f'"before":"{ZERO}","after":"{first}"'.encode() in each.body for each in taken) == 2, 30, 0.02)
-        assert (await shell.rest("GET", f"/repos/{WEB}/history")).body["changes"][-1]["requests"][0]["updates"][0][
-            "old"
-        ] == ZERO
+        await until(
+            lambda: (
+                sum(f'"before":"{ZERO}","after":"{first}"'.encode() in each.body for each in taken)
+                == 2
+            ),
+            30,
+            0.02,
+        )
+        assert (await shell.rest("GET", f"/repos/{WEB}/history")).body["changes"][-1]["requests"][
+            0
+        ]["updates"][0]["old"] == ZERO
 
-        # This push has a streamed pack, a delta against a stored object, an annotated tag and a pointer.
+        # This push has a streamed pack, a delta against a stored object, an annotated tag and a
+        # pointer.
         (work.path / "noise").write_bytes(random.randbytes(100_000))
         (work.path / "large").write_text(POINTER)
         (work.path / "file").write_text((work.path / "file").read_text() + "more\n")
         work.git("add", ".")
         work.git("commit", "-qm", "second")
         work.git("tag", "-m", "v1", "v1")
-        assert "large file" in (await run_git(work.path, "push", remote, "main", "v1", "main:topic")).err
-        assert LARGE_SHA256 in json.dumps((await shell.rest("GET", f"/repos/{WEB}/missing-files")).body)
+        assert (
+            "large file"
+            in (await run_git(work.path, "push", remote, "main", "v1", "main:topic")).err
+        )
+        assert LARGE_SHA256 in json.dumps(
+            (await shell.rest("GET", f"/repos/{WEB}/missing-files")).body
+        )
         await run_git(work.path, "push", remote, ":topic")
         await shell.run(f"repo restore-ref {WEB} refs/heads/topic --yes")
         absent = {"ref": "refs/heads/first", "to": first, "expected": ZERO}
         assert (await shell.rest("POST", f"/repos/{WEB}/restore-ref", absent)).status == 200
         for version in "02":
-            await run_git(tmp_path, "-c", f"protocol.version={version}", "clone", "--depth=1", remote, f"v{version}")
+            await run_git(
+                tmp_path,
+                "-c",
+                f"protocol.version={version}",
+                "clone",
+                "--depth=1",
+                remote,
+                f"v{version}",
+            )
             assert Work(tmp_path / f"v{version}").tip("v1^{}") == work.tip()
 
         async def api(method, path, body=None, status=200):
@@ -131,52 +173,83 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
         assert made["content"]["sha"] == hashlib.sha256(b"blob 5\0text\n").hexdigest()
         await api("PUT", "contents/other", text | {"branch": "topic"}, 201)
         merged = (await api("POST", "merges", {"base": "main", "head": "topic"}, 201))["sha"]
-        await api("POST", "git/commits", {"message": "Empty", "tree": ObjectFormat.SHA256.empty_tree}, 201)
-        await api("POST", "git/trees", {"tree": [{"path": "module", "mode": "160000", "sha": "1" * 40}]}, 422)
+        await api(
+            "POST", "git/commits", {"message": "Empty", "tree": ObjectFormat.SHA256.empty_tree}, 201
+        )
+        await api(
+            "POST",
+            "git/trees",
+            {"tree": [{"path": "module", "mode": "160000", "sha": "1" * 40}]},
+            422,
+        )
         assert "@@" in (await api("GET", f"commits/{first}"))["files"][0]["patch"]
         assert (await shell.rest("GET", f"/repos/{WEB}/search?q=more")).body["matches"]
 
         visitor = await here.account("ada", admin=True)
-        for path, expected in (("", "second"), (f"/commit/{first}", "first"), (f"/commit/{first[:50]}", "first")):
+        for path, expected in (
+            ("", "second"),
+            (f"/commit/{first}", "first"),
+            (f"/commit/{first[:50]}", "first"),
+        ):
             assert expected in await visitor.reads(f"/{WEB}{path}")
         assert "second" in await visitor.reads(f"/{WEB}/blame/{merged}:file")
 
         # Run a sweep, and wait for the repacks and the bitmap. The scrub must then find no damage.
         await shell.run(f"repo sweep {WEB} --now --yes")
         replica = replicas(here.cluster[A].runtime).peek(WEB)
-        await until(lambda: bitmap_of(folder) and named_in_index(folder) == set(replica.register.packs), 30, 0.05)
+        await until(
+            lambda: bitmap_of(folder) and named_in_index(folder) == set(replica.register.packs),
+            30,
+            0.05,
+        )
         await shell.run(f"verify {WEB}")
 
-        headers = {"Authorization": f"Bearer {shell.token}", "Content-Type": "application/x-git-upload-pack-request"}
+        headers = {
+            "Authorization": f"Bearer {shell.token}",
+            "Content-Type": "application/x-git-upload-pack-request",
+        }
         request = b"0017command=bundle-uri\n00010000"
         headers["Git-Protocol"] = "version=2"
         found = None
         async with asyncio.timeout(60):
             while found is None:  # the second request starts to build the bundle
-                listed = await ask(here.apps[A], "POST", f"/{WEB}.git/git-upload-pack", request, headers)
+                listed = await ask(
+                    here.apps[A], "POST", f"/{WEB}.git/git-upload-pack", request, headers
+                )
                 found = re.search(r"/bundles/\S+bundle", listed.body.decode())
-        bundle = await ask(here.apps[A], "GET", f"/{WEB}.git{found[0]}", b"", headers, then="silence")
+        bundle = await ask(
+            here.apps[A], "GET", f"/{WEB}.git{found[0]}", b"", headers, then="silence"
+        )
         (tmp_path / "all.bundle").write_bytes(bundle.body)
         await run_git(work.path, "fetch", str(tmp_path / "all.bundle"), "main")
         assert work.tip("FETCH_HEAD") == merged
 
-        # A repository's format cannot change once chosen, and the error messages explain what to do.
+        # A repository's format cannot change once chosen, and the error messages explain what to
+        # do.
         other = new_work(tmp_path / "other", "sha1")
         key = {"key": "1" * 32, "owner": "acme", "branch": "main"}
-        assert (await visitor.post("/-/new", key | {"name": "form", "object_format": "md5"})).status == 422
-        assert (await visitor.post("/-/new", key | {"name": "form", "object_format": "sha256"})).status == 303
+        assert (
+            await visitor.post("/-/new", key | {"name": "form", "object_format": "md5"})
+        ).status == 422
+        assert (
+            await visitor.post("/-/new", key | {"name": "form", "object_format": "sha256"})
+        ).status == 303
         assert "git init --object-format=sha256" in await visitor.reads("/acme/form")
         await shell.run("repo create acme/old --object-format sha1")
         for source, name, wanted in ((other, "acme/form", "sha1"), (work, "acme/old", "sha256")):
             refusal = (await run_git(source.path, "push", shell.remote(name), "main", ok=False)).err
             assert f"gitquorum repo create --object-format {wanted} OWNER/NAME" in refusal
         assert "sha256" in (await shell.run("repo create acme/bad --object-format md5", code=2)).err
-        refusal = await shell.rest("POST", "/repos", {"repo_id": "acme/bad", "object_format": "md5"})
+        refusal = await shell.rest(
+            "POST", "/repos", {"repo_id": "acme/bad", "object_format": "md5"}
+        )
         assert refusal.status == 422
         assert "use sha1 or sha256" in refusal.body["detail"]
 
 
-async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(tmp_path, capsys, monkeypatch):
+async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(
+    tmp_path, capsys, monkeypatch
+):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     work = new_work(tmp_path / "work")
     mirror = tmp_path / "mirror.git"
@@ -198,13 +271,18 @@ async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(tmp_p
         await shell.run("repo create acme/empty --object-format sha256")
         await shell.run(f"backup {tmp_path / 'saved'}")
         await shell.run(f"restore {tmp_path / 'saved'} --only acme/empty --as acme/still-empty")
-        assert (await shell.rest("GET", "/repos/acme/still-empty")).body["object_format"] == "sha256"
+        assert (await shell.rest("GET", "/repos/acme/still-empty")).body[
+            "object_format"
+        ] == "sha256"
         await shell.run(f"restore {tmp_path / 'saved'} --only acme/fork --as acme/restored")
         assert await cloned_tip(shell.remote("acme/restored"), tmp_path / "restored") == work.tip()
         assert (await shell.rest("GET", "/repos/acme/restored")).body["large_files"] == 1
 
         other = new_work(tmp_path / "other", "sha1")
-        assert "import into a new name" in (await shell.run(f"repo import --update {other.path} {WEB}", code=1)).err
+        assert (
+            "import into a new name"
+            in (await shell.run(f"repo import --update {other.path} {WEB}", code=1)).err
+        )
 
 
 @pytest.mark.skipif(not CURRENT_GIT.exists(), reason="needs a git with reftable: make clients")
@@ -218,7 +296,9 @@ async def test_mirrors_work_with_the_defaults_of_git_3(tmp_path, capsys, monkeyp
     work = new_work(tmp_path / "work")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    empty, broken, by_id = (LocalRepository(tmp_path / name) for name in ("empty.git", "broken.git", "id.git"))
+    empty, broken, by_id = (
+        LocalRepository(tmp_path / name) for name in ("empty.git", "broken.git", "id.git")
+    )
     async with site(tmp_path, replicas=1) as here, terminal(here, capsys) as shell:
         await shell.run(f"repo create {WEB}")
         for copy in (empty, broken):
@@ -228,7 +308,10 @@ async def test_mirrors_work_with_the_defaults_of_git_3(tmp_path, capsys, monkeyp
         await shell.run(f"repo import --update {work.path} {WEB}")
         for copy, option in ((empty, ""), (broken, ""), (by_id, "--id")):
             await shell.run(f"repo mirror {option} {WEB} {copy.path}")
-            assert copy.run("rev-parse", "--show-ref-format", "HEAD").split() == ["reftable", work.tip()]
+            assert copy.run("rev-parse", "--show-ref-format", "HEAD").split() == [
+                "reftable",
+                work.tip(),
+            ]
             assert selfcheck.run_git(copy.path, "fsck", bare=True).returncode == 0
 
 
@@ -239,7 +322,9 @@ async def test_a_sha256_repository_can_be_repaired_recovered_and_moved(tmp_path,
         async with forwarding_site(tmp_path, node_ids(5)) as here:
             tip = await here.create(WEB, {"README.md": "text\n"})
             outsider, (*dead, survivor) = await here.places(WEB)
-            shell = OperatorTerminal(here, outsider, (await here.account("ada", admin=True)).token, capsys)
+            shell = OperatorTerminal(
+                here, outsider, (await here.account("ada", admin=True)).token, capsys
+            )
             await shell.run(f"verify {WEB}")
             folder = here.cluster[survivor].store.path(WEB)
             next(folder.glob("objects/pack/*.pack")).unlink()
@@ -258,7 +343,9 @@ async def test_an_outpost_reconciles_a_sha256_repository(tmp_path):
     prepare_client(tmp_path, WEB)
     async with world(tmp_path) as regions:
         await regions.add_outpost()
-        near, far = [await regions.clone("bob", regions.nodes(region)[0]) for region in ("us", "eu")]
+        near, far = [
+            await regions.clone("bob", regions.nodes(region)[0]) for region in ("us", "eu")
+        ]
         with regions.paused():
             tips = {await near.commit("near"), await far.commit("far")}
             await near.push()
@@ -281,5 +368,8 @@ async def test_a_sha256_repository_is_pushed_and_fetched_over_ssh(tmp_path):
         assert work.tip("origin/main") == tip
 
         await here.site.create("ada/empty")
-        first = await here.git("push", here.url.replace("web", "empty"), "main", cwd=work.path, ok=False)
-        assert first.code == 0 or "gitquorum repo create --object-format sha256" in first.err  # only git before 2.41 fails
+        first = await here.git(
+            "push", here.url.replace("web", "empty"), "main", cwd=work.path, ok=False
+        )
+        # Only git before 2.41 fails.
+        assert first.code == 0 or "gitquorum repo create --object-format sha256" in first.err

@@ -1,4 +1,5 @@
-"""An edit that depends on what it has read is redone or refused if another edit comes between the read and the write."""
+"""An edit that depends on what it has read is redone or refused if another edit comes between the
+read and the write."""
 
 import asyncio
 import json
@@ -36,7 +37,8 @@ async def here(tmp_path):
 
 @pytest.fixture
 def overtake(here, monkeypatch):
-    """Applies a patch just before the next edit that reaches the node. A test fails unless that has happened."""
+    """Applies a patch just before the next edit that reaches the node.
+    A test fails unless that has happened."""
     waiting = []
     change = AccessEdits.change
 
@@ -65,13 +67,18 @@ async def test_the_commands_start_over(here, overtake, capsys, tmp_path):
         await shell.run("user link bob corp B --add")
         assert set((await now(here, "bob")).links.values()) == {"A", "B"}
 
-        overtake({WEB: {"jobs": {"ci": {"issuer": "corp", "sub": "other", "claims": {"env": "test"}}}}})
+        overtake(
+            {WEB: {"jobs": {"ci": {"issuer": "corp", "sub": "other", "claims": {"env": "test"}}}}}
+        )
         await shell.run(f"repo job {WEB} ci corp mine")
         assert (await now(here, WEB)).jobs["ci"].claims == {}
 
         (tmp_path / "laptop.pub").write_text(public_line())
         overtake({"bob": {"keys": {"laptop": {"key": public_line()}}}})
-        assert "has a key laptop already" in (await shell.run(f"key add {tmp_path}/laptop.pub --user bob", code=1)).err
+        assert (
+            "has a key laptop already"
+            in (await shell.run(f"key add {tmp_path}/laptop.pub --user bob", code=1)).err
+        )
 
         await shell.run(f"token create bot --repo {WEB} --refs 'bot/*'")
         overtake({WEB: {"tokens": {"bot": None}}})
@@ -89,7 +96,10 @@ async def test_an_import_and_a_conditional_patch_are_refused(here, overtake, cap
         del wanted["bob"]["links"][LABEL_B]
         (tmp_path / "access.json").write_text(json.dumps(wanted))
         overtake(UNLINK_A)
-        assert "run it again" in (await shell.run(f"access import {tmp_path}/access.json --yes", code=1)).err
+        assert (
+            "run it again"
+            in (await shell.run(f"access import {tmp_path}/access.json --yes", code=1)).err
+        )
         await shell.run(f"access import {tmp_path}/access.json --yes")
         assert (await now(here, "bob")).links == {"corp": "A"}
 
@@ -118,17 +128,23 @@ async def test_the_pages_and_githubs_api_use_the_record_that_they_change(here, o
     assert set((await now(here, "bob")).links.values()) == {"A", "B"}
 
     overtake({"bob": {"keys": {"laptop": {"key": public_line()}}}})
-    assert (await root.post(page, {"do": "key", "name": "laptop", "key": public_line(), **sure})).status == 409
+    assert (
+        await root.post(page, {"do": "key", "name": "laptop", "key": public_line(), **sure})
+    ).status == 409
 
     overtake({"qa": {"members": {"bob": None}}})
-    await Api(here, token=root.token)("PUT", "/api/v3/orgs/acme/teams/qa/memberships/bob", {"role": "member"})
+    await Api(here, token=root.token)(
+        "PUT", "/api/v3/orgs/acme/teams/qa/memberships/bob", {"role": "member"}
+    )
     assert (await now(here, "qa")).members == {"bob": "read"}
 
 
 @simulated
 async def test_two_nodes_cannot_link_one_login_to_two_accounts():
     async with InProcessCluster(access="tokens", issuers=(CORP,)) as cluster:
-        await cluster[A].service.edits.edit(OPERATOR, {name: {"kind": "user"} for name in ("ada", "bob")})
+        await cluster[A].service.edits.edit(
+            OPERATOR, {name: {"kind": "user"} for name in ("ada", "bob")}
+        )
         await cluster.settle()
         links = (
             cluster[node].service.edits.edit(OPERATOR, {name: {"links": {"corp": "A"}}})
@@ -138,7 +154,9 @@ async def test_two_nodes_cannot_link_one_login_to_two_accounts():
         assert sum(isinstance(each, RecordRefused) for each in results) == 1
 
 
-async def test_an_add_that_loses_the_race_for_the_first_token_makes_no_admin(here, capsys, monkeypatch):
+async def test_an_add_that_loses_the_race_for_the_first_token_makes_no_admin(
+    here, capsys, monkeypatch
+):
     create = AccessEdits.create_token
 
     async def after_another_run(*arguments):
@@ -156,7 +174,11 @@ async def test_an_add_that_loses_the_race_for_the_first_token_makes_no_admin(her
 async def test_two_cluster_admins_cannot_lock_each_other_out_at_once(lockout):
     async with InProcessCluster(access="tokens") as cluster:
         admins = {
-            name: {"kind": "user", "admin": True, "tokens": {"all": {"sha256": sha256_of(name), "may": "all"}}}
+            name: {
+                "kind": "user",
+                "admin": True,
+                "tokens": {"all": {"sha256": sha256_of(name), "may": "all"}},
+            }
             for name in ("ada", "bob")
         }
         await cluster[A].service.edits.edit(OPERATOR, admins)
@@ -184,5 +206,7 @@ async def test_an_edit_follows_a_repository_that_is_renamed_before_the_write(her
     assert (await now(here, "acme/one")).grants == {"bob": "admin"}
 
     monkeypatch.setattr(AccessEdits, "change", overtaken)
-    made = await here.service.edits.create_token(OPERATOR, TokenRequest(WEB, "ci", "read", None, rotate=False))
+    made = await here.service.edits.create_token(
+        OPERATOR, TokenRequest(WEB, "ci", "read", None, rotate=False)
+    )
     assert made.name == "acme/two/ci"

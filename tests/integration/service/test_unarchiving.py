@@ -1,11 +1,14 @@
-"""An import unarchives a repository and immediately writes to it. The node's cached records may still say "archived"."""
+"""An import unarchives a repository and immediately writes to it.
+The node's cached records may still say "archived"."""
 
 from node.access.rules import Right, Ruling
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import site
 
 
-async def test_a_node_refreshes_its_access_records_before_refusing_an_operator(tmp_path, monkeypatch):
+async def test_a_node_refreshes_its_access_records_before_refusing_an_operator(
+    tmp_path, monkeypatch
+):
     async with site(tmp_path) as web:
         await web.edit({"ada": {"kind": "user"}})
         await web.create("ada/web", archived=True)

@@ -1,4 +1,5 @@
-"""A group can let its writers create repositories. That gives them no other right of the group's admins."""
+"""A group can let its writers create repositories.
+That gives them no other right of the group's admins."""
 
 import json
 
@@ -38,16 +39,30 @@ async def test_a_writer_creates_a_repository_and_becomes_its_admin(tmp_path, cap
             await create(other, "acme/new", 403)
         await create(bob, "acme/new")
         await create(carol, "acme/fork", **{"from": "acme/web"})
-        made = await bob("POST", f"{ORGANIZATION}/repos", {"name": "docs", "description": "Docs", "auto_init": True}, 201)
+        made = await bob(
+            "POST",
+            f"{ORGANIZATION}/repos",
+            {"name": "docs", "description": "Docs", "auto_init": True},
+            201,
+        )
         assert made.json["permissions"]["admin"]
         await create(carol, "acme/NEW", 409)
         await create(bob, "acme/fork", 409, **{"from": "acme/web"})
-        grants = {name: dict(here.service.access.state.named(f"acme/{name}").grants) for name in ("new", "fork", "web")}
+        grants = {
+            name: dict(here.service.access.state.named(f"acme/{name}").grants)
+            for name in ("new", "fork", "web")
+        }
         assert grants == {"new": {"bob": "admin"}, "fork": {"carol": "admin"}, "web": {}}
 
         browser = await here.account("bob")
         assert "<option selected>acme" in (await browser.get("/-/new?owner=acme")).body.decode()
-        form = {"key": "0" * 32, "owner": "acme", "name": "site", "branch": "main", "about": "The site"}
+        form = {
+            "key": "0" * 32,
+            "owner": "acme",
+            "name": "site",
+            "branch": "main",
+            "about": "The site",
+        }
         assert (await browser.post("/-/new", form)).status == 303
 
         await bob("POST", "/repos/acme/new/rename", {"to": "bob/new"}, 403)
@@ -72,7 +87,9 @@ async def test_a_writer_cannot_take_a_name_that_others_have_used(tmp_path):
             await create(bob, f"acme/{name}", 403, **{"from": "acme/own"})
         await bob("POST", "/-/trash/acme/trashed/undelete", {}, 403)
 
-        await bob("PATCH", "/access", {"acme/own": {"about": "The first", "grants": {"dave": "admin"}}})
+        await bob(
+            "PATCH", "/access", {"acme/own": {"about": "The first", "grants": {"dave": "admin"}}}
+        )
         await bob("DELETE", "/repos/acme/own")
         await create(carol, "acme/own", 403)
         await create(bob, "acme/own")
@@ -90,7 +107,12 @@ async def test_a_writer_cannot_take_a_name_that_others_have_used(tmp_path):
 
 async def test_a_writer_cannot_move_a_protected_tag_by_creating_its_repository_again(tmp_path):
     async with site(tmp_path, trash_days=7) as here:
-        await here.edit({**PEOPLE, "acme": {**ACME, "writers_create": True, "protect": {"refs/tags/*": {"force": []}}}})
+        await here.edit(
+            {
+                **PEOPLE,
+                "acme": {**ACME, "writers_create": True, "protect": {"refs/tags/*": {"force": []}}},
+            }
+        )
         ada, bob, *_ = (Api(here, token=f"{name}-all") for name in PEOPLE)
         for name, query in (("trashed", ""), ("erased", "?permanent=true")):
             await bob("POST", f"{ORGANIZATION}/repos", {"name": name, "auto_init": True}, 201)
@@ -100,7 +122,8 @@ async def test_a_writer_cannot_move_a_protected_tag_by_creating_its_repository_a
             assert "was used before" in (await create(bob, f"acme/{name}", 403))["detail"]
             await create(ada, f"acme/{name}")
 
-        # A creation whose first commit is refused leaves an empty repository in the trash, which must not block a retry.
+        # A creation whose first commit is refused leaves an empty repository in the trash, which
+        # must not block a retry.
         await here.edit({"acme": {"protect": {"HEAD": {"statuses": ["ci"]}}}})
         for _ in range(2):
             await bob("POST", f"{ORGANIZATION}/repos", {"name": "new", "auto_init": True}, 422)

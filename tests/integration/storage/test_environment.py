@@ -97,9 +97,16 @@ def test_an_sqlite_out_of_memory_error_is_not_reported_as_damage():
 
 
 @pytest.mark.parametrize(
-    ("code", "raised"), [(errno.EMFILE, OutOfResources), (errno.ENOMEM, OutOfResources), (errno.EACCES, PermissionDenied)]
+    ("code", "raised"),
+    [
+        (errno.EMFILE, OutOfResources),
+        (errno.ENOMEM, OutOfResources),
+        (errno.EACCES, PermissionDenied),
+    ],
 )
-async def test_a_scrub_reports_no_damage_when_it_cannot_open_files(tmp_path, monkeypatch, code, raised):
+async def test_a_scrub_reports_no_damage_when_it_cannot_open_files(
+    tmp_path, monkeypatch, code, raised
+):
     def fail(path):
         raise OSError(code, os.strerror(code), str(path))
 

@@ -50,7 +50,9 @@ async def say(number: int, request: bytes) -> tuple[int, bytes]:
         (b"\xff\x00", 405, b"use GET\n"),
     ],
 )
-async def test_the_port_serves_only_metrics_and_health_checks(number: int, line: bytes, status: int, end: bytes) -> None:
+async def test_the_port_serves_only_metrics_and_health_checks(
+    number: int, line: bytes, status: int, end: bytes
+) -> None:
     got, answer = await say(number, line + b" HTTP/1.1\r\nHost: a\r\n\r\n")
     assert got == status
     assert answer[-len(end) :] == end
@@ -60,11 +62,18 @@ async def test_a_client_is_disconnected_if_it_sends_endless_headers(number: int)
     assert await say(number, b"GET /metrics HTTP/1.1\r\nX: " + b"a" * 100_000) == (0, b"")
 
 
-async def test_silent_clients_are_disconnected_without_blocking_scrapes(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_clients_are_disconnected_without_blocking_scrapes(
+    number: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(port, "CONNECTION_S", 2.0)
-    silent = [Client(*await asyncio.open_connection("127.0.0.1", number)) for _ in range(3 * port.CONNECTIONS_MAX)]
+    silent = [
+        Client(*await asyncio.open_connection("127.0.0.1", number))
+        for _ in range(3 * port.CONNECTIONS_MAX)
+    ]
     assert (await say(number, b"GET /metrics HTTP/1.1\r\n\r\n"))[0] == 200
-    assert await asyncio.gather(*(client.until_closed() for client in silent)) == [(0, b"")] * len(silent)
+    assert await asyncio.gather(*(client.until_closed() for client in silent)) == [(0, b"")] * len(
+        silent
+    )
 
 
 async def test_an_error_is_reported_if_the_port_is_in_use(number: int) -> None:
@@ -73,7 +82,9 @@ async def test_an_error_is_reported_if_the_port_is_in_use(number: int) -> None:
             pass
 
 
-async def test_scrapes_within_one_second_share_a_response(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_scrapes_within_one_second_share_a_response(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(scrapes, "KEEP_S", 60.0)
     reads = []
 
@@ -87,7 +98,9 @@ async def test_scrapes_within_one_second_share_a_response(tmp_path: Path, monkey
     assert len(reads) == 1
 
 
-async def test_a_hanging_disk_delays_a_scrape_only_briefly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hanging_disk_delays_a_scrape_only_briefly(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A scrape waits only briefly for the disk, and then omits the disk metrics (W2)."""
     hangs = threading.Event()
     looks = []
@@ -105,7 +118,9 @@ async def test_a_hanging_disk_delays_a_scrape_only_briefly(tmp_path: Path, monke
     assert len(looks) == 1, "one thread hangs, not one for each scrape"
 
 
-async def test_a_blocked_event_loop_shows_in_the_delay_metric(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_blocked_event_loop_shows_in_the_delay_metric(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(scrapes, "KEEP_S", 0.0)
     with closing(Scrapes(make_config(tmp_path), [])) as made:
         await made.text()

@@ -11,7 +11,15 @@ from node.maintenance.housekeeping import usage
 from node.protocol.messages import Commit, History, Message, Ping, Prepare, Query, Vote
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 from tests.support.metrics import Figures
 from tests.support.values.certificates import certify
 
@@ -51,7 +59,8 @@ async def test_scrapes_query_no_peer_and_do_not_wake_an_idle_node() -> None:
 
 @simulated
 async def test_a_partitioned_node_reports_how_old_its_data_may_be() -> None:
-    """The node is not aware of any missed change, but cannot confirm that its data or access rights are current (W2)."""
+    """The node is not aware of any missed change, but cannot confirm that its data or access rights
+    are current (W2)."""
     async with InProcessCluster(access="tokens") as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await asyncio.sleep(100)
@@ -76,11 +85,14 @@ async def test_a_node_reports_its_lag_until_it_has_caught_up() -> None:
     async with cluster_with_repository() as cluster:
         await cluster[C].crash()
         await cluster.push(A, 1)
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, History) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, History) else 0.001
+        )
         await cluster[C].start()
         for waited_s in range(20, 81, 20):  # runs past the follower's 30 s timeout
             await asyncio.sleep(20)
-            assert waited_s - 2 < figures(cluster, C)("behind_seconds") < waited_s + 0.1  # it may notice while it starts
+            # It may notice while it starts.
+            assert waited_s - 2 < figures(cluster, C)("behind_seconds") < waited_s + 0.1
         cluster.network.rule = lambda sender, to, message: 0.001
         await asyncio.sleep(30)
         assert figures(cluster, C)("behind_seconds") == 0
@@ -101,7 +113,11 @@ async def test_a_node_under_sustained_load_is_not_reported_as_behind_or_in_doubt
 @simulated
 async def test_the_age_of_a_change_in_doubt_grows_until_it_is_settled() -> None:
     def deaf(sender: NodeId, to: NodeId, message: Message) -> float | None:
-        return 0.001 if B not in (sender, to) or not isinstance(message, Commit | Query | History) else None
+        return (
+            0.001
+            if B not in (sender, to) or not isinstance(message, Commit | Query | History)
+            else None
+        )
 
     async with cluster_with_repository() as cluster:
         await asyncio.sleep(100)
@@ -140,7 +156,9 @@ async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
 
 
 @simulated
-async def test_repository_sizes_are_measured_only_on_demand(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_repository_sizes_are_measured_only_on_demand(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     count = 25
     monkeypatch.setattr(usage, "PAGE", 10)
     monkeypatch.setattr(usage, "PER_S", count)
@@ -179,25 +197,37 @@ async def test_the_scrub_reports_the_time_of_its_last_pass() -> None:
 @simulated
 async def test_writes_and_votes_are_counted_including_late_votes() -> None:
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: 0.3 if sender == C and isinstance(message, Vote) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            0.3 if sender == C and isinstance(message, Vote) else 0.001
+        )
         await cluster.push(A, 1)
         await cluster.push(A, 2, 7)
         await asyncio.sleep(5)
         now = figures(cluster)
-        assert [now("writes_total", outcome=kind) for kind in ("committed", "rejected", "aborted", "unknown")] == [2, 1, 0, 0]
+        assert [
+            now("writes_total", outcome=kind)
+            for kind in ("committed", "rejected", "aborted", "unknown")
+        ] == [2, 1, 0, 0]
         assert now("asked_total", peer=C) == 2
         assert now("votes_total", peer=C, vote="yes") == 2
         assert now("votes_total") == 4
         assert now("write_seconds_count") == 3
         assert now("phase_seconds_count", phase="prepare") == 2
-        assert now("peer_delay_seconds_sum", peer=B) < 0.05 < 0.3 < now("peer_delay_seconds_sum", peer=C)
+        assert (
+            now("peer_delay_seconds_sum", peer=B)
+            < 0.05
+            < 0.3
+            < now("peer_delay_seconds_sum", peer=C)
+        )
         assert figures(cluster, B)("writes_total") == 0
 
 
 @simulated
 async def test_repeated_prepares_and_missing_replies_do_not_inflate_vote_counts() -> None:
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Prepare) else 0.001
+        )
         outcome = await cluster.push(A, 1)
         now = figures(cluster)
         assert cluster.network.sent[A, Prepare.__name__] > now("asked_total") == 4
@@ -214,7 +244,11 @@ async def test_a_rejecting_vote_is_counted_by_the_coordinator_and_logged_by_the_
             outcome = await cluster.push(A, 1)
             await asyncio.sleep(1)
         assert figures(cluster)("votes_total", peer=C, vote="no") == 1
-        voted = [(line["transaction"], line["vote"], line["reason"]) for line in lines if line["event"] == "voted"]
+        voted = [
+            (line["transaction"], line["vote"], line["reason"])
+            for line in lines
+            if line["event"] == "voted"
+        ]
         assert voted == [(outcome.txn, "no", "disk full")]
 
 
@@ -223,11 +257,15 @@ async def test_an_overloaded_node_reports_how_many_requests_run_wait_or_are_refu
     async with cluster_with_repository(writes_max=1, writes_waiting_max=4) as cluster:
         cluster.network.rule = lambda sender, to, message: 0.2
         pushes = asyncio.gather(
-            *(cluster.push(A, n, ref=RefName(f"refs/heads/{n}")) for n in range(1, 7)), return_exceptions=True
+            *(cluster.push(A, n, ref=RefName(f"refs/heads/{n}")) for n in range(1, 7)),
+            return_exceptions=True,
         )
         await asyncio.sleep(0.1)
         now = figures(cluster)
-        assert [now(f"gate_{what}", gate="writes") for what in ("running", "waiting", "limit", "refused_total")] == [1, 2, 1, 3]
+        assert [
+            now(f"gate_{what}", gate="writes")
+            for what in ("running", "waiting", "limit", "refused_total")
+        ] == [1, 2, 1, 3]
         await pushes
         assert figures(cluster)("gate_running") == 0
 
@@ -244,7 +282,10 @@ async def test_a_failed_disk_is_reported() -> None:
 @simulated
 async def test_the_certificate_expiry_is_reported_only_if_tls_is_configured(tmp_path: Path) -> None:
     certificate, key = certify(tmp_path)
-    async with InProcessCluster((A,), tls_certificate=certificate, tls_key=key) as cluster, InProcessCluster((A,)) as plain:
+    async with (
+        InProcessCluster((A,), tls_certificate=certificate, tls_key=key) as cluster,
+        InProcessCluster((A,)) as plain,
+    ):
         ends_at = x509.load_pem_x509_certificate(certificate.read_bytes()).not_valid_after_utc
         assert figures(cluster)("certificate_end_timestamp_seconds") == ends_at.timestamp()
         assert "certificate_end_timestamp_seconds" not in figures(plain)

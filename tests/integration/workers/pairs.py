@@ -2,7 +2,8 @@
 
     python -m tests.integration.workers.pairs [FOLDER.git] [--count 1000] [--seed 1]
 
-The rendered HTML must show the same lines as git, in the same order and with the same signs and line numbers.
+The rendered HTML must show the same lines as git, in the same order and with the same signs and
+line numbers.
 """
 
 import argparse
@@ -30,18 +31,38 @@ _SIGNS = {"ins": "+", "del": "-", "span": " "}
 
 
 def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -> list[Line]:
-    """Returns the diff lines shown on the page. If the page lists only file names, reads each file's own diff page."""
-    job = PageJob(str(folder), (0, 0), new, new, kind="commit", repository="a/b", ignore_spaces=spaces, file=file)
+    """Returns the diff lines shown on the page.
+    If the page lists only file names, reads each file's own diff page."""
+    job = PageJob(
+        str(folder),
+        (0, 0),
+        new,
+        new,
+        kind="commit",
+        repository="a/b",
+        ignore_spaces=spaces,
+        file=file,
+    )
     diff = diffs.between(Git(str(folder)), job, old, new)
     if not diff.rows:
-        return [line for each in diff.files for line in of_the_page(folder, old, new, spaces, each.number)]
+        return [
+            line
+            for each in diff.files
+            for line in of_the_page(folder, old, new, spaces, each.number)
+        ]
     rows = _ROW.findall(render("diff.html", job, diff=diff, new=new).decode())
-    return [(_SIGNS[tag], int(was or 0), int(now or 0), unescape(_TAG.sub("", text))) for tag, was, now, text in rows]
+    return [
+        (_SIGNS[tag], int(was or 0), int(now or 0), unescape(_TAG.sub("", text)))
+        for tag, was, now, text in rows
+    ]
 
 
 def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
-    """Returns the lines of ``git diff``. Like ``patch``, uses the counts in each hunk header to find the hunk's end."""
-    lines = iter(text_of(git("diff", "-M", *(["-w"] if spaces else []), old, new, cwd=folder)).split("\n"))
+    """Returns the lines of ``git diff``.
+    Like ``patch``, uses the counts in each hunk header to find the hunk's end."""
+    lines = iter(
+        text_of(git("diff", "-M", *(["-w"] if spaces else []), old, new, cwd=folder)).split("\n")
+    )
     found = []
     for head in lines:
         if hunk := re.match(r"@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@", head):
@@ -60,7 +81,8 @@ def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
 
 
 def compare(folder: Path, count: int, seed: int) -> Counter[str]:
-    """Compares ``count`` random pairs of commits. Most pairs are close together in history, as in real use."""
+    """Compares ``count`` random pairs of commits.
+    Most pairs are close together in history, as in real use."""
     chance = random.Random(seed)
     commits = git("rev-list", "--all", cwd=folder).decode().split()
     seen = Counter[str]()
@@ -81,7 +103,12 @@ def compare(folder: Path, count: int, seed: int) -> Counter[str]:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("folder", type=Path, nargs="?", help="by default, GITQUORUM_TEST_BUNDLE or a generated history")
+    parser.add_argument(
+        "folder",
+        type=Path,
+        nargs="?",
+        help="by default, GITQUORUM_TEST_BUNDLE or a generated history",
+    )
     parser.add_argument("--count", type=int, default=1000)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()

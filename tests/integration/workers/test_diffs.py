@@ -1,4 +1,5 @@
-"""The web UI's diffs match git's, even for files that look like diffs, change type or have unusual names."""
+"""The web UI's diffs match git's, even for files that look like diffs, change type or have unusual
+names."""
 
 import random
 from pathlib import Path
@@ -9,7 +10,16 @@ from node.workers.html import diffs
 from tests.integration.workers.pairs import compare
 from tests.support.in_process.git_node import git
 
-NAMES = [b"a.py", b"b c.md", b'"\\303\\244"', b'"t\\tab\\n"', b"d/e", b"d/f", b'"\\377"', b"diff --git a"]
+NAMES = [
+    b"a.py",
+    b"b c.md",
+    b'"\\303\\244"',
+    b'"t\\tab\\n"',
+    b"d/e",
+    b"d/f",
+    b'"\\377"',
+    b"diff --git a",
+]
 LINES = [
     b"diff --git a/x b/x",
     b"@@ -1 +1 @@",
@@ -31,9 +41,15 @@ def folder(tmp_path: Path) -> Path:
     for _ in range(60):
         script.append(b"commit refs/heads/main\ncommitter A <a@b> 1 +0000\ndata 0\n")
         for name in chance.sample(NAMES, 3):
-            text = b"\n".join(chance.choices(LINES, k=chance.randrange(1, 30))) + chance.choice((b"\n", b"x", b"\n", b"\0"))
+            text = b"\n".join(chance.choices(LINES, k=chance.randrange(1, 30))) + chance.choice(
+                (b"\n", b"x", b"\n", b"\0")
+            )
             mode = chance.choice((b"644", b"644", b"755", b"120000", b""))
-            script.append(b"M %b inline %b\ndata %d\n%b\n" % (mode, name, len(text), text) if mode else b"D %b\n" % name)
+            script.append(
+                b"M %b inline %b\ndata %d\n%b\n" % (mode, name, len(text), text)
+                if mode
+                else b"D %b\n" % name
+            )
     git("init", "--quiet", "--bare", str(tmp_path))
     git("fast-import", "--quiet", cwd=tmp_path, stdin=b"".join(script))
     return tmp_path
@@ -45,6 +61,8 @@ def test_each_line_has_the_same_sign_and_line_numbers_as_in_git(folder: Path) ->
     assert seen["lines"] > 800
 
 
-def test_the_diff_pages_of_individual_files_match_git(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_diff_pages_of_individual_files_match_git(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(diffs, "LINES_MAX", 0)
     assert compare(folder, 8, seed=2)["equal"] == 8

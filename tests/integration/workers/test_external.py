@@ -24,7 +24,9 @@ def test_a_document_is_converted_and_cannot_include_other_files(suffix, tmp_path
     need(external.COMMANDS[f".{suffix}"][0])
     local = tmp_path / "local.txt"
     local.write_text("PRIVATE\n")
-    html = external.to_html(external.command_for(f"README.{suffix}"), DOCUMENTS[suffix].format(local) + "\n在庫\n", 120)
+    html = external.to_html(
+        external.command_for(f"README.{suffix}"), DOCUMENTS[suffix].format(local) + "\n在庫\n", 120
+    )
     assert "Title</h1>" in html
     assert ">bold</" in html
     assert "在庫" in unescape(html)

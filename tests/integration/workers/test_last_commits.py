@@ -1,4 +1,5 @@
-"""The last commit found for each folder entry must match ``git log -1``, even if the search is interrupted."""
+"""The last commit found for each folder entry must match ``git log -1``, even if the search is
+interrupted."""
 
 import random
 from itertools import count
@@ -21,9 +22,16 @@ def test_each_folder_entry_shows_the_same_last_commit_as_git_log(tmp_path, monke
         parents = chance.sample(range(max(1, mark - 4), mark), min(mark - 1, chance.choice((1, 2))))
         tree = {path: trees[chance.choice(parents or [0])][path] for path in trees[0]}
         trees.append(tree | dict.fromkeys(chance.sample(sorted(tree), 4), mark))
-        script += f"commit refs/heads/main\nmark :{mark}\ncommitter A <a@b> {mark + chance.randrange(9)} +0000\ndata 0\n"
-        script += "".join(f"{word} :{parent}\n" for word, parent in zip(("from", "merge"), parents, strict=False))
-        script += "".join(f"M 644 inline {path}\ndata 2\n{value:02}\n" for path, value in trees[-1].items())
+        script += (
+            f"commit refs/heads/main\nmark :{mark}\n"
+            f"committer A <a@b> {mark + chance.randrange(9)} +0000\ndata 0\n"
+        )
+        script += "".join(
+            f"{word} :{parent}\n" for word, parent in zip(("from", "merge"), parents, strict=False)
+        )
+        script += "".join(
+            f"M 644 inline {path}\ndata 2\n{value:02}\n" for path, value in trees[-1].items()
+        )
     git("init", "--bare", str(tmp_path))
     git("fast-import", cwd=tmp_path, stdin=script.encode())
     tip = git("rev-parse", "main", cwd=tmp_path).decode().strip()
@@ -34,4 +42,7 @@ def test_each_folder_entry_shows_the_same_last_commit_as_git_log(tmp_path, monke
     assert rounds[0].keys() < rounds[-1].keys() == names
     for name, commit in rounds[-1].items():
         path = f"{folder}/{name}".strip("/") or "."
-        assert commit.oid == git("log", "-1", "--format=%H", tip, "--", path, cwd=tmp_path).decode().strip(), name
+        assert (
+            commit.oid
+            == git("log", "-1", "--format=%H", tip, "--", path, cwd=tmp_path).decode().strip()
+        ), name

@@ -36,4 +36,6 @@ def test_a_submodule_links_only_to_a_local_repository_or_a_web_page(url: str, li
 
 
 def test_a_displayed_url_contains_no_credentials() -> None:
-    assert Submodule("lib", "https://ci:secret@example.com/lib").shown_url == "https://example.com/lib"
+    assert (
+        Submodule("lib", "https://ci:secret@example.com/lib").shown_url == "https://example.com/lib"
+    )

@@ -27,8 +27,12 @@ def job(tmp_path: Path) -> PageJob:
 
 @pytest.fixture
 async def workers(tmp_path: Path) -> AsyncIterator[Workers]:
-    """Yields workers with a fake git that records each call, prints nothing, and blocks while the file ``hold`` exists."""
-    (tmp_path / "git").write_text(f"#!/bin/sh\necho $$ >>{tmp_path}/calls\nwhile [ -e {tmp_path}/hold ]; do sleep 0.05; done\n")
+    """Yields workers with a fake git that records each call, prints nothing, and blocks while the
+    file ``hold`` exists."""
+    (tmp_path / "git").write_text(
+        f"#!/bin/sh\necho $$ >>{tmp_path}/calls\nwhile [ -e {tmp_path}/hold ]; do sleep 0.05; "
+        "done\n"
+    )
     (tmp_path / "git").chmod(0o755)
     made = Workers({"PATH": f"{tmp_path}:/usr/bin:/bin"}, nice=1)
     yield made
@@ -41,7 +45,11 @@ def running() -> list[psutil.Process]:
 
 
 def calls(folder: Path) -> list[int]:
-    return list(map(int, (folder / "calls").read_text().split())) if (folder / "calls").exists() else []
+    return (
+        list(map(int, (folder / "calls").read_text().split()))
+        if (folder / "calls").exists()
+        else []
+    )
 
 
 async def test_a_process_starts_when_needed_and_ends_when_idle(
@@ -67,9 +75,14 @@ async def test_the_page_cache_is_bounded(
     assert len(calls(tmp_path)) == 2 * 4, "1 made room for 2, and 0 was used in between"
 
 
-async def test_one_of_the_two_workers_is_reserved_for_signed_in_users(workers: Workers, job: PageJob, tmp_path: Path) -> None:
+async def test_one_of_the_two_workers_is_reserved_for_signed_in_users(
+    workers: Workers, job: PageJob, tmp_path: Path
+) -> None:
     (tmp_path / "hold").touch()
-    crowd = asyncio.gather(*(workers.run(replace(job, version=number), None) for number in range(28)), return_exceptions=True)
+    crowd = asyncio.gather(
+        *(workers.run(replace(job, version=number), None) for number in range(28)),
+        return_exceptions=True,
+    )
     await until(lambda: len(calls(tmp_path)) == 1, every_s=0.05)
     signed_in = asyncio.ensure_future(workers.run(replace(job, page=2), "ada"))
     await until(lambda: len(calls(tmp_path)) == 2, every_s=0.05)
@@ -79,9 +92,13 @@ async def test_one_of_the_two_workers_is_reserved_for_signed_in_users(workers: W
     assert sum(isinstance(each, Busy) for each in await crowd) >= 11
 
 
-async def test_twenty_one_concurrent_readers_are_all_served(workers: Workers, job: PageJob, tmp_path: Path) -> None:
+async def test_twenty_one_concurrent_readers_are_all_served(
+    workers: Workers, job: PageJob, tmp_path: Path
+) -> None:
     (tmp_path / "hold").touch()
-    crowd = asyncio.gather(*(workers.run(replace(job, version=number), f"reader-{number}") for number in range(21)))
+    crowd = asyncio.gather(
+        *(workers.run(replace(job, version=number), f"reader-{number}") for number in range(21))
+    )
     await until(lambda: workers.limiter.load.waiting == 19 or crowd.done(), every_s=0.01)
     (tmp_path / "hold").unlink()
     assert {made.status for made in await crowd} == {200}
@@ -101,7 +118,9 @@ async def test_a_hanging_process_is_killed_together_with_its_git_child(
     assert (await workers.run(replace(job, page=3), None)).status == 200
 
 
-async def test_the_jobs_of_one_request_share_one_limit(workers: Workers, job: PageJob, tmp_path: Path) -> None:
+async def test_the_jobs_of_one_request_share_one_limit(
+    workers: Workers, job: PageJob, tmp_path: Path
+) -> None:
     spent = module.Spent()
     assert (await workers.run(job, None, spent=spent)).status == 200
     assert spent.running_s > 0
@@ -109,11 +128,17 @@ async def test_the_jobs_of_one_request_share_one_limit(workers: Workers, job: Pa
     spent.running_s = module.JOB_S - 0.2
     assert (await workers.run(replace(job, page=2), None, spent=spent)).status == 422
     (tmp_path / "hold").unlink()
-    assert [(await workers.run(replace(job, page=page), None, spent=spent)).status for page in (1, 3)] == [200, 422]
+    assert [
+        (await workers.run(replace(job, page=page), None, spent=spent)).status for page in (1, 3)
+    ] == [200, 422]
     await until(lambda: not running(), every_s=0.05)
-    assert (await workers.run(replace(job, page=2), None)).status == 200, "another request does not inherit the failure"
+    assert (await workers.run(replace(job, page=2), None)).status == 200, (
+        "another request does not inherit the failure"
+    )
     async with workers.limiter.turn("strangers"):
-        queued = asyncio.create_task(workers.run(replace(job, page=4), None, spent=module.Spent(waiting_s=1e6)))
+        queued = asyncio.create_task(
+            workers.run(replace(job, page=4), None, spent=module.Spent(waiting_s=1e6))
+        )
         for _ in range(10):
             await asyncio.sleep(0)
         assert isinstance(queued.exception(), Busy)
@@ -127,6 +152,8 @@ async def test_a_process_that_was_killed_is_replaced(workers: Workers, job: Page
     assert (await workers.run(replace(job, page=2), None)).status == 200
 
 
-async def test_an_exception_in_a_worker_propagates_to_the_node(workers: Workers, job: PageJob) -> None:
+async def test_an_exception_in_a_worker_propagates_to_the_node(
+    workers: Workers, job: PageJob
+) -> None:
     with pytest.raises(RuntimeError, match="KeyError: 'nothing'"):
         await workers.run(replace(job, kind="nothing"), None)

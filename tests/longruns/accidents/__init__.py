@@ -1,1 +1,2 @@
-"""Tests recovery from operator errors. Each seed damages a cluster, then repairs it using only the advice of ``doctor``."""
+"""Tests recovery from operator errors.
+Each seed damages a cluster, then repairs it using only the advice of ``doctor``."""

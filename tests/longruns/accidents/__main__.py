@@ -13,20 +13,31 @@ from tests.longruns.accidents.seed import run
 
 def main():
     parser = argparse.ArgumentParser(
-        prog="python -m tests.longruns.accidents", description="Runs the test of operators' accidents."
+        prog="python -m tests.longruns.accidents",
+        description="Runs the test of operators' accidents.",
     )
     parser.add_argument("--seeds", type=int, default=20)
     parser.add_argument("--from", dest="first", type=int, default=0)
     parser.add_argument("--real", action="store_true", help="Use real processes and real time.")
-    parser.add_argument("--trace", action="store_true", help="Print everything that was done, and the simulated nodes' log.")
-    parser.add_argument("--without", choices=FIXES, help="Remove this fix. The run then succeeds as soon as a seed fails.")
+    parser.add_argument(
+        "--trace",
+        action="store_true",
+        help="Print everything that was done, and the simulated nodes' log.",
+    )
+    parser.add_argument(
+        "--without",
+        choices=FIXES,
+        help="Remove this fix. The run then succeeds as soon as a seed fails.",
+    )
     options = parser.parse_args()
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, _interrupt)
     if options.without and options.real:
         parser.error("--without works only in the simulation")
     if options.without:
-        return _find_failing_seed(options.without, range(options.first, options.first + options.seeds))
+        return _find_failing_seed(
+            options.without, range(options.first, options.first + options.seeds)
+        )
     counts = Counter()
     failed = []
     began_at = time.monotonic()
@@ -42,7 +53,9 @@ def main():
         _print(f"seed {seed}: " + (f"FAILED: {report.violation}" if report.violation else steps))
     for name, number in sorted(counts.items()):
         _print(f"{number:6,} {name}")
-    _print(f"{options.seeds} seeds in {time.monotonic() - began_at:.0f} s; failed: {failed or 'none'}")
+    _print(
+        f"{options.seeds} seeds in {time.monotonic() - began_at:.0f} s; failed: {failed or 'none'}"
+    )
     return bool(failed)
 
 
@@ -58,7 +71,8 @@ def _find_failing_seed(name, seeds):
 
 
 def _interrupt(*_):
-    """Aborts the seed's run. It does not raise ``KeyboardInterrupt`` or ``SystemExit``, because the commands catch both."""
+    """Aborts the seed's run.
+    It does not raise ``KeyboardInterrupt`` or ``SystemExit``, because the commands catch both."""
     raise BaseException("terminated")
 
 

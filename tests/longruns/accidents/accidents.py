@@ -1,7 +1,9 @@
-"""Simulates operator mistakes and hardware failures. Each method returns whether it caused its accident.
+"""Simulates operator mistakes and hardware failures. Each method returns whether it caused its
+accident.
 
-Total data loss is never simulated: at least one member always keeps its disk. A disk is rolled back, or a founder is rebuilt,
-only if a reachable peer has seen the node's newer state. Nothing else could detect the rollback (docs/reference/limits.md).
+Total data loss is never simulated: at least one member always keeps its disk. A disk is rolled
+back, or a founder is rebuilt, only if a reachable peer has seen the node's newer state. Nothing
+else could detect the rollback (docs/reference/limits.md).
 """
 
 import shutil
@@ -13,7 +15,16 @@ from node.crypto.keys import public_text, read_private
 from node.storage.files import write_private_text
 from node.storage.node_list import DiskFolder, load_nodes
 
-SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key", "ca.pem", "ca.key", "cert.pem", "tls.pem")
+SAVED_FILES = (
+    "node.toml",
+    "key.pem",
+    "hook.key",
+    "ssh.key",
+    "ca.pem",
+    "ca.key",
+    "cert.pem",
+    "tls.pem",
+)
 """The files to back up, according to docs/run/recovery.md."""
 FULL = "free_bytes_min = 1_000_000_000_000_000\n"
 NODES_MAX = 6
@@ -26,7 +37,8 @@ class Accidents:
         self.lost_keys = {}
         """The public keys of the nodes that are lost for good, by name."""
         self.data_lost = False
-        """Whether a disk was destroyed or rolled back. If false, recovery must never ask the operator to accept data loss."""
+        """Whether a disk was destroyed or rolled back.
+        If false, recovery must never ask the operator to accept data loss."""
         self._deployment = deployment
         self._ledger = ledger
         self._rng = rng
@@ -46,12 +58,17 @@ class Accidents:
         return self._command("node", "drain", self._rng.choice(self._deployment.nodes).id)
 
     def remove(self):
-        """Removes a node. In half of the cases the node keeps running, as it would on a separate machine."""
+        """Removes a node.
+        In half of the cases the node keeps running, as it would on a separate machine."""
         nodes = self._deployment.nodes
         node = self._rng.choice(nodes)
-        if len(self._ready()) < len(nodes) or not self._command("node", "drain", node.id, "--watch"):
+        if len(self._ready()) < len(nodes) or not self._command(
+            "node", "drain", node.id, "--watch"
+        ):
             return False
-        return self._deployment.remove(node, self._any_node(), keep_running=self._rng.random() < 0.5)
+        return self._deployment.remove(
+            node, self._any_node(), keep_running=self._rng.random() < 0.5
+        )
 
     def lose_nodes(self):
         """Destroys machines and their keys. Often picks two voters of a deleted repository."""
@@ -84,7 +101,9 @@ class Accidents:
         node = node or self._rng.choice(self._deployment.running)
         processes.kill(node)
         copy = self._deployment.home.folder.with_name(f"copy-{next(self._numbers)}")
-        self._copies[node.id] = shutil.copytree(node.folder, copy, ignore=shutil.ignore_patterns("process.json", "log"))
+        self._copies[node.id] = shutil.copytree(
+            node.folder, copy, ignore=shutil.ignore_patterns("process.json", "log")
+        )
         self._deployment.record(f"copied the folder of {node.id}")
         self._deployment.start(node)
         return True
@@ -105,8 +124,8 @@ class Accidents:
         return True
 
     def restore_founder_alone(self):
-        """Stops all nodes, then starts the founder with a backup from before the cluster grew. The founder can detect the
-        rollback only from the node list stored next to its key."""
+        """Stops all nodes, then starts the founder with a backup from before the cluster grew. The
+        founder can detect the rollback only from the node list stored next to its key."""
         founder, *peers = self._deployment.nodes
         copy = self._copies.get(founder.id)
         if (
@@ -153,19 +172,27 @@ class Accidents:
         return True
 
     def mount_late(self):
-        """Starts nodes on empty mount points, pushes, and then mounts the nodes' volumes one by one."""
+        """Starts nodes on empty mount points, pushes, and then mounts the nodes' volumes one by
+        one."""
         running = self._deployment.running
-        late = running if self._rng.random() < 0.5 else self._rng.sample(running, self._rng.randint(1, len(running)))
+        late = (
+            running
+            if self._rng.random() < 0.5
+            else self._rng.sample(running, self._rng.randint(1, len(running)))
+        )
         self._start_unmounted(late)
         self.push(self._rng.choice(late))
-        # During a pause between two mounts, a node may rejoin. Mounting its volume afterwards rolls that node back.
+        # During a pause between two mounts, a node may rejoin. Mounting its volume afterwards rolls
+        # that node back.
         self.data_lost |= self._mount(late) or len(late) < len(running)
         return True
 
     def found_second_cluster(self):
-        """Starts all nodes on empty mount points. The state files next to their keys are missing, as in a read-only key folder.
+        """Starts all nodes on empty mount points. The state files next to their keys are missing,
+        as in a read-only key folder.
 
-        Nothing can stop the nodes from creating a second cluster, so no client pushes to it. Some volumes may be lost for good.
+        Nothing can stop the nodes from creating a second cluster, so no client pushes to it. Some
+        volumes may be lost for good.
         """
         nodes = self._deployment.nodes
         if len(self._ready()) < len(nodes) or self._witnessed() != nodes:
@@ -189,7 +216,8 @@ class Accidents:
         time.sleep(2 * NOTICED_S)
 
     def _mount(self, nodes):
-        """Mounts the volumes one by one. Returns whether it paused after mounting a majority but before mounting the last."""
+        """Mounts the volumes one by one.
+        Returns whether it paused after mounting a majority but before mounting the last."""
         paused = False
         for mounted, node in enumerate(nodes, 1):
             processes.kill(node)
@@ -203,7 +231,8 @@ class Accidents:
         return paused
 
     def fill_disk(self):
-        """Simulates a full disk by raising ``free_bytes_min``, so that the disk of the test machine is not filled."""
+        """Simulates a full disk by raising ``free_bytes_min``, so that the disk of the test machine
+        is not filled."""
         node = self._rng.choice(self._deployment.running)
         self._deployment.record(f"filled the disk of {node.id}")
         self.configure(node, FULL + node.config.read_text().replace(FULL, ""))
@@ -217,12 +246,16 @@ class Accidents:
 
     def push(self, node=None):
         live = self._ledger.live
-        return bool(live) and self._ledger.push(self._rng.choice(sorted(live)), node or self._any_node())
+        return bool(live) and self._ledger.push(
+            self._rng.choice(sorted(live)), node or self._any_node()
+        )
 
     def rename(self):
         live = self._ledger.live
         new = f"acme/renamed-{next(self._numbers)}"
-        if not live or not self._command("repo", "rename", name := self._rng.choice(sorted(live)), new):
+        if not live or not self._command(
+            "repo", "rename", name := self._rng.choice(sorted(live)), new
+        ):
             return False
         live[new] = live.pop(name)
         return True
@@ -232,7 +265,9 @@ class Accidents:
         if not live:
             return False
         name = self._rng.choice(sorted(live))
-        result = self._deployment.run("repo", "delete", name, "--yes", "--node", self._any_node().id)
+        result = self._deployment.run(
+            "repo", "delete", name, "--yes", "--node", self._any_node().id
+        )
         if result.code in (0, 5):
             self._ledger.trash.append((name, live.pop(name)))
         return result.code == 0
@@ -251,17 +286,25 @@ class Accidents:
         if not kept:
             return False
         repository = self._rng.choice(kept)
-        code = self._deployment.run("repo", "purge", "--id", repository.id, "--yes", "--node", self._any_node().id).code
+        code = self._deployment.run(
+            "repo", "purge", "--id", repository.id, "--yes", "--node", self._any_node().id
+        ).code
         repository.purged = code in (0, 4, 5)
         return code == 0
 
     def add_outpost(self):
         live = self._ledger.live
-        if not live or not self._deployment.nodes[0].region or len(self._ready()) < len(self._deployment.nodes):
+        if (
+            not live
+            or not self._deployment.nodes[0].region
+            or len(self._ready()) < len(self._deployment.nodes)
+        ):
             return False
         name = self._rng.choice(sorted(live))
         writes = self._rng.choice(("always", "cut-off"))
-        result = self._deployment.run("repo", "edit", name, "--outpost", "eu", "--writes", writes, "--json")
+        result = self._deployment.run(
+            "repo", "edit", name, "--outpost", "eu", "--writes", writes, "--json"
+        )
         if result.code == 0:
             live[name].outposts.add(result.json["id"])
         return result.code == 0
@@ -279,19 +322,37 @@ class Accidents:
         return self._rng.choice(self._deployment.running)
 
     def _health(self):
-        return {node: health for node in self._deployment.running if (health := self._deployment.get(node, "/health"))}
+        return {
+            node: health
+            for node in self._deployment.running
+            if (health := self._deployment.get(node, "/health"))
+        }
 
     def _ready(self):
         return [node for node, health in self._health().items() if health["status"] == "ok"]
 
     def _intact(self):
-        """Returns the health of each intact node. A node is intact if its history is complete and peers list it as a member."""
-        found = {node: health for node, health in self._health().items() if health.get("history_whole")}
+        """Returns the health of each intact node.
+        A node is intact if its history is complete and peers list it as a member."""
+        found = {
+            node: health for node, health in self._health().items() if health.get("history_whole")
+        }
         return {node: health for node, health in found.items() if not self._is_removed(node)}
 
     def _is_removed(self, node):
-        lists = filter(None, (self._deployment.get(each, "/health") for each in self._deployment.running if each != node))
-        return any(node.id not in {peer["node_id"] for peer in each["peers"]} for each in lists if each.get("history_whole"))
+        lists = filter(
+            None,
+            (
+                self._deployment.get(each, "/health")
+                for each in self._deployment.running
+                if each != node
+            ),
+        )
+        return any(
+            node.id not in {peer["node_id"] for peer in each["peers"]}
+            for each in lists
+            if each.get("history_whole")
+        )
 
     def _voters_in_trash(self):
         if not self._ledger.trash or self._rng.random() < 0.3:
@@ -305,7 +366,9 @@ class Accidents:
         if not intact:
             return []
         survivor = self._rng.choice([node for node in intact if node.id not in preferred] or intact)
-        others = [node for node in self._deployment.nodes if node != survivor and node.data.exists()]
+        others = [
+            node for node in self._deployment.nodes if node != survivor and node.data.exists()
+        ]
         chosen = [node for node in others if node.id in preferred]
         if chosen:
             return chosen
@@ -313,7 +376,12 @@ class Accidents:
 
     def _witnessed(self):
         """Returns the nodes reported as alive by an intact member."""
-        seen = {peer["node_id"] for health in self._intact().values() for peer in health["peers"] if peer["state"] == "alive"}
+        seen = {
+            peer["node_id"]
+            for health in self._intact().values()
+            for peer in health["peers"]
+            if peer["state"] == "alive"
+        }
         return [node for node in self._deployment.running if node.id in seen]
 
     def configure(self, node, text):

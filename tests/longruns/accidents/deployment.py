@@ -1,4 +1,5 @@
-"""Drives a local cluster as its operator and clients would: through commands, HTTP requests and the cluster's files."""
+"""Drives a local cluster as its operator and clients would: through commands, HTTP requests and the
+cluster's files."""
 
 import io
 import json
@@ -60,7 +61,8 @@ class Deployment:
         self._credentials = CredentialStore(home)
 
     def record(self, line):
-        line = line.replace(str(self.home.folder.parent), "…")  # the temporary folder differs from run to run
+        # The temporary folder differs from run to run.
+        line = line.replace(str(self.home.folder.parent), "…")
         self.trace.append(f"{time.monotonic() - self._began_at:7.1f} {line}")
 
     def found(self, port, *options):
@@ -86,12 +88,17 @@ class Deployment:
         return True
 
     def start(self, *nodes):
-        """Starts the nodes as a supervisor would, and returns when they are listening or have exited."""
+        """Starts the nodes as a supervisor would, and returns when they are listening or have
+        exited."""
         for node in nodes:
             processes.start(node)
         give_up_at = time.monotonic() + 60
         for node in nodes:
-            while processes.running(node) and self.get(node, "/livez") is None and time.monotonic() < give_up_at:
+            while (
+                processes.running(node)
+                and self.get(node, "/livez") is None
+                and time.monotonic() < give_up_at
+            ):
                 time.sleep(0.1)
 
     def close(self):
@@ -101,11 +108,14 @@ class Deployment:
         return self.run("doctor", "--json")
 
     def take(self, step):
-        """Runs one of doctor's commands for another machine, and returns whether that was possible."""
+        """Runs one of doctor's commands for another machine, and returns whether that was
+        possible."""
         raise Violation(f"a local cluster has no other machine for: {step['command']}")
 
     def run(self, *arguments):
-        return self.paste(shlex.join(("gitquorum", "-C", str(self.home.folder), *map(str, arguments))))
+        return self.paste(
+            shlex.join(("gitquorum", "-C", str(self.home.folder), *map(str, arguments)))
+        )
 
     def paste(self, line):
         """Runs a command line as a shell would, but in this process."""
@@ -114,9 +124,14 @@ class Deployment:
             raise Violation(f"not a gitquorum command: {line}")
         out = io.StringIO()
         err = io.StringIO()
-        with redirect_stdout(out), redirect_stderr(err), patch.object(typer.main, "get_command", _parser):
+        with (
+            redirect_stdout(out),
+            redirect_stderr(err),
+            patch.object(typer.main, "get_command", _parser),
+        ):
             code = main(arguments)
-        self._credentials = CredentialStore(self.home)  # the command may have removed the node whose key was in use
+        # The command may have removed the node whose key was in use.
+        self._credentials = CredentialStore(self.home)
         failure = f": exit {code}: {err.getvalue().strip()[-600:]}" if code else ""
         self.record(f"$ {line.replace(f' -C {self.home.folder}', '')}{failure}")
         return Result(code, out.getvalue(), err.getvalue())
@@ -144,30 +159,45 @@ class Deployment:
         return json.loads(body) if status == 200 else None
 
     def refs(self, node, name):
-        """Returns ``Refs``, or the HTTP status if the node refuses. The read is linearizable unless an outpost serves it."""
-        status, headers, body = self.request(node, "GET", f"/{name}.git/info/refs?service=git-upload-pack")
+        """Returns ``Refs``, or the HTTP status if the node refuses.
+        The read is linearizable unless an outpost serves it."""
+        status, headers, body = self.request(
+            node, "GET", f"/{name}.git/info/refs?service=git-upload-pack"
+        )
         if status != 200 or b"ERR " in body:
             return status
         names = frozenset(f"refs/{each.decode()}" for each in re.findall(rb"tags/push-\d+", body))
         at_outpost = "X-Gitquorum-Outpost" in headers
-        return Refs(names, int(headers["X-Gitquorum-Outpost-Version" if at_outpost else "X-Gitquorum-Version"]), at_outpost)
+        return Refs(
+            names,
+            int(headers["X-Gitquorum-Outpost-Version" if at_outpost else "X-Gitquorum-Version"]),
+            at_outpost,
+        )
 
     def push(self, node, name, ref):
-        """Pushes a tag that points to a new blob. Returns ``(version, at_outpost)``, or ``None`` if the push fails."""
+        """Pushes a tag that points to a new blob.
+        Returns ``(version, at_outpost)``, or ``None`` if the push fails."""
         pack, oids = packed([ref.encode()])
-        body = pkt(f"{ZERO_OID} {oids[ref.encode()]} {ref}\0report-status side-band-64k\n".encode()) + FLUSH_PKT + pack
+        body = (
+            pkt(f"{ZERO_OID} {oids[ref.encode()]} {ref}\0report-status side-band-64k\n".encode())
+            + FLUSH_PKT
+            + pack
+        )
         kind = {"Content-Type": "application/x-git-receive-pack-request"}
         _, _, report = self.request(node, "POST", f"/{name}.git/git-receive-pack", body, kind)
         if f"ok {ref}\n".encode() not in report:
             self.record(f"push of {ref} to {name} at {node.id} failed: {report[:200]}")
             return None
-        return int(re.search(rb"version (\d+) committed", report)[1]), b"taken by the outpost" in report
+        return int(
+            re.search(rb"version (\d+) committed", report)[1]
+        ), b"taken by the outpost" in report
 
     def _operator(self, node):
         return self._credentials.operator()
 
     def request(self, node, method, path, body=None, headers=None):
-        """Returns the status, the headers and the body. The status is 0 if the node does not answer.
+        """Returns the status, the headers and the body. The status is 0 if the node does not
+        answer.
 
         A header that is given as ``None`` is not sent.
         """
@@ -175,7 +205,12 @@ class Deployment:
         connection = rest.connection_to(node.url, rest.TIMEOUT_S, verify=False)
         try:
             with suppress(OSError, HTTPException):
-                connection.request(method, path, body, {name: value for name, value in headers.items() if value is not None})
+                connection.request(
+                    method,
+                    path,
+                    body,
+                    {name: value for name, value in headers.items() if value is not None},
+                )
                 response = connection.getresponse()
                 return response.status, response.headers, response.read()
             return 0, {}, b""

@@ -1,7 +1,8 @@
 """Makes a simulated run depend only on its seed.
 
-Keys and secrets end up in digests and IDs, which decide where copies are placed. The order of a set of tasks decides which of
-two simultaneous answers is read first, and by default it follows the tasks' addresses in memory.
+Keys and secrets end up in digests and IDs, which decide where copies are placed. The order of a set
+of tasks decides which of two simultaneous answers is read first, and by default it follows the
+tasks' addresses in memory.
 """
 
 import asyncio
@@ -23,7 +24,11 @@ def seeded_randomness(seed):
         with (
             patch.object(os, "urandom", draw),
             patch.object(random, "_urandom", draw),
-            patch.object(Ed25519PrivateKey, "generate", lambda: Ed25519PrivateKey.from_private_bytes(draw(32))),
+            patch.object(
+                Ed25519PrivateKey,
+                "generate",
+                lambda: Ed25519PrivateKey.from_private_bytes(draw(32)),
+            ),
         ):
             yield
     finally:

@@ -1,4 +1,5 @@
-"""Disables one bug fix at a time, to show that the test detects the bug. Without the fix, the run of ``Fix.seed`` fails."""
+"""Disables one bug fix at a time, to show that the test detects the bug.
+Without the fix, the run of ``Fix.seed`` fails."""
 
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
@@ -30,32 +31,55 @@ class Fix(NamedTuple):
 FIXES = {
     # Nodes of separately founded clusters ignore each other.
     "cluster-id": Fix(
-        36, [replaced(each, "foreign", lambda *_: False) for each in (founding, identity, membership, node_list, recall)]
+        36,
+        [
+            replaced(each, "foreign", lambda *_: False)
+            for each in (founding, identity, membership, node_list, recall)
+        ],
     ),
     # A node that has ever been a member never founds a new cluster.
     "founding-file": Fix(26, [replaced(node_list.DiskFolder, "_read_founding", lambda _: None)]),
-    # A node may start with an empty journal before its disk is mounted. That disk must still be accepted later.
-    "empty-journal": Fix(14, [replaced(membership, "has_been_member", lambda _, record: record.state is not MemberState.NEW)]),
-    # A founder uses the node list stored beside its key to detect that its data predates the cluster's growth.
+    # A node may start with an empty journal before its disk is mounted. That disk must still be
+    # accepted later.
+    "empty-journal": Fix(
+        14,
+        [
+            replaced(
+                membership, "has_been_member", lambda _, record: record.state is not MemberState.NEW
+            )
+        ],
+    ),
+    # A founder uses the node list stored beside its key to detect that its data predates the
+    # cluster's growth.
     "list-beside-key": Fix(
         2,
         [
             replaced(recall, "_lacks_growth", lambda *_: False),
-            rewritten(recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")),
+            rewritten(
+                recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")
+            ),
         ],
     ),
-    # A founder stops serving when a peer proves that the founder has forgotten nodes that it added earlier.
+    # A founder stops serving when a peer proves that the founder has forgotten nodes that it added
+    # earlier.
     "vouchers": Fix(70, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
-    # Recovery finds a repository by its ID, because another repository may have taken over its name.
-    "recovery-by-id": Fix(60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),
+    # Recovery finds a repository by its ID, because another repository may have taken over its
+    # name.
+    "recovery-by-id": Fix(
+        60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]
+    ),
     # Doctor's advice identifies a repository by its ID.
-    "advice-by-id": Fix(60, [rewritten(survey, "recover_command", ("--id {stored.id}", "{stored.name}"))]),
+    "advice-by-id": Fix(
+        60, [rewritten(survey, "recover_command", ("--id {stored.id}", "{stored.name}"))]
+    ),
     # Recovery covers repositories in every state, not only live ones.
     "every-state": Fix(
         0,
         [
             rewritten(
-                survey.Survey, "stranded", ("if not each.has_majority", "if each.state == 'live' and not each.has_majority")
+                survey.Survey,
+                "stranded",
+                ("if not each.has_majority", "if each.state == 'live' and not each.has_majority"),
             )
         ],
     ),

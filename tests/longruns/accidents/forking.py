@@ -1,4 +1,5 @@
-"""Starts real nodes by forking a process that has imported the server already. Imports take most of the startup time."""
+"""Starts real nodes by forking a process that has imported the server already.
+Imports take most of the startup time."""
 
 import json
 import multiprocessing
@@ -35,7 +36,8 @@ def _fork(node, command=None, environ=None):
 
 
 def _identify_fork(pid, created_at, argument):
-    """Identifies a node's process. A forked node inherits the fork server's command line (``python -c …``)."""
+    """Identifies a node's process.
+    A forked node inherits the fork server's command line (``python -c …``)."""
     return _identify(pid, created_at, argument) or _identify(pid, created_at, "-c")
 
 

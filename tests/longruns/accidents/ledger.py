@@ -1,4 +1,5 @@
-"""Simulates clients that push. Records every acknowledged push, and later checks that the cluster still serves it.
+"""Simulates clients that push. Records every acknowledged push, and later checks that the cluster
+still serves it.
 
 Each push creates a unique tag, so a repository's tags show which pushes it contains.
 """
@@ -29,7 +30,8 @@ class Push:
     repository: Repository
     at_outpost: bool
     versions: dict[str, float]
-    """Maps a repository ID to a version that includes the push. There may be several IDs, as recovery assigns a new one."""
+    """Maps a repository ID to a version that includes the push.
+    There may be several IDs, as recovery assigns a new one."""
     announced: bool = False
     """Whether doctor warned that this push might be lost, before a command accepted the loss."""
 
@@ -49,14 +51,21 @@ class Ledger:
             self.push(name, node)
 
     def push(self, name, node):
-        """Returns whether the push was acknowledged. If the node does not know the repository, the client creates it."""
+        """Returns whether the push was acknowledged.
+        If the node does not know the repository, the client creates it."""
         deployment = self._deployment
         repository = self.live[name]
         earlier = {
-            each.ref for each in self.pushes if each.repository is repository and not (each.at_outpost or each.announced)
+            each.ref
+            for each in self.pushes
+            if each.repository is repository and not (each.at_outpost or each.announced)
         }
         seen = deployment.refs(node, name)
-        if seen == 404 and earlier and deployment.run("repo", "create", name, "--node", node.id).code == 0:
+        if (
+            seen == 404
+            and earlier
+            and deployment.run("repo", "create", name, "--node", node.id).code == 0
+        ):
             seen = deployment.refs(node, name)
         if not isinstance(seen, Refs):
             deployment.record(f"{node.id} does not serve {name}: {seen}")
@@ -66,15 +75,24 @@ class Ledger:
         if taken is None:
             return False
         version, at_outpost = taken
-        deployment.record(f"{node.id} acknowledged {ref} to {name} as version {version}" + " of an outpost" * at_outpost)
+        deployment.record(
+            f"{node.id} acknowledged {ref} to {name} as version {version}"
+            + " of an outpost" * at_outpost
+        )
         if not (at_outpost or seen.at_outpost) and (missing := earlier - seen.names):
-            raise Violation(f"two histories: {node.id} acknowledged a push to {name}, which lacks {sorted(missing)} there")
+            raise Violation(
+                f"two histories: {node.id} acknowledged a push to {name}, "
+                f"which lacks {sorted(missing)} there"
+            )
         repository.id = self._copy(node, name)["id"]
-        self.pushes.append(Push(ref, repository, at_outpost, {repository.id: math.inf if at_outpost else version}))
+        self.pushes.append(
+            Push(ref, repository, at_outpost, {repository.id: math.inf if at_outpost else version})
+        )
         return True
 
     def accept(self, losses):
-        """Marks the pushes that ``doctor`` listed as possibly lost. Call this before any command that accepts data loss."""
+        """Marks the pushes that ``doctor`` listed as possibly lost.
+        Call this before any command that accepts data loss."""
         for loss in losses:
             kept = loss["kept_version"] or 0
             for push in self.pushes:
@@ -85,7 +103,8 @@ class Ledger:
                 )
 
     def audit(self, rng):
-        """Checks that every push exists or was announced as lost, and that every repository accepts a new push."""
+        """Checks that every push exists or was announced as lost, and that every repository accepts
+        a new push."""
         deployment = self._deployment
         found = {}
         self._wait_for_outposts()
@@ -96,13 +115,17 @@ class Ledger:
             node = rng.choice([each for each in deployment.nodes if each.region in ("", "us")])
             seen = deployment.refs(node, name)
             if not isinstance(seen, Refs):
-                raise Violation(f"doctor reports no problem, but {node.id} does not serve {name}: {seen}")
+                raise Violation(
+                    f"doctor reports no problem, but {node.id} does not serve {name}: {seen}"
+                )
             known = [pushes[ref] for ref in sorted(seen.names) if ref in pushes]
             repository = self.live[name] = known[0].repository if known else Repository("", 0)
             repository.id, repository.listed_at = self._copy(node, name)["id"], self._list_version()
             for push in known:
                 found[push.ref] = Push(push.ref, repository, False, {repository.id: seen.version})
-        lost = [each for each in self.pushes if each.ref not in found and not each.repository.purged]
+        lost = [
+            each for each in self.pushes if each.ref not in found and not each.repository.purged
+        ]
         silent = [each.ref for each in lost if not each.announced]
         if silent:
             raise Violation(f"acknowledged pushes were lost without an announcement: {silent}")
@@ -110,23 +133,43 @@ class Ledger:
         for name in self.live:
             node = rng.choice(deployment.nodes)
             if not self.push(name, node):
-                raise Violation(f"doctor reports no problem, but {node.id} accepts no push to {name}")
+                raise Violation(
+                    f"doctor reports no problem, but {node.id} accepts no push to {name}"
+                )
 
     def _wait_for_outposts(self):
-        """Gives the outposts time to send their pushes home. ``doctor`` does not report a delay of a few seconds."""
+        """Gives the outposts time to send their pushes home.
+        ``doctor`` does not report a delay of a few seconds."""
         for _ in range(RECONCILED_S):
-            pages = filter(None, (self._deployment.get(node, "/-/outposts") for node in self._deployment.running))
+            pages = filter(
+                None,
+                (self._deployment.get(node, "/-/outposts") for node in self._deployment.running),
+            )
             if not any(each["unsent_refs"] for page in pages for each in page["outposts"]):
                 return
             time.sleep(1)
 
     def _empty_trash(self):
         for each in self._deployment.must("repo", "trash", "--json").json["repositories"]:
-            self._deployment.must("repo", "undelete", "--id", each["id"], "--as", f"acme/undeleted-{next(self._numbers)}")
+            self._deployment.must(
+                "repo",
+                "undelete",
+                "--id",
+                each["id"],
+                "--as",
+                f"acme/undeleted-{next(self._numbers)}",
+            )
 
     def _copy(self, node, name):
         page = self._deployment.get(node, f"/-/copies?name={name}")
-        return page["copies"][0] if page and page["copies"] else {"id": name, "position": {"version": 0}}
+        return (
+            page["copies"][0]
+            if page and page["copies"]
+            else {"id": name, "position": {"version": 0}}
+        )
 
     def _list_version(self):
-        return max(self._copy(node, ACCESS_REPOSITORY.key)["position"]["version"] for node in self._deployment.running)
+        return max(
+            self._copy(node, ACCESS_REPOSITORY.key)["position"]["version"]
+            for node in self._deployment.running
+        )

@@ -1,7 +1,9 @@
-"""A simulated node. It starts from a real folder on disk, but keeps its journal and objects in memory.
+"""A simulated node. It starts from a real folder on disk, but keeps its journal and objects in
+memory.
 
-When the node stops, its in-memory state is saved, and a number that identifies the state is written to ``data/.journal``.
-Copying, moving or deleting a data directory therefore has the same effect as on a real node.
+When the node stops, its in-memory state is saved, and a number that identifies the state is written
+to ``data/.journal``. Copying, moving or deleting a data directory therefore has the same effect as
+on a real node.
 """
 
 import copy
@@ -87,7 +89,9 @@ class Machine(Box):
             index_folder=self.index_folder,
             probe=self._probe,
         )
-        runtime = self._runtime = Runtime(config, adapters, grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s)
+        runtime = self._runtime = Runtime(
+            config, adapters, grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s
+        )
         network.down.discard(self.node)
         network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
         network.places[self.node].voucher = runtime.serving.on_voucher
@@ -97,7 +101,9 @@ class Machine(Box):
         network = self._simulation.network
         network.probed.add(frozenset((self.node, node)))
         try:
-            return await FakePeers(network, self.node).request(node, Ping(), timeout_s=serve.PROBE_S)
+            return await FakePeers(network, self.node).request(
+                node, Ping(), timeout_s=serve.PROBE_S
+            )
         finally:
             network.probed.discard(frozenset((self.node, node)))
 
@@ -106,13 +112,19 @@ class Machine(Box):
             journal, store, self.stamp.stamp = self._simulation.disks[int(self._label.read_text())]
             self.journal, self.store = journal.copy(), copy.deepcopy(store)
         else:
-            self.journal, self.store = MemoryJournal(self.node, journal=f"journal-{self.pid}"), Blobs()
+            self.journal, self.store = (
+                MemoryJournal(self.node, journal=f"journal-{self.pid}"),
+                Blobs(),
+            )
             self._label.parent.mkdir(parents=True, exist_ok=True)
-        self.journal.epochs.epoch = replace(self.journal.epochs.epoch, boot_id=f"process-{self.pid}")
+        self.journal.epochs.epoch = replace(
+            self.journal.epochs.epoch, boot_id=f"process-{self.pid}"
+        )
 
     async def crash(self):
         epoch = self.journal.epochs.epoch
         await super().crash()
         self._simulation.disks[self.pid] = self.journal.copy(), self.store, self.stamp.stamp
-        self.journal.epochs.epoch = epoch  # a message that is still in flight must not show the next start
+        # A message that is still in flight must not show the next start.
+        self.journal.epochs.epoch = epoch
         self._label.write_text(str(self.pid))

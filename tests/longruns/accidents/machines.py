@@ -1,6 +1,8 @@
-"""Drives a cluster that ``setup`` has founded and grown. Each machine is a folder that stands for ``/``.
+"""Drives a cluster that ``setup`` has founded and grown. Each machine is a folder that stands for
+``/``.
 
-A command sees only the files of its own machine. The machine's checks, its users and systemd are replaced.
+A command sees only the files of its own machine. The machine's checks, its users and systemd are
+replaced.
 """
 
 import os
@@ -48,7 +50,9 @@ class Machines(Deployment):
 
     @contextmanager
     def with_systemd(self):
-        verbs = {verb: lambda verb=verb: self._systemctl(verb) for verb in ("start", "stop", "restart")}
+        verbs = {
+            verb: lambda verb=verb: self._systemctl(verb) for verb in ("start", "stop", "restart")
+        }
         user = {name: lambda: (os.getuid(), os.getgid()) for name in ("make_user", "user_ids")}
         with (
             patch.multiple(service, **verbs, **user, ask=lambda *_: ""),
@@ -87,7 +91,9 @@ class Machines(Deployment):
 
     def _new_machine(self):
         name = f"node-{len(self._all) + 1}"
-        node = Service(name, self._port + len(self._all), self.home.folder.with_name(name) / "srv/gitquorum")
+        node = Service(
+            name, self._port + len(self._all), self.home.folder.with_name(name) / "srv/gitquorum"
+        )
         self._all.append(node)
         self._install(node)
         return node
@@ -116,32 +122,46 @@ class Machines(Deployment):
                 processes.kill(node)
 
     def run(self, *arguments):
-        """Runs a command on the machine of the node that it asks, or else on the first that works."""
-        asked = self.node(arguments[arguments.index("--node") + 1]) if "--node" in arguments else None
-        return self.paste(" ".join(("gitquorum", *map(str, arguments))), asked or (self.running or self.nodes)[0])
+        """Runs a command on the machine of the node that it asks, or else on the first that
+        works."""
+        asked = (
+            self.node(arguments[arguments.index("--node") + 1]) if "--node" in arguments else None
+        )
+        return self.paste(
+            " ".join(("gitquorum", *map(str, arguments))), asked or (self.running or self.nodes)[0]
+        )
 
     def doctor(self, rng):
-        return self.paste("gitquorum doctor --json", rng.choice([node for node in self.nodes if node.config.exists()]))
+        return self.paste(
+            "gitquorum doctor --json",
+            rng.choice([node for node in self.nodes if node.config.exists()]),
+        )
 
     def take(self, step):
         node = self.node(step["node"])
-        if not node.config.exists() or (step["command"] == "systemctl start gitquorum" and processes.running(node)):
+        if not node.config.exists() or (
+            step["command"] == "systemctl start gitquorum" and processes.running(node)
+        ):
             return False
         result = self.paste(step["command"], node)
         if result.code:
-            raise Violation(f"doctor's command failed on {node.id}: {step['command']}: {result.err}")
+            raise Violation(
+                f"doctor's command failed on {node.id}: {step['command']}: {result.err}"
+            )
         return True
 
     def paste(self, line, node=None):
-        """Runs a command on the given machine, or on that of the previous command. If it prints the commands that replace
-        machines, they are run on new ones."""
+        """Runs a command on the given machine, or on that of the previous command. If it prints the
+        commands that replace machines, they are run on new ones."""
         here = self._here = node or self._here
         self.record(f"on {here.id}:")
         if verb := re.fullmatch(r"systemctl (\w+) gitquorum", line):
             self.record(f"$ {line}")
             self._systemctl(verb[1])
             return Result(0, "", "")
-        with patch.dict(os.environ, GITQUORUM_SYSTEM_ROOT=str(here.root), GITQUORUM_HOME=str(here.folder)):
+        with patch.dict(
+            os.environ, GITQUORUM_SYSTEM_ROOT=str(here.root), GITQUORUM_HOME=str(here.folder)
+        ):
             result = super().paste(line)
         self._stores.clear()
         if not result.code and (removed := re.search(r" node remove (\S+)", line)):
@@ -151,7 +171,8 @@ class Machines(Deployment):
             for name, join in zip(re.findall(r"(?<= )node-\d+", line), joins, strict=True):
                 self._install(self.node(name))
                 joined = self.paste(join, self.node(name))
-                if joined.code not in (Exit.OK, Exit.UNAVAILABLE):  # a node that waits for its peers refers to doctor
+                # A node that waits for its peers refers to doctor.
+                if joined.code not in (Exit.OK, Exit.UNAVAILABLE):
                     return joined
             self._here = here
         return result

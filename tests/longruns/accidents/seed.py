@@ -1,4 +1,5 @@
-"""Runs one seed: it starts a cluster, causes rounds of accidents, follows doctor's advice, and checks the result."""
+"""Runs one seed: it starts a cluster, causes rounds of accidents, follows doctor's advice, and
+checks the result."""
 
 import os
 import random
@@ -56,7 +57,8 @@ WEIGHTS = {
     "lose_nodes": 4,
 }
 LAST = "found_second_cluster"
-"""The accident that always ends its round. It may create a second cluster, which clients would mistake for the first."""
+"""The accident that always ends its round.
+It may create a second cluster, which clients would mistake for the first."""
 SETTINGS = {"outpost_after_s": 2, "client_requests_per_s": 0}
 IN_MEMORY = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 2 * 1024**3 else None
 PATIENCE_S = 90.0
@@ -74,16 +76,27 @@ class Report:
 
 @contextmanager
 def local_cluster(seed=0, *, real=False, machines=False):
-    """Yields a ``Deployment`` without a cluster, and its ``Simulation``. The simulation is ``None`` if ``real`` is set."""
+    """Yields a ``Deployment`` without a cluster, and its ``Simulation``.
+    The simulation is ``None`` if ``real`` is set."""
     with ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="accidents-", dir=IN_MEMORY))
-        stack.enter_context(patch.dict(os.environ, {f"GITQUORUM_{name.upper()}": str(each) for name, each in SETTINGS.items()}))
-        stack.enter_context(shortcuts(SETTINGS | {"mutual_tls": "off"}))  # simulated nodes have no sockets
+        folder = stack.enter_context(
+            tempfile.TemporaryDirectory(prefix="accidents-", dir=IN_MEMORY)
+        )
+        stack.enter_context(
+            patch.dict(
+                os.environ,
+                {f"GITQUORUM_{name.upper()}": str(each) for name, each in SETTINGS.items()},
+            )
+        )
+        # Simulated nodes have no sockets.
+        stack.enter_context(shortcuts(SETTINGS | {"mutual_tls": "off"}))
         home = Home(Path(folder) / "cluster")
         if not real:
             stack.enter_context(seeded_randomness(seed))
         simulation = None if real else stack.enter_context(Simulation(home).running())
-        deployment = stack.enter_context(Machines(home).with_systemd()) if machines else Deployment(home)
+        deployment = (
+            stack.enter_context(Machines(home).with_systemd()) if machines else Deployment(home)
+        )
         if real:
             stack.enter_context(forking())
             stack.callback(deployment.close)
@@ -91,13 +104,16 @@ def local_cluster(seed=0, *, real=False, machines=False):
 
 
 def run(seed, *, real=False, verbose=False):
-    """Runs one seed and returns a ``Report``. Odd seeds use machines. ``verbose`` adds the nodes' logs to the trace."""
+    """Runs one seed and returns a ``Report``. Odd seeds use machines.
+    ``verbose`` adds the nodes' logs to the trace."""
     with local_cluster(seed, real=real, machines=seed % 2 == 1) as (deployment, simulation):
         report = Report(seed, trace=deployment.trace)
         if simulation and verbose:
             simulation.log = deployment.record
         try:
-            Seed(deployment, random.Random(seed), report.counts).play(free_port_range(SSH_ABOVE // 2) if real else 3001)
+            Seed(deployment, random.Random(seed), report.counts).play(
+                free_port_range(SSH_ABOVE // 2) if real else 3001
+            )
             if simulation and (errors := simulation.errors + simulation.loop.problems):
                 raise Violation(f"a node had an internal error: {errors[0]}")
         except Violation as violation:
@@ -124,11 +140,14 @@ class Seed:
         self._counts["pushes lost after an announcement"] += self._ledger.lost
 
     def _found(self, port):
-        """Starts a cluster and backs up one node's folder. Most cluster layouts also get a predefined first accident."""
+        """Starts a cluster and backs up one node's folder.
+        Most cluster layouts also get a predefined first accident."""
         deployment = self._deployment
         rng = self._rng
         accidents = self._accidents
-        deployment.found(port, *rng.choice(MACHINES if isinstance(deployment, Machines) else CLUSTERS))
+        deployment.found(
+            port, *rng.choice(MACHINES if isinstance(deployment, Machines) else CLUSTERS)
+        )
         for name in ("acme/web", "acme/api", "acme/docs")[: rng.randint(2, 3)]:
             self._ledger.create(name, rng.choice(deployment.nodes))
         accidents.copy_folder(rng.choice(deployment.nodes))
@@ -160,21 +179,37 @@ class Seed:
         while (result := self._deployment.doctor(self._rng)).code:
             problems = [each for each in result.json if each["state"] == "problem"]
             for each in problems:
-                self._deployment.record(f"  {each['check']}: {each['detail']} -> {each['fix']} {each['may_lose'] or ''}")
-            # Only the operator knows whether a silent machine is gone for good, so those that still exist come first.
-            taken = [step for each in problems for step in each["elsewhere"] if self._deployment.take(step)]
+                self._deployment.record(
+                    f"  {each['check']}: {each['detail']} -> {each['fix']} {each['may_lose'] or ''}"
+                )
+            # Only the operator knows whether a silent machine is gone for good, so those that still
+            # exist come first.
+            taken = [
+                step
+                for each in problems
+                for step in each["elsewhere"]
+                if self._deployment.take(step)
+            ]
             self._counts.update(["advice: on another machine"] * len(taken))
             if taken or any([self._follow(each) for each in problems]):  # noqa: C419 - every finding is followed
                 steps = steps + 1
                 advised_at = time.monotonic()
             if steps > STEPS_MAX or time.monotonic() - advised_at > PATIENCE_S:
-                raise Violation(f"doctor's advice does not help: {'; '.join(each['detail'] for each in problems)}")
+                raise Violation(
+                    "doctor's advice does not help: "
+                    f"{'; '.join(each['detail'] for each in problems)}"
+                )
             time.sleep(min(10.0, 1.0 + (time.monotonic() - advised_at) / 2))
 
     def _follow(self, finding):
-        """Runs the commands that a finding suggests, or frees disk space if it says so. Returns whether action was needed."""
-        if finding["fix"].startswith("free space") and (not finding["commands"] or self._rng.random() < 0.5):
-            self._accidents.free_space(self._deployment.node(re.match(r"node-\d+", finding["detail"])[0]))
+        """Runs the commands that a finding suggests, or frees disk space if it says so.
+        Returns whether action was needed."""
+        if finding["fix"].startswith("free space") and (
+            not finding["commands"] or self._rng.random() < 0.5
+        ):
+            self._accidents.free_space(
+                self._deployment.node(re.match(r"node-\d+", finding["detail"])[0])
+            )
             return True
         for line in finding["commands"]:
             if "--accept-loss" in line:
@@ -182,10 +217,13 @@ class Seed:
                     raise Violation(f"all disks are intact, but doctor proposes a loss: {line}")
                 self._ledger.accept(finding["may_lose"])
             result = self._deployment.paste(line)
-            command = re.match(r"gitquorum (?:-C \S+ )?((?:node |repo |link )?\S+)|systemctl \w+", line)
+            command = re.match(
+                r"gitquorum (?:-C \S+ )?((?:node |repo |link )?\S+)|systemctl \w+", line
+            )
             command = command[1] or command[0]
             self._counts[f"advice: {command}"] += 1
-            if result.code and not (command == "start" and result.code == 4):  # the node runs, but is waiting for peers
+            # The node runs, but is waiting for peers.
+            if result.code and not (command == "start" and result.code == 4):
                 raise Violation(f"doctor's command failed: {line}: {result.err}")
         return bool(finding["commands"])
 
@@ -197,4 +235,6 @@ class Seed:
         keys = {key for each in listed for key in each["public_keys"]}
         kept = [node for node, key in self._accidents.lost_keys.items() if key in keys]
         if kept:
-            raise Violation(f"doctor reports no problem, but the cluster still trusts the lost {kept}")
+            raise Violation(
+                f"doctor reports no problem, but the cluster still trusts the lost {kept}"
+            )

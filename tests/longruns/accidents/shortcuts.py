@@ -1,4 +1,5 @@
-"""Speeds up simulated runs. It caches the results of parsing and verification, and skips the SSH handshakes of ``doctor``."""
+"""Speeds up simulated runs.
+It caches the results of parsing and verification, and skips the SSH handshakes of ``doctor``."""
 
 import copy
 import gc
@@ -17,7 +18,8 @@ _loads = lru_cache(64)(tomllib.loads)
 
 @contextmanager
 def shortcuts(settings):
-    """Enables the speed-ups. The values in ``settings`` override every configuration file, as environment variables would."""
+    """Enables the speed-ups.
+    The values in ``settings`` override every configuration file, as environment variables would."""
 
     def from_file(path):
         values = read_toml(path) | settings
@@ -31,7 +33,9 @@ def shortcuts(settings):
         with (
             patch.object(ssh, "_probe", lambda _: None),
             patch.object(Config, "from_file", from_file),
-            patch.object(tomllib, "loads", lambda text, **options: copy.deepcopy(_loads(text, **options))),
+            patch.object(
+                tomllib, "loads", lambda text, **options: copy.deepcopy(_loads(text, **options))
+            ),
             sharing_verifications(),
         ):
             yield

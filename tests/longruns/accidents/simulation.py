@@ -1,7 +1,7 @@
 """Runs the real command code against nodes in this process, on simulated time.
 
-The commands stay synchronous. The nodes' event loop runs whenever a command sleeps or waits for an answer. The clock, the
-sockets, process control and the link between regions are replaced.
+The commands stay synchronous. The nodes' event loop runs whenever a command sleeps or waits for an
+answer. The clock, the sockets, process control and the link between regions are replaced.
 """
 
 import asyncio
@@ -42,7 +42,8 @@ from tests.support.in_process.runtime import SimulatedLoop
 
 NEVER_S = 1e9
 POLL_S = 0.7
-"""How often commands poll. The interval is long, because a request costs more CPU than a simulated second of an idle node."""
+"""How often commands poll.
+The interval is long, because a request costs more CPU than a simulated second of an idle node."""
 
 
 class Simulation:
@@ -70,12 +71,21 @@ class Simulation:
                 "time": self._now,
                 "time_ns": lambda: int(self._now() * 1e9),
             },
-            **{module: {"monotonic": self.loop.time} for module in (middleware, receive_pack, request_log)},
-            # Waiting for a real program, such as git, must not advance the simulated time by however long that program takes.
+            **{
+                module: {"monotonic": self.loop.time}
+                for module in (middleware, receive_pack, request_log)
+            },
+            # Waiting for a real program, such as git, must not advance the simulated time by
+            # however long that program takes.
             subprocess: {"time": SimpleNamespace(sleep=time.sleep)},
             rest: {"ThreadPoolExecutor": _SerialExecutor, "HTTPSConnection": _without_tls},
             socket: {"create_connection": partial(_Socket, self)},
-            processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
+            processes: {
+                "running": self._running,
+                "start": self._start,
+                "kill": self._kill,
+                "stop": self._stop,
+            },
             link: {"_apply": self._apply_link},
             _Upstream: {"simulation": self},
             # Stub out the checks that apply only to the test machine itself.
@@ -91,13 +101,18 @@ class Simulation:
             for owner, values in replacements.items():
                 stack.enter_context(patch.multiple(owner, **values))
             stack.callback(structlog.configure, **structlog.get_config())
-            structlog.configure(processors=[self._capture_log], wrapper_class=structlog.make_filtering_bound_logger("info"))
+            structlog.configure(
+                processors=[self._capture_log],
+                wrapper_class=structlog.make_filtering_bound_logger("info"),
+            )
             stack.callback(self._close)
             yield self
 
     def _capture_log(self, logger, level, event):
         if event.get("exc_info") or level == "exception":
-            self.errors.append(structlog.processors.format_exc_info(logger, level, {"exc_info": True} | event))
+            self.errors.append(
+                structlog.processors.format_exc_info(logger, level, {"exc_info": True} | event)
+            )
         self.log(f"{getattr(serving.get(None), 'node', '')}: {event}")
         raise structlog.DropEvent
 
@@ -149,7 +164,10 @@ class Simulation:
         return machine.pid
 
     def _stop(self, local_nodes, timeout_s):
-        how = {local_node.id: "stopped" if self._kill(local_node) else "was not running" for local_node in local_nodes}
+        how = {
+            local_node.id: "stopped" if self._kill(local_node) else "was not running"
+            for local_node in local_nodes
+        }
         for local_node in local_nodes:
             local_node.process.unlink(missing_ok=True)
         return how
@@ -158,13 +176,19 @@ class Simulation:
         local_node.save_settings(settings)
         self._link = self._link or (SimpleNamespace(pid=next(self.numbers)) if launch else None)
         pairs = permutations(self.home.load().nodes, 2)
-        self.network.cut = {frozenset((a.id, b.id)) for a, b in pairs if direction_name(a.region, b.region) in settings.cut}
+        self.network.cut = {
+            frozenset((a.id, b.id))
+            for a, b in pairs
+            if direction_name(a.region, b.region) in settings.cut
+        }
 
     # ------------------------------------------------------------ HTTP
 
     def listener(self, url):
         port = urlsplit(url).port
-        found = next((each for each in self.machines.values() if each.local_node.port == port), None)
+        found = next(
+            (each for each in self.machines.values() if each.local_node.port == port), None
+        )
         if found is None:
             raise ConnectionRefusedError
         return found
@@ -183,7 +207,11 @@ class SerialLoop(SimulatedLoop):
     def __init__(self):
         super().__init__()
         numbers = count()
-        self.set_task_factory(lambda loop, coroutine, **options: NumberedTask(next(numbers), coroutine, loop=loop, **options))
+        self.set_task_factory(
+            lambda loop, coroutine, **options: NumberedTask(
+                next(numbers), coroutine, loop=loop, **options
+            )
+        )
 
     def run_in_executor(self, executor, function, *arguments):
         future = self.create_future()
@@ -208,7 +236,8 @@ class _SerialExecutor(ExitStack):
 
 
 class _KeyedNetwork(Network):
-    """A network that refuses a message if the receiver does not know the sender's key. Vouchers and probes are exempt."""
+    """A network that refuses a message if the receiver does not know the sender's key.
+    Vouchers and probes are exempt."""
 
     def __init__(self, machines):
         super().__init__()
@@ -218,15 +247,24 @@ class _KeyedNetwork(Network):
     async def carry(self, sender, to, message):
         receiver = await super().carry(sender, to, message)
         self.log.clear()
-        known = self._machines[to].runtime.nodes.public_keys.get(sender, ()) if to in self._machines else ()
+        known = (
+            self._machines[to].runtime.nodes.public_keys.get(sender, ())
+            if to in self._machines
+            else ()
+        )
         trusted = sender in self._machines and self._machines[sender].public_key in known
-        if not trusted and not isinstance(message, bytes) and frozenset((sender, to)) not in self.probed:
+        if (
+            not trusted
+            and not isinstance(message, bytes)
+            and frozenset((sender, to)) not in self.probed
+        ):
             raise PeerUnreachable(f"{to} refused: unknown sender")
         return receiver
 
 
 class _Socket:
-    """The part of a socket that ``http.client`` uses. It carries one request to a simulated node."""
+    """The part of a socket that ``http.client`` uses.
+    It carries one request to a simulated node."""
 
     def __init__(self, simulation, address, timeout=None, *_, **__):
         self._simulation = simulation
@@ -241,7 +279,10 @@ class _Socket:
     def makefile(self, _mode):
         parser = h11.Connection(h11.SERVER, len(self._sent))
         parser.receive_data(self._sent)
-        request, *pieces = takewhile(lambda event: type(event) is not h11.EndOfMessage, iter(parser.next_event, h11.NEED_DATA))
+        request, *pieces = takewhile(
+            lambda event: type(event) is not h11.EndOfMessage,
+            iter(parser.next_event, h11.NEED_DATA),
+        )
         simulation = self._simulation
         body = b"".join(piece.data for piece in pieces)
         method = request.method.decode()
@@ -276,7 +317,9 @@ class _Upstream(Upstream):
         if frozenset((serving.get().node, machine.node)) in simulation.network.cut:
             await asyncio.sleep(NEVER_S)
         body = b"".join([piece async for piece in data]) if data else b""
-        answer = await simulation.answer(machine, method, url.raw_path_qs, body, [("Host", url.authority), *headers])
+        answer = await simulation.answer(
+            machine, method, url.raw_path_qs, body, [("Host", url.authority), *headers]
+        )
         return _Forwarded(answer)
 
 
@@ -288,7 +331,9 @@ class _Forwarded:
         self.headers = answer.headers
         self.content = self
         self._body = answer.body
-        self.raw_headers = [(name.encode(), value.encode("latin-1")) for name, value in answer.headers.items()]
+        self.raw_headers = [
+            (name.encode(), value.encode("latin-1")) for name, value in answer.headers.items()
+        ]
 
     async def iter_any(self):
         yield self._body
@@ -301,7 +346,8 @@ class _Forwarded:
 
 
 class _Serving:
-    """A proxy that looks up an attribute on whichever simulated machine serves the current request."""
+    """A proxy that looks up an attribute on whichever simulated machine serves the current
+    request."""
 
     def __init__(self, path):
         self._path = path.split(".")
@@ -312,7 +358,8 @@ class _Serving:
 
 @cache
 def _application():
-    """Builds one web application for all nodes, because building it takes longer than most simulated runs."""
+    """Builds one web application for all nodes, because building it takes longer than most
+    simulated runs."""
     service = _Serving("service")
     config = _Serving("config")
     return create_app(

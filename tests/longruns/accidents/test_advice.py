@@ -1,4 +1,5 @@
-"""``doctor`` must explain why a cluster is stuck, and exit with 1. The suggested commands must fix it without hanging."""
+"""``doctor`` must explain why a cluster is stuck, and exit with 1. The suggested commands must fix
+it without hanging."""
 
 import random
 import shutil
@@ -45,7 +46,8 @@ class Operator:
             shutil.rmtree(node.folder)
 
     def advice(self, *options):
-        """Runs ``doctor``. Exactly one finding must suggest commands, and that finding is returned."""
+        """Runs ``doctor``.
+        Exactly one finding must suggest commands, and that finding is returned."""
         time.sleep(3)
         result = self.deployment.run("doctor", "--json", *options)
         assert result.code == Exit.FAILED
@@ -83,7 +85,9 @@ def test_a_repository_is_recovered_after_two_of_its_nodes_are_lost(operator):
     assert watched.code == Exit.UNAVAILABLE
     assert "has no majority, such as acme/web" in watched.err
     printed = operator.deployment.run("doctor").out
-    assert printed.index("# MAY BE LOST: acme/web: any push after version 2\n") < printed.index(" repo recover --id acme/web ")
+    assert printed.index("# MAY BE LOST: acme/web: any push after version 2\n") < printed.index(
+        " repo recover --id acme/web "
+    )
     operator.follow("1 repository has no majority", "--accept-loss")
     operator.follow("until removed", f"remove {first.id}", f"remove {second.id}")
     operator.assert_healthy()
@@ -96,7 +100,9 @@ def test_a_cluster_recovers_after_most_nodes_are_lost_with_their_keys(operator):
     assert operator.deployment.run("node", "replace", third.id).code == Exit.USAGE
     operator.lose(first, second)
     operator.follow("too few to change the cluster", "node replace node-1 node-2")
-    found = operator.follow("node-1 cannot rejoin", "rejoin --node node-1 --from node-3 --accept-loss")
+    found = operator.follow(
+        "node-1 cannot rejoin", "rejoin --node node-1 --from node-3 --accept-loss"
+    )
     assert {each["id"] for each in found["may_lose"]} == {WEB, "gitquorum/access"}
     operator.assert_healthy()
     assert third.config.read_text().startswith("# my own note\n")
@@ -106,7 +112,10 @@ def test_an_interrupted_replacement_can_be_run_again(operator):
     _, second, third = sorted(operator.up(), key=lambda node: node.id)
     operator.lose(second, third)
     with patch.object(replace.brokers, "configure", side_effect=CommandError("interrupted")):
-        assert operator.deployment.run("node", "replace", second.id, third.id, "--yes").code == Exit.FAILED
+        assert (
+            operator.deployment.run("node", "replace", second.id, third.id, "--yes").code
+            == Exit.FAILED
+        )
     operator.deployment.must("node", "replace", second.id, third.id, "--yes")
     operator.follow("cannot rejoin")
     operator.assert_healthy()
@@ -121,7 +130,9 @@ def test_doctor_prefers_starting_a_stopped_node_to_accepting_data_loss(operator)
     started = operator.deployment.run("start", first.id)
     assert started.code == Exit.UNAVAILABLE
     assert "it needs 2 other members with their data" in started.err
-    rejoined = operator.deployment.run("rejoin", "--node", first.id, "--from", second.id, "--accept-loss", "--yes")
+    rejoined = operator.deployment.run(
+        "rejoin", "--node", first.id, "--from", second.id, "--accept-loss", "--yes"
+    )
     assert rejoined.code == Exit.UNAVAILABLE
     assert "it waits for node-2" in rejoined.err
     assert time.monotonic() - began_at < 15
@@ -148,7 +159,9 @@ def test_a_repository_resumes_from_the_newest_copy_after_all_voters_are_rolled_b
     operator.up("--regions", "us:3,eu:2")
     deployment = operator.deployment
     nodes = operator.deployment.nodes[-2:]
-    outpost = deployment.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always", "--json").json["id"]
+    outpost = deployment.must(
+        "repo", "edit", WEB, "--outpost", "eu", "--writes", "always", "--json"
+    ).json["id"]
     deployment.must("link", "cut")
     for node in nodes:
         assert operator.ledger.push(WEB, node)
@@ -202,7 +215,9 @@ def test_a_node_with_a_full_disk_blocks_a_drain_but_can_be_removed(operator):
     assert "its disk has no room" in drained.err
     operator.deployment.must("node", "drain", voters[0].id, "--stop")
     time.sleep(5)
-    operator.follow(f"{spare.id} cannot write: Disk full", f"drain {spare.id}", f"remove {spare.id}")
+    operator.follow(
+        f"{spare.id} cannot write: Disk full", f"drain {spare.id}", f"remove {spare.id}"
+    )
     operator.assert_healthy()
 
 
@@ -216,7 +231,9 @@ def test_an_interrupted_cluster_expansion_can_be_completed(operator):
 
 def test_a_node_is_restarted_after_it_has_stopped_itself(operator):
     node, *_ = operator.up()
-    operator.simulation.loop.call_soon(processes.running(node).runtime.membership._stop, "node-2", "it is outdated")
+    operator.simulation.loop.call_soon(
+        processes.running(node).runtime.membership._stop, "node-2", "it is outdated"
+    )
     operator.follow("This node is stopped", "kill node-1", "start node-1")
     operator.assert_healthy()
 
@@ -226,13 +243,21 @@ def test_a_repository_is_recovered_if_no_node_has_its_complete_history(operator)
     processes.kill(survivor)
     for _ in range(6):
         assert operator.ledger.push(WEB, first)
-    with patch.object(snapshot, "FAR", 2), patch.object(backfill, "fill", side_effect=Unrepaired("not yet")):
+    with (
+        patch.object(snapshot, "FAR", 2),
+        patch.object(backfill, "fill", side_effect=Unrepaired("not yet")),
+    ):
         processes.start(survivor)
         time.sleep(5)
         operator.lose(first, second)
     operator.follow("too few to change the cluster")
     operator.follow("cannot rejoin")
     time.sleep(20)
-    operator.follow("no node has the complete record of past pushes to acme/web", "--archived", "repo recover", "--no-archived")
+    operator.follow(
+        "no node has the complete record of past pushes to acme/web",
+        "--archived",
+        "repo recover",
+        "--no-archived",
+    )
     time.sleep(backfill.RETRY.longest_s)
     operator.assert_healthy()

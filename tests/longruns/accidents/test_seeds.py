@@ -1,4 +1,5 @@
-"""Runs a few seeds, and checks that some seed fails without each bug fix. ``make test-accidents`` runs many more seeds."""
+"""Runs a few seeds, and checks that some seed fails without each bug fix.
+``make test-accidents`` runs many more seeds."""
 
 import os
 import subprocess
@@ -21,8 +22,19 @@ def test_the_commands_suggested_by_doctor_repair_operator_errors(seed):
 
 
 def test_a_seed_gives_the_same_trace_in_any_process_and_after_any_other_seed():
-    command = [sys.executable, "-m", "tests.longruns.accidents", "--from", "70", "--seeds", "1", "--trace"]
-    printed = subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONHASHSEED": "4711"}, text=True)
+    command = [
+        sys.executable,
+        "-m",
+        "tests.longruns.accidents",
+        "--from",
+        "70",
+        "--seeds",
+        "1",
+        "--trace",
+    ]
+    printed = subprocess.check_output(
+        command, cwd=ROOT, env=os.environ | {"PYTHONHASHSEED": "4711"}, text=True
+    )
     other = run(2)
     report = run(70, verbose=True)
     assert not other.violation

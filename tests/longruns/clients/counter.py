@@ -1,6 +1,8 @@
-"""``python -m tests.longruns.clients.counter --kills 20``: writers increment a counter in a file while nodes are killed.
+"""``python -m tests.longruns.clients.counter --kills 20``: writers increment a counter in a file
+while nodes are killed.
 
-Half of the writers use GitHub's PUT. The others use the native call, and retry with the same key until they know the outcome.
+Half of the writers use GitHub's PUT. The others use the native call, and retry with the same key
+until they know the outcome.
 """
 
 import argparse
@@ -23,7 +25,8 @@ from tests.support.github import file, files
 from tests.support.waiting import wait
 
 WRITES_BETWEEN = 3
-"""The number of writes that must be acknowledged before each kill, and again while the node is down."""
+"""The number of writes that must be acknowledged before each kill, and again while the node is
+down."""
 
 
 class Writers:
@@ -37,9 +40,12 @@ class Writers:
         self.statuses = []
 
     def send(self, method, path, body=None, headers=None):
-        """Sends a request to a random node. The status is 0 if the request was not sent, and 1 if there was no response."""
+        """Sends a request to a random node.
+        The status is 0 if the request was not sent, and 1 if there was no response."""
         try:
-            answer = self.http.request(method, self.cluster.url(random.choice(NODES)) + path, json=body, headers=headers)
+            answer = self.http.request(
+                method, self.cluster.url(random.choice(NODES)) + path, json=body, headers=headers
+            )
             status = answer.status
             shown = answer.json()
         except urllib3.exceptions.HTTPError as error:
@@ -64,9 +70,13 @@ class Writers:
             value = str(int(b64decode(old["content"])) + 1)
             label = f"{writer}-{attempt}"
             if writer % 2:
-                status, _ = self.send("PUT", f"{repo}/contents/n", file(value, sha=old["sha"], message=label))
+                status, _ = self.send(
+                    "PUT", f"{repo}/contents/n", file(value, sha=old["sha"], message=label)
+                )
             else:
-                status = self.commit(files({"n": value}, expected_head=ref["object"]["sha"], message=label))
+                status = self.commit(
+                    files({"n": value}, expected_head=ref["object"]["sha"], message=label)
+                )
             if status in (200, 201):
                 self.acknowledged.append(label)
             elif status in (1, 504):
@@ -74,7 +84,9 @@ class Writers:
 
     def commit(self, body):
         def settled():
-            status, _ = self.send("POST", f"/repos/{self.name}/commits", body, {"Idempotency-Key": body["message"]})
+            status, _ = self.send(
+                "POST", f"/repos/{self.name}/commits", body, {"Idempotency-Key": body["message"]}
+            )
             return status in (201, 409) and status
 
         return wait(settled, PATIENCE_S, "a commit has an outcome")
@@ -87,7 +99,10 @@ class Writers:
 def run(cluster, folder, kills, count=32):
     name = cluster.create()
     assert cluster.post(1, f"/repos/{name}/commits", files({"n": "0"})).status == 201
-    with urllib3.PoolManager(maxsize=count, retries=False, timeout=30) as http, ThreadPoolExecutor(count) as pool:
+    with (
+        urllib3.PoolManager(maxsize=count, retries=False, timeout=30) as http,
+        ThreadPoolExecutor(count) as pool,
+    ):
         writers = Writers(cluster, name, http)
         running = [pool.submit(writers.work, number) for number in range(count)]
         try:
@@ -107,7 +122,9 @@ def run(cluster, folder, kills, count=32):
     committed = clone.git("log", "--format=%s").out.split()[:-1]
     assert int((clone.path / "n").read_text()) == len(committed) == len(set(committed))
     assert set(committed) - set(writers.unknown) == set(writers.acknowledged)
-    assert {0, 409} <= set(writers.statuses), "no writer met a dead node, or none met another writer"
+    assert {0, 409} <= set(writers.statuses), (
+        "no writer met a dead node, or none met another writer"
+    )
     return {
         "value": len(committed),
         "acknowledged": len(writers.acknowledged),
@@ -120,6 +137,9 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kills", type=int, default=20)
     kills = parser.parse_args().kills
-    with tempfile.TemporaryDirectory() as folder, closing(Cluster(Path(folder), "direct")) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        closing(Cluster(Path(folder), "direct")) as cluster,
+    ):
         cluster.up()
         sys.stdout.write(f"{run(cluster, Path(folder), kills)}\n")

@@ -1,4 +1,5 @@
-"""Invariants of the disk after a fault and a restart: every promise is kept, and nothing is half done."""
+"""Invariants of the disk after a fault and a restart: every promise is kept, and nothing is half
+done."""
 
 import os
 from collections.abc import Iterable, Mapping
@@ -21,7 +22,8 @@ REPOSITORIES = [NAME.key, *(RepoId(f"{NAME.key}-{number}") for number in range(1
 
 
 async def promises(node: Subject, told: RecordedEvents) -> list[str]:
-    """Reports an error if an acknowledged operation is missing, or if an aborted operation took effect."""
+    """Reports an error if an acknowledged operation is missing, or if an aborted operation took
+    effect."""
     journal = node.journal
     wrong = []
     replica = await node.replica()
@@ -33,9 +35,15 @@ async def promises(node: Subject, told: RecordedEvents) -> list[str]:
             case "committed":
                 if message["version"] in await journal.skipped(NAME.key):
                     continue  # a snapshot of a later version includes this change
-                pages = [await journal.history(one, message["version"] - 1, 1) for one in REPOSITORIES]
-                if message["digest"] not in {entry.change.position.digest for page in pages for entry in page}:
-                    wrong.append(f"version {message['version']} was acknowledged and is not in history")
+                pages = [
+                    await journal.history(one, message["version"] - 1, 1) for one in REPOSITORIES
+                ]
+                if message["digest"] not in {
+                    entry.change.position.digest for page in pages for entry in page
+                }:
+                    wrong.append(
+                        f"version {message['version']} was acknowledged and is not in history"
+                    )
             case "pushed":
                 pushed[message["ref"]] = message["oid"]
             case "promised":
@@ -47,14 +55,22 @@ async def promises(node: Subject, told: RecordedEvents) -> list[str]:
                 if message.get("txn") and await journal.find(TxnId(message["txn"])):
                     wrong.append(f"{message['txn']} was {message['kind']} and is in history")
                 own = record.in_doubt
-                if own is not None and message.get("txn") in own.txns and record.promised == record.accepted_ballot:
+                if (
+                    own is not None
+                    and message.get("txn") in own.txns
+                    and record.promised == record.accepted_ballot
+                ):
                     wrong.append(f"{message['txn']} was {message['kind']} and may still be decided")
     for name in register.files:  # every listed large file must be intact on disk (L1)
         path = node.data_dir / ".lfs" / name[:2] / name
         if not path.is_file() or sha256(path.read_bytes()).hexdigest() != name:
             wrong.append(f"large file {name} is listed, and not whole on the disk")
     there = refs_of(register)
-    return wrong + [f"{ref} was pushed and is {there.get(ref)}" for ref, oid in pushed.items() if there.get(ref) != oid]
+    return wrong + [
+        f"{ref} was pushed and is {there.get(ref)}"
+        for ref, oid in pushed.items()
+        if there.get(ref) != oid
+    ]
 
 
 def _accepted(message: Mapping[str, Any], record: Any) -> list[str]:
@@ -70,7 +86,8 @@ def _accepted(message: Mapping[str, Any], record: Any) -> list[str]:
 
 
 async def visible(node: Subject, told: RecordedEvents) -> list[str]:
-    """Checks that disk and journal agree, that git finds no errors, and that every ref has its old or its requested value."""
+    """Checks that disk and journal agree, that git finds no errors, and that every ref has its old
+    or its requested value."""
     wrong: list[str] = []
     asked = {(message["ref"], message["oid"]) for message in told if message["kind"] == "asked"}
     existing: set[str] = set()
@@ -82,14 +99,23 @@ async def visible(node: Subject, told: RecordedEvents) -> list[str]:
             await replica.write_out(timeout_s=node.patience_s)
             wrong += _repository(node, replica.applied_register)
             if replica.applied != replica.register.position.version:
-                wrong.append(f"{one.name}: applied {replica.applied}, committed {replica.register.position.version}")
+                wrong.append(
+                    f"{one.name}: applied {replica.applied}, "
+                    f"committed {replica.register.position.version}"
+                )
             if asked:
-                wrong += [f"{ref} is {oid}" for ref, oid in refs_of(replica.register).items() if (ref, oid) not in asked]
+                wrong += [
+                    f"{ref} is {oid}"
+                    for ref, oid in refs_of(replica.register).items()
+                    if (ref, oid) not in asked
+                ]
         after = page[-1].repository
     for owner in node.data_dir.iterdir():
         if owner.is_dir() and not owner.name.startswith("."):
             wrong += [
-                f"{f} is on disk and not in the journal" for f in owner.iterdir() if f"{owner.name}/{f.stem}" not in existing
+                f"{f} is on disk and not in the journal"
+                for f in owner.iterdir()
+                if f"{owner.name}/{f.stem}" not in existing
             ]
     return wrong
 
@@ -109,25 +135,46 @@ def _repository(node: Subject, register: Register) -> list[str]:
     if head != register.head:
         wrong.append(f"{register.name}: HEAD is {head}")
     said = git("-C", folder, "fsck", "--strict", "--full", check=False)
-    if "error" in said or "missing" in said or "fatal" in said or "corrupt" in said or "broken" in said:
+    if (
+        "error" in said
+        or "missing" in said
+        or "fatal" in said
+        or "corrupt" in said
+        or "broken" in said
+    ):
         wrong.append(f"{register.name}: git fsck: {said}")
     walk = ("-C", folder, "rev-list", "--objects", "--count", "--all")
-    if bitmap_of(folder) and git(*walk, "--use-bitmap-index", check=False) != git(*walk, check=False):
+    if bitmap_of(folder) and git(*walk, "--use-bitmap-index", check=False) != git(
+        *walk, check=False
+    ):
         wrong.append(f"{register.name}: its bitmap is wrong")
     return wrong
 
 
 async def leftovers(node: Subject) -> list[str]:
-    """Reports unfinished files that remain after journal replay. A pack may stay staged while the journal references it. It may
-    also stay until the next start if the journal referenced it at startup, or for one minute after it was applied."""
+    """Reports unfinished files that remain after journal replay. A pack may stay staged while the
+    journal references it. It may also stay until the next start if the journal referenced it at
+    startup, or for one minute after it was applied."""
     named = await node.journal.packs_in_use() | held_packs(node.store)
-    wrong = [f"left in {QUARANTINE}: {path.name}" for path in (node.data_dir / QUARANTINE).iterdir()]
+    wrong = [
+        f"left in {QUARANTINE}: {path.name}" for path in (node.data_dir / QUARANTINE).iterdir()
+    ]
     wrong += [f"left in {TRASH}: {path.name}" for path in (node.data_dir / TRASH).iterdir()]
-    wrong += [f"left in {STAGE}: {p.name}" for p in (node.data_dir / STAGE).iterdir() if p.name.partition(".")[0] not in named]
+    wrong += [
+        f"left in {STAGE}: {p.name}"
+        for p in (node.data_dir / STAGE).iterdir()
+        if p.name.partition(".")[0] not in named
+    ]
     for here, _, files in os.walk(node.data_dir):
-        wrong += [f"left: {Path(here, name)}" for name in files if _unfinished(Path(here, name), node.data_dir)]
+        wrong += [
+            f"left: {Path(here, name)}"
+            for name in files
+            if _unfinished(Path(here, name), node.data_dir)
+        ]
     return wrong
 
 
 def _unfinished(path: Path, data_dir: Path) -> bool:
-    return (path.name.endswith(".lock") and path != data_dir / ".lock") or path.name.startswith("tmp_")
+    return (path.name.endswith(".lock") and path != data_dir / ".lock") or path.name.startswith(
+        "tmp_"
+    )

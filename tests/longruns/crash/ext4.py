@@ -1,8 +1,8 @@
 """A small ext4 file system on a loop device, with simulated power cuts. Requires root.
 
-``cut`` uses the same ioctl as the file system's own test suite (xfstests, ``src/godown.c``): everything that has not reached
-stable storage is lost, every later call fails, and the next mount replays ext4's log. Reference: EXT4_IOC_SHUTDOWN in the
-kernel's ``fs/ext4/ioctl.c``.
+``cut`` uses the same ioctl as the file system's own test suite (xfstests, ``src/godown.c``):
+everything that has not reached stable storage is lost, every later call fails, and the next mount
+replays ext4's log. Reference: EXT4_IOC_SHUTDOWN in the kernel's ``fs/ext4/ioctl.c``.
 """
 
 import contextlib
@@ -20,11 +20,13 @@ EXT4_IOC_SHUTDOWN = 0x8004587D
 GOING_FLAGS_NOLOGFLUSH = 2
 SIZE_BYTES = 192 * 1024**2
 CLEAN = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
-"""The environment for mount and similar tools, which must not inherit this process's preloaded libraries."""
+"""The environment for mount and similar tools, which must not inherit this process's preloaded
+libraries."""
 
 
 def why_not() -> str:
-    """Returns the reason why this machine cannot run these tests, or an empty string if there is none."""
+    """Returns the reason why this machine cannot run these tests, or an empty string if there is
+    none."""
     if os.geteuid() != 0:
         return "a loop device is mounted by root only"
     for program in ("mkfs.ext4", "mount", "umount", "losetup"):
@@ -36,7 +38,8 @@ def why_not() -> str:
 
 
 class Ext4:
-    """A file system in ``folder / "image"``, mounted at ``folder / "disk"``. It is removed when the ``with`` block ends."""
+    """A file system in ``folder / "image"``, mounted at ``folder / "disk"``.
+    It is removed when the ``with`` block ends."""
 
     def __init__(self, folder: Path, size_bytes: int = SIZE_BYTES) -> None:
         self.image = folder / "image"
@@ -50,7 +53,8 @@ class Ext4:
         _run("mount", "-o", "loop", self.image, self.path)
 
     def unmount(self) -> None:
-        """Unmounts the file system. Raises ``CalledProcessError`` if it stays busy for several seconds."""
+        """Unmounts the file system.
+        Raises ``CalledProcessError`` if it stays busy for several seconds."""
         for _ in range(100):
             with contextlib.suppress(subprocess.CalledProcessError):
                 _run("umount", self.path)
@@ -58,8 +62,9 @@ class Ext4:
             time.sleep(0.05)
         else:
             _run("umount", self.path)
-        # Wait for the loop device to be released. A container that is starting on this host briefly copies all mounts, and
-        # so keeps the shut-down file system alive. Mounting the image during that time would return that file system.
+        # Wait for the loop device to be released. A container that is starting on this host briefly
+        # copies all mounts, and so keeps the shut-down file system alive. Mounting the image during
+        # that time would return that file system.
         give_up_at = time.monotonic() + 10
         while self._devices() and time.monotonic() < give_up_at:
             time.sleep(0.02)
@@ -80,7 +85,12 @@ class Ext4:
             raise
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        value: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
         self._release()
 
     def _release(self) -> None:
@@ -100,7 +110,8 @@ class Ext4:
 
 
 def release_stale(prefix: str) -> None:
-    """Removes the mounts left by killed runs. A run's folder name starts with ``prefix``, followed by the run's process ID."""
+    """Removes the mounts left by killed runs.
+    A run's folder name starts with ``prefix``, followed by the run's process ID."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
         path = Path(line.split()[1])
         found = re.fullmatch(re.escape(prefix) + r"(\d+)-.*", path.parent.name)
@@ -110,4 +121,6 @@ def release_stale(prefix: str) -> None:
 
 
 def _run(*command: str | Path) -> str:
-    return subprocess.run(list(map(str, command)), check=True, capture_output=True, text=True, env=CLEAN).stdout
+    return subprocess.run(
+        list(map(str, command)), check=True, capture_output=True, text=True, env=CLEAN
+    ).stdout

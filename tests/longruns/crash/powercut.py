@@ -1,10 +1,12 @@
-"""Cuts the power of a node's ext4 disk during pushes, restarts the node, and checks that nothing acknowledged is lost.
+"""Cuts the power of a node's ext4 disk during pushes, restarts the node, and checks that nothing
+acknowledged is lost.
 
     python -m tests.longruns.crash.powercut --cuts 500 --seed 7 [--json]
 
-The same disk is used for all cuts, so everything acknowledged earlier is checked again after each one. Small and large pushes
-go to three repositories at once, which are also deleted and recreated. The seed determines when the cuts happen. With
-``LD_PRELOAD`` of libeatmydata (fsync does nothing), data must be lost: that shows that the test can detect a missing fsync.
+The same disk is used for all cuts, so everything acknowledged earlier is checked again after each
+one. Small and large pushes go to three repositories at once, which are also deleted and recreated.
+The seed determines when the cuts happen. With ``LD_PRELOAD`` of libeatmydata (fsync does nothing),
+data must be lost: that shows that the test can detect a missing fsync.
 """
 
 import argparse
@@ -41,7 +43,8 @@ BRANCHES = 4
 SMALL_PACKS = 24
 LARGE_PACKS = 4
 STEPS_MAX, DELAY_S_MAX = 24, 0.06
-"""The power is cut after a random number of request events plus a random delay, which suits both slow and fast machines."""
+"""The power is cut after a random number of request events plus a random delay, which suits both
+slow and fast machines."""
 LIFE_S_MAX = 8.0
 PATIENCE_S = 60.0
 PREFIX = "gitquorum-power-"
@@ -55,7 +58,8 @@ class Report:
     acknowledged: Counter[str] = field(default_factory=Counter)
     """The number of acknowledged requests of each kind, over all runs."""
     in_flight: int = 0
-    """The number of requests that were in flight during a power cut. Such a request may or may not have taken effect."""
+    """The number of requests that were in flight during a power cut.
+    Such a request may or may not have taken effect."""
     survived: int = 0
     """The number of requests that were in flight during a power cut and still took effect."""
     busy_cuts: int = 0
@@ -64,7 +68,8 @@ class Report:
 
 
 class Memory:
-    """Tracks what the clients know about each repository: acknowledged changes, and the request in flight."""
+    """Tracks what the clients know about each repository: acknowledged changes, and the request in
+    flight."""
 
     def __init__(self) -> None:
         self.exists: dict[str, bool] = {str(name): False for name in REPOSITORIES}
@@ -101,9 +106,12 @@ class Cuts:
         self.chance = random.Random(seed)
         self.report = Report(seed=seed)
         self.memory = Memory()
-        self.packs = [packed(folder / "packs", f"small-{n}", size=1500)[0] for n in range(SMALL_PACKS)]
+        self.packs = [
+            packed(folder / "packs", f"small-{n}", size=1500)[0] for n in range(SMALL_PACKS)
+        ]
         self.packs += [
-            packed(folder / "packs", f"large-{n}", size=LARGE_BYTES if n % 2 else MEDIUM_BYTES)[0] for n in range(LARGE_PACKS)
+            packed(folder / "packs", f"large-{n}", size=LARGE_BYTES if n % 2 else MEDIUM_BYTES)[0]
+            for n in range(LARGE_PACKS)
         ]
         self.disk = Ext4(folder)
         self.data = self.disk.path / "data"
@@ -115,7 +123,10 @@ class Cuts:
             for _ in range(cuts):
                 self.one()
                 if self.report.cuts % 50 == 0:
-                    sys.stderr.write(f"{self.report.cuts} cuts, {sum(self.report.acknowledged.values())} acknowledged\n")
+                    sys.stderr.write(
+                        f"{self.report.cuts} cuts, {sum(self.report.acknowledged.values())} "
+                        "acknowledged\n"
+                    )
                 if self.report.wrong:
                     break
         self.report.seconds = round(time.monotonic() - began, 1)
@@ -135,7 +146,9 @@ class Cuts:
         else:
             problems += [*found["problems"], *self._compare(found)]
         self.report.cuts += 1
-        self.report.wrong += [f"seed {self.report.seed} cut {self.report.cuts}: {problem}" for problem in problems]
+        self.report.wrong += [
+            f"seed {self.report.seed} cut {self.report.cuts}: {problem}" for problem in problems
+        ]
 
     # ------------------------------------------------------------ before a cut
 
@@ -157,7 +170,9 @@ class Cuts:
             for name in REPOSITORIES:
                 group.create_task(self._writer(node, tell, name, random.Random(f"{seed} {name}")))
 
-    async def _writer(self, node: Subject, tell: Callable[..., None], name: RepositoryName, chance: random.Random) -> None:
+    async def _writer(
+        self, node: Subject, tell: Callable[..., None], name: RepositoryName, chance: random.Random
+    ) -> None:
         """Sends requests until one fails. A request must fail once the disk has lost power."""
         key = str(name)
         while True:
@@ -166,25 +181,40 @@ class Cuts:
             node_tell = lambda kind, told=told, **facts: told.append({"kind": kind, **facts})  # noqa: E731
             if not exists or chance.random() < 0.04:
                 tell("asked", repository=key, what="delete" if exists else "create")
-                outcome = await (node.delete(name, node_tell) if exists else node.create(name, node_tell))
+                outcome = await (
+                    node.delete(name, node_tell) if exists else node.create(name, node_tell)
+                )
             else:
                 ref = RefName(f"refs/heads/b{chance.randrange(BRANCHES)}")
                 large = chance.random() < 0.1
-                pack = chance.choice(self.packs[SMALL_PACKS:] if large else self.packs[:SMALL_PACKS])
-                tell("asked", repository=key, what="large push" if large else "small push", ref=ref, oid=pack.tip)
+                pack = chance.choice(
+                    self.packs[SMALL_PACKS:] if large else self.packs[:SMALL_PACKS]
+                )
+                tell(
+                    "asked",
+                    repository=key,
+                    what="large push" if large else "small push",
+                    ref=ref,
+                    oid=pack.tip,
+                )
                 outcome = await node.push(ref, pack, name, node_tell)
             committed = next((one for one in told if one["kind"] == "committed"), None)
             if outcome and committed:
-                tell("done", repository=key, version=committed["version"], digest=committed["digest"])
+                tell(
+                    "done", repository=key, version=committed["version"], digest=committed["digest"]
+                )
             elif any(one["kind"] in ("rejected", "no") for one in told):
                 tell("refused", repository=key)
             else:
-                return  # the outcome is unknown, or the power cut aborted the request; the next start checks it
+                # The outcome is unknown, or the power cut aborted the request; the next start
+                # checks it.
+                return
 
     def _child(
         self, function: Callable[[Callable[..., None]], Any], cut_after: tuple[int, float] | None
     ) -> list[dict[str, Any]]:
-        """Runs ``function`` in a child process. ``cut_after=(n, s)`` cuts the power s seconds after message number n + 1."""
+        """Runs ``function`` in a child process.
+        ``cut_after=(n, s)`` cuts the power s seconds after message number n + 1."""
         ours, theirs = socket.socketpair()
         pid = os.fork()
         if pid == 0:
@@ -231,7 +261,11 @@ class Cuts:
         node = Subject(self.data, (A,), lambda kind, **facts: None, None, [], f"life {self.epoch}")
         await node.start()
         await node.settle()
-        problems = await checks.leftovers(node) + await checks.visible(node, []) + await node.settle_doubts()
+        problems = (
+            await checks.leftovers(node)
+            + await checks.visible(node, [])
+            + await node.settle_doubts()
+        )
         found: dict[str, Any] = {}
         for name in REPOSITORIES:
             register = (await node.replica(name.key)).register
@@ -249,7 +283,8 @@ class Cuts:
         tell("found", problems=problems, repositories=found)
 
     def _compare(self, found: dict[str, Any]) -> list[str]:
-        """Compares the recovered state with what the clients were told. No request is still in doubt at this point."""
+        """Compares the recovered state with what the clients were told.
+        No request is still in doubt at this point."""
         wrong = []
         for name, there in found["repositories"].items():
             for version, digest in self.memory.digests[name].items():
@@ -260,7 +295,10 @@ class Cuts:
                 self.memory.take(asked)
                 self.report.survived += 1
             if (there["exists"], there["refs"]) != self._known(name):
-                wrong.append(f"{name} is {there['exists'], there['refs']}, acknowledged was {self._known(name)}")
+                wrong.append(
+                    f"{name} is {there['exists'], there['refs']}, "
+                    f"acknowledged was {self._known(name)}"
+                )
         return wrong
 
     def _known(self, name: str) -> tuple[bool, dict[str, str]]:
@@ -296,7 +334,9 @@ def _end(pid: int) -> None:
 
 def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(
-        prog="tests.longruns.crash.powercut", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+        prog="tests.longruns.crash.powercut",
+        description=__doc__,
+        formatter_class=argparse.RawTextHelpFormatter,
     )
     parser.add_argument("--cuts", type=int, default=50)
     parser.add_argument("--seed", type=int, default=1)
@@ -308,7 +348,8 @@ def main(arguments: list[str]) -> int:
         sys.stderr.write(f"cannot be run here: {why}\n")
         return 2
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # exit cleanly on SIGTERM, so that the disk is unmounted
+    # Exit cleanly on SIGTERM, so that the disk is unmounted.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     release_stale(PREFIX)
     base = Path("/dev/shm") if os.access("/dev/shm", os.W_OK) else None
     with tempfile.TemporaryDirectory(prefix=f"{PREFIX}{os.getpid()}-", dir=base) as folder:
@@ -316,9 +357,17 @@ def main(arguments: list[str]) -> int:
     if asked.json:
         sys.stdout.write(json.dumps(vars(report)) + "\n")
     else:
-        known = ", ".join(f"{number} × {what}" for what, number in sorted(report.acknowledged.items()))
-        sys.stdout.write(f"{report.cuts} cuts (seed {report.seed}) in {report.seconds} s; acknowledged: {known}\n")
-        sys.stdout.write(f"under way at a cut: {report.in_flight}, of which {report.survived} were there afterwards\n")
+        known = ", ".join(
+            f"{number} × {what}" for what, number in sorted(report.acknowledged.items())
+        )
+        sys.stdout.write(
+            f"{report.cuts} cuts (seed {report.seed}) in {report.seconds} s; acknowledged: "
+            f"{known}\n"
+        )
+        sys.stdout.write(
+            f"under way at a cut: {report.in_flight}, "
+            f"of which {report.survived} were there afterwards\n"
+        )
         for wrong in report.wrong:
             sys.stdout.write(f"WRONG {wrong}\n")
     return 1 if report.wrong else 0

@@ -1,7 +1,8 @@
 """Defines the scripts: short operations into which faults are injected.
 
-Each script starts from a prepared disk and runs until the node is idle. Its ``operation`` function returns whether it
-succeeded. The function may be called again, even after a restart, and then continues from the current state.
+Each script starts from a prepared disk and runs until the node is idle. Its ``operation`` function
+returns whether it succeeded. The function may be called again, even after a restart, and then
+continues from the current state.
 """
 
 import asyncio
@@ -44,7 +45,8 @@ async def _nothing(script: "Script", node: Subject) -> bool:
 
 @dataclass
 class Script:
-    """One scenario. ``prepare`` creates the initial disk for every run, and faults are injected into ``operation``."""
+    """One scenario. ``prepare`` creates the initial disk for every run, and faults are injected
+    into ``operation``."""
 
     name: str
     nodes: tuple[NodeId, ...]
@@ -95,7 +97,8 @@ async def _created(script: Script, node: Subject) -> bool:
 
 
 async def _push(script: Script, node: Subject) -> bool:
-    """Pushes the next branch. If that merely completes a push that a restart left in doubt, pushes one more branch."""
+    """Pushes the next branch.
+    If that merely completes a push that a restart left in doubt, pushes one more branch."""
     replica = await node.replica()
     for number, pack in enumerate(script.packs):
         ref = RefName(f"refs/heads/b{number}")
@@ -118,7 +121,8 @@ async def _created_at_the_highest_level(script: Script, node: Subject) -> bool:
 
 
 async def _push_inline(script: Script, node: Subject) -> bool:
-    """Like ``_push``, but succeeds only if the node classified the pack as small enough to be inline (O1)."""
+    """Like ``_push``, but succeeds only if the node classified the pack as small enough to be
+    inline (O1)."""
     return await _push(script, node) and bool(node.store.inline(pack.ref for pack in script.packs))
 
 
@@ -141,7 +145,8 @@ async def _fork(script: Script, node: Subject) -> bool:
 
 
 async def _delete(script: Script, node: Subject) -> bool:
-    """Deletes the repository, or creates it if it is absent. Retries once if the attempt only completed an earlier change."""
+    """Deletes the repository, or creates it if it is absent.
+    Retries once if the attempt only completed an earlier change."""
     replica = await node.replica()
     for _ in range(2):
         existed = replica.register.exists
@@ -163,11 +168,13 @@ async def _with_two_packs(script: Script, node: Subject) -> bool:
 
 def _only_listed_packs(node: Subject, register: Register) -> bool:
     folder = node.store.path(str(NAME))
-    return folder.is_dir() and pack_files(folder) == files_of(register)  # the injected "gone" fault removes the folder
+    # The injected "gone" fault removes the folder.
+    return folder.is_dir() and pack_files(folder) == files_of(register)
 
 
 async def _remove_obsolete(node: Subject) -> None:
-    """Removes obsolete packs, which takes two rounds (K4). A round gives up if the disk needs more than a few seconds."""
+    """Removes obsolete packs, which takes two rounds (K4).
+    A round gives up if the disk needs more than a few seconds."""
     _, removal = packing_parts(node.runtime)
     removal._keep_s = 0.0
     if not node.hindered:
@@ -177,7 +184,8 @@ async def _remove_obsolete(node: Subject) -> None:
 
 
 async def _join(script: Script, node: Subject) -> bool:
-    """Repacks (K2, K5) and removes the obsolete packs (K4). If a restart left a repack in doubt, may complete that one."""
+    """Repacks (K2, K5) and removes the obsolete packs (K4).
+    If a restart left a repack in doubt, may complete that one."""
     replica = await node.replica()
     joining, _ = packing_parts(node.runtime)
     try:
@@ -190,7 +198,11 @@ async def _join(script: Script, node: Subject) -> bool:
         return False
     if len(replica.register.packs) > 1:
         return False
-    node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
+    node.tell(
+        "committed",
+        version=replica.register.position.version,
+        digest=replica.register.position.digest,
+    )
     return _only_listed_packs(node, replica.register)
 
 
@@ -199,13 +211,16 @@ async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
         return False
     register = (await node.replica()).register
     ref = next(ref for ref in register.refs if ref != register.head)
-    outcome = await push_to(node.runtime.service, NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], EMPTY_PACK)
+    outcome = await push_to(
+        node.runtime.service, NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], EMPTY_PACK
+    )
     await node.settle()
     return outcome.kind is OutcomeKind.COMMITTED
 
 
 async def _sweep(script: Script, node: Subject) -> bool:
-    """Marks and sweeps (K3), removes the obsolete packs (K4), and erases deleted data from the journal's log."""
+    """Marks and sweeps (K3), removes the obsolete packs (K4), and erases deleted data from the
+    journal's log."""
     replica = await node.replica()
     try:
         if not replica.register.marked:
@@ -220,7 +235,11 @@ async def _sweep(script: Script, node: Subject) -> bool:
         return False
     if len(replica.register.packs) > 1:
         return False
-    node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
+    node.tell(
+        "committed",
+        version=replica.register.position.version,
+        digest=replica.register.position.digest,
+    )
     return erased and _only_listed_packs(node, replica.register)
 
 
@@ -228,7 +247,11 @@ async def _sweep(script: Script, node: Subject) -> bool:
 
 
 def _prepare_of(script: Script, change: Change, round_: int) -> Prepare:
-    packs = tuple(pack.inline for pack in script.packs if pack.ref in change.packs) if script.size < LARGE_BYTES else ()
+    packs = (
+        tuple(pack.inline for pack in script.packs if pack.ref in change.packs)
+        if script.size < LARGE_BYTES
+        else ()
+    )
     voters = script.history.voters.digest
     return Prepare(NAME.key, voters, Ballot(round_, B, 1), change, 2, 15.0, packs, (B,))
 
@@ -245,7 +268,9 @@ async def _prepared(script: Script, node: Subject, change: Change, round_: int) 
 
 async def _committed(script: Script, node: Subject, change: Change) -> bool:
     history = script.history
-    node.commit(Commit(NAME.key, history.voters.digest, change.position, history.certificate(change)))
+    node.commit(
+        Commit(NAME.key, history.voters.digest, change.position, history.certificate(change))
+    )
     replica = await node.replica()
     applied = await replica.wait_applied(change.position.version, node.patience_s)
     if applied and await replica.write_out(timeout_s=node.patience_s, patient=True):
@@ -283,7 +308,9 @@ async def _commit(script: Script, node: Subject) -> bool:
 
 async def _abort(script: Script, node: Subject) -> bool:
     history = script.history
-    message = Abort(NAME.key, history.voters.digest, Ballot(2, B, 2), history.changes[0].position, 2, 15.0)
+    message = Abort(
+        NAME.key, history.voters.digest, Ballot(2, B, 2), history.changes[0].position, 2, 15.0
+    )
     reply = await node.request(message)
     if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
         node.tell("accepted", round=2, attempt=2, digest="")
@@ -323,7 +350,9 @@ def all_scripts() -> list[Script]:
     return [
         Script("create", ALONE, _create),
         Script("push-small", ALONE, _push, _created),
-        Script("push-medium", ALONE, _push_inline, _created_at_the_highest_level, size=MEDIUM_BYTES),
+        Script(
+            "push-medium", ALONE, _push_inline, _created_at_the_highest_level, size=MEDIUM_BYTES
+        ),
         Script("push-large", ALONE, _push, _created, size=LARGE_BYTES),
         Script("upload", ALONE, _upload, _created),
         Script("fork", ALONE, _fork, _created_and_pushed, size=LARGE_BYTES),

@@ -1,11 +1,12 @@
 """Intercepts selected system calls of a process, using seccomp user notification through ctypes.
 
-``install`` runs in the watched process, and also covers its threads and children. The supervisor gets the listener, and
-``receive`` returns one call at a time, in kernel order across all threads. The supervisor allows the call, fails it, or kills
-the process. Calls are thus counted across the whole process, whereas ``strace --inject`` counts each thread separately. No
-privileges are needed.
+``install`` runs in the watched process, and also covers its threads and children. The supervisor
+gets the listener, and ``receive`` returns one call at a time, in kernel order across all threads.
+The supervisor allows the call, fails it, or kills the process. Calls are thus counted across the
+whole process, whereas ``strace --inject`` counts each thread separately. No privileges are needed.
 
-Reference: seccomp_unotify(2), Documentation/userspace-api/seccomp_filter.rst of the kernel. x86_64, Linux 5.19 and later.
+Reference: seccomp_unotify(2), Documentation/userspace-api/seccomp_filter.rst of the kernel. x86_64,
+Linux 5.19 and later.
 """
 
 import ctypes
@@ -63,7 +64,8 @@ NUMBERS = {
     "renameat2": 316,
     "copy_file_range": 326,
 }
-"""All calls that change a file system or make changes durable. ``open`` and ``openat`` count only if they may create a file."""
+"""All calls that change a file system or make changes durable.
+``open`` and ``openat`` count only if they may create a file."""
 
 NAMES = {number: name for name, number in NUMBERS.items()}
 OPEN_FLAGS_AT = {NUMBERS["open"]: 24, NUMBERS["openat"]: 32}
@@ -84,10 +86,15 @@ class Call:
 def why_not() -> str:
     """Returns why this machine cannot intercept system calls, or "" if it can."""
     if platform.machine() != "x86_64":
-        return f"the numbers of system calls are known for x86_64 only, this is {platform.machine()}"
+        return (
+            f"the numbers of system calls are known for x86_64 only, this is {platform.machine()}"
+        )
     major, minor = (int(part) for part in platform.release().split(".")[:2])
     if (major, minor) < (5, 19):
-        return f"needs Linux 5.19 for SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, this is {platform.release()}"
+        return (
+            "needs Linux 5.19 for SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, "
+            f"this is {platform.release()}"
+        )
     try:
         with open("/proc/sys/kernel/seccomp/actions_avail") as file:
             if "user_notif" not in file.read().split():
@@ -98,7 +105,8 @@ def why_not() -> str:
 
 
 def install(names: Collection[str] = NUMBERS) -> int:
-    """Intercepts the named system calls, and returns the listener. The process must be single-threaded. Raises ``OSError``."""
+    """Intercepts the named system calls, and returns the listener.
+    The process must be single-threaded. Raises ``OSError``."""
     libc = ctypes.CDLL(None, use_errno=True)
     program = _program([NUMBERS[name] for name in names])
     code = ctypes.create_string_buffer(program, len(program))
@@ -114,7 +122,8 @@ def install(names: Collection[str] = NUMBERS) -> int:
 
 
 def receive(listener: int) -> Call | None:
-    """Waits for the next intercepted system call. Returns ``None`` if that call was interrupted before it could be read."""
+    """Waits for the next intercepted system call.
+    Returns ``None`` if that call was interrupted before it could be read."""
     buffer = bytearray(80)
     try:
         fcntl.ioctl(listener, IOCTL_RECEIVE, buffer)
@@ -134,12 +143,14 @@ def fail(listener: int, call: Call, number: int) -> None:
 
 
 def succeed(listener: int, call: Call, value: int) -> None:
-    """Makes the call return ``value`` without executing it, because the supervisor has already done the work."""
+    """Makes the call return ``value`` without executing it, because the supervisor has already done
+    the work."""
     _answer(listener, struct.pack("QqiI", call.id, value, 0, 0))
 
 
 def pidfd_open(pid: int) -> int:
-    """A substitute for ``os.pidfd_open``, which is missing if Python was built with old kernel headers."""
+    """A substitute for ``os.pidfd_open``, which is missing if Python was built with old kernel
+    headers."""
     descriptor = ctypes.CDLL(None, use_errno=True).syscall(NR_PIDFD_OPEN, pid, 0)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), f"pidfd_open: {os.strerror(ctypes.get_errno())}")
@@ -147,7 +158,8 @@ def pidfd_open(pid: int) -> int:
 
 
 def descriptor_of(pid: int, number: int) -> int:
-    """Duplicates another process's descriptor, sharing its offset (pidfd_getfd(2)). ``pid`` may be a thread ID."""
+    """Duplicates another process's descriptor, sharing its offset (pidfd_getfd(2)).
+    ``pid`` may be a thread ID."""
     with open(f"/proc/{pid}/status") as file:
         group = next(int(line.split()[1]) for line in file if line.startswith("Tgid:"))
     process = pidfd_open(group)
@@ -168,7 +180,8 @@ def _answer(listener: int, response: bytes) -> None:
 
 
 def _program(numbers: Collection[int]) -> bytes:
-    """Builds a classic BPF filter over ``struct seccomp_data``. It checks the architecture, the call number and O_CREAT."""
+    """Builds a classic BPF filter over ``struct seccomp_data``.
+    It checks the architecture, the call number and O_CREAT."""
     load = 0x20
     equal = 0x15
     bits = 0x45

@@ -3,7 +3,8 @@
     python -m tests.longruns.crash.steps --workers 2           everything
     python -m tests.longruns.crash.steps --script push-small --fault kill --call fsync --number 3     one run, for debugging
 
-``--share I/N`` selects every N-th point, starting with the I-th. The sample is evenly spread and the same each time.
+``--share I/N`` selects every N-th point, starting with the I-th. The sample is evenly spread and
+the same each time.
 """
 
 import argparse
@@ -55,7 +56,8 @@ class Report:
 
 
 class Place:
-    """The working folder of one script. It contains the prepared disk and the data of the current run."""
+    """The working folder of one script.
+    It contains the prepared disk and the data of the current run."""
 
     def __init__(self, script: Script, folder: Path) -> None:
         self.script = script
@@ -85,9 +87,16 @@ class Place:
             shutil.copytree(self.template, self.data)
 
     def subject(self, tell: Any, epoch: str) -> Subject:
-        return Subject(self.data, self.script.nodes, tell, self.script.chain, self.script.packs, epoch)
+        return Subject(
+            self.data, self.script.nodes, tell, self.script.chain, self.script.packs, epoch
+        )
 
-    def run_process(self, function: Callable[..., None], fault: Fault | None = None, lost: watch.Lost | None = None) -> Seen:
+    def run_process(
+        self,
+        function: Callable[..., None],
+        fault: Fault | None = None,
+        lost: watch.Lost | None = None,
+    ) -> Seen:
         return watch.run(function, self.data, fault, lost)
 
     # ------------------------------------------------------------ one run
@@ -132,7 +141,11 @@ class Place:
         node = self.subject(lambda kind, **facts: again.append({"kind": kind, **facts}), "check")
         await node.start()
         await node.settle()
-        problems = await checks.leftovers(node) + await checks.visible(node, told) + await node.settle_doubts()
+        problems = (
+            await checks.leftovers(node)
+            + await checks.visible(node, told)
+            + await node.settle_doubts()
+        )
         problems += await checks.promises(node, told) + await checks.visible(node, told)
         if not await self.script.operation(self.script, node):
             problems.append(f"cannot be done again: {again[-1:]}")
@@ -148,14 +161,21 @@ class Place:
         if node.journal.epochs.member_record.state is not MemberState.REJOINING:
             problems = await node.settle_doubts() + await checks.promises(node, told)
         else:
-            problems = ["promised, and its journal is lost"] if any(one["kind"] in PROMISES for one in told) else []
+            problems = (
+                ["promised, and its journal is lost"]
+                if any(one["kind"] in PROMISES for one in told)
+                else []
+            )
         await node.stop()
         tell("checked", problems=problems)
 
     def strike(self, fault: Fault, report: Report, *, restart_first: bool = False) -> bool:
-        """Runs the script once, injects ``fault``, and checks the disk. Returns False if the fault never fired."""
+        """Runs the script once, injects ``fault``, and checks the disk.
+        Returns False if the fault never fired."""
         self.fresh()
-        seen = self.run_process(lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault)
+        seen = self.run_process(
+            lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault
+        )
         if not seen.fired:
             return False
         report.struck[fault.call] += 1
@@ -165,19 +185,25 @@ class Place:
         report.outcomes[outcome_of(seen)] += 1
         struck_at_start = fault.kind == "gone" and not seen.started
         if struck_at_start:
-            pass  # the folder was replaced during startup, so the node may be using the new folder; check that one
+            # The folder was replaced during startup, so the node may be using the new folder; check
+            # that one.
+            pass
         elif fault.kind == "gone":
             shutil.rmtree(self.data, ignore_errors=True)
             self.data.with_name(watch.KEPT).rename(self.data)
         if seen.lost is not None:
             if restart_first:
-                self.run_process(lambda tell, room: asyncio.run(self._restart(tell)), lost=seen.lost)
+                self.run_process(
+                    lambda tell, room: asyncio.run(self._restart(tell)), lost=seen.lost
+                )
             report.pages_lost += seen.lost.forget()
             seen.lost.close()
         check = self._check_promises if struck_at_start else self._check
         look = self.run_process(lambda tell, room: asyncio.run(check(tell, seen.told)))
         problems += [problem for one in look.told for problem in one.get("problems", [])]
-        problems += [f"broke in the check: {one['error']}" for one in look.told if one["kind"] == "broke"]
+        problems += [
+            f"broke in the check: {one['error']}" for one in look.told if one["kind"] == "broke"
+        ]
         if not any(one["kind"] == "checked" for one in look.told):
             problems.append("was not checked")
         report.wrong += [f"{where}: {problem}" for problem in problems]
@@ -185,7 +211,8 @@ class Place:
 
 
 def judge(fault: Fault, seen: Seen, alone: bool) -> list[str]:
-    """Checks the child's reports. A single node (``alone``) must not acknowledge a second operation if journal fsync failed."""
+    """Checks the child's reports.
+    A single node (``alone``) must not acknowledge a second operation if journal fsync failed."""
     told = seen.told
     kinds = [one["kind"] for one in told]
     states = [one for one in told if one["kind"] == "state"]
@@ -228,19 +255,23 @@ def points_of(place: Place) -> Counter[str]:
 
 
 def faults(kind: str, points: Counter[str]) -> list[Fault]:
-    """Returns a fault of this kind for each call counted in ``points``. A full disk affects only calls that need space."""
+    """Returns a fault of this kind for each call counted in ``points``.
+    A full disk affects only calls that need space."""
     calls = [call for call in sorted(points) if kind != "full" or call in watch.NEEDS_ROOM]
     return [Fault(kind, call, number) for call in calls for number in range(1, points[call] + 1)]
 
 
 def spread(everything: list[Fault], share: tuple[int, int]) -> list[Fault]:
-    """Selects every N-th fault, starting with the I-th. ``share`` is (I, N). N is lowered if it would select too few faults."""
+    """Selects every N-th fault, starting with the I-th. ``share`` is (I, N).
+    N is lowered if it would select too few faults."""
     number, of = share
     step = max(1, min(of, len(everything) // FEW))
     return everything[number % step :: step]
 
 
-def run_script(script: Script, kinds: tuple[str, ...], share: tuple[int, int], folder: Path) -> Iterator[Report]:
+def run_script(
+    script: Script, kinds: tuple[str, ...], share: tuple[int, int], folder: Path
+) -> Iterator[Report]:
     place = Place(script, folder)
     points = points_of(place)
     for kind in kinds:
@@ -256,19 +287,28 @@ def run_script(script: Script, kinds: tuple[str, ...], share: tuple[int, int], f
 
 def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(
-        prog="tests.longruns.crash.steps", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+        prog="tests.longruns.crash.steps",
+        description=__doc__,
+        formatter_class=argparse.RawTextHelpFormatter,
     )
     names = [script.name for script in all_scripts()]
-    parser.add_argument("--script", action="append", choices=names, help="only this one (may be given again)")
+    parser.add_argument(
+        "--script", action="append", choices=names, help="only this one (may be given again)"
+    )
     parser.add_argument("--fault", action="append", choices=watch.KINDS)
     parser.add_argument("--call", help="with --number: one point")
     parser.add_argument("--number", type=int)
     parser.add_argument("--share", default="0/1", metavar="I/N")
     parser.add_argument(
-        "--folder", type=Path, help="where the disks are (default: a temporary folder, in memory if there is one)"
+        "--folder",
+        type=Path,
+        help="where the disks are (default: a temporary folder, in memory if there is one)",
     )
     parser.add_argument(
-        "--workers", type=int, default=1, help="how many run at once, each with one script and one kind of fault"
+        "--workers",
+        type=int,
+        default=1,
+        help="how many run at once, each with one script and one kind of fault",
     )
     parser.add_argument("--json", action="store_true")
     asked = parser.parse_args(arguments)
@@ -292,23 +332,44 @@ def main(arguments: list[str]) -> int:
                 place = Place(script, Path(folder) / script.name)
                 report = Report(script.name, kinds[0])
                 for restart_first in (False, True):
-                    place.strike(Fault(kinds[0], asked.call, asked.number), report, restart_first=restart_first)
+                    place.strike(
+                        Fault(kinds[0], asked.call, asked.number),
+                        report,
+                        restart_first=restart_first,
+                    )
                 reports.append(report)
                 _say(report, asked.json)
                 continue
-            for report in run_script(script, kinds, (share[0], share[1]), Path(folder) / script.name):
+            for report in run_script(
+                script, kinds, (share[0], share[1]), Path(folder) / script.name
+            ):
                 reports.append(report)
                 _say(report, asked.json)
     return 1 if any(report.wrong for report in reports) else 0
 
 
 def _side_by_side(asked: argparse.Namespace, names: list[str], kinds: tuple[str, ...]) -> int:
-    """Runs one process for each script and kind of fault, ``--workers`` at a time. Prints their output as they finish."""
-    more = ["--share", asked.share, *(["--folder", str(asked.folder)] if asked.folder else []), *["--json"] * asked.json]
+    """Runs one process for each script and kind of fault, ``--workers`` at a time.
+    Prints their output as they finish."""
+    more = [
+        "--share",
+        asked.share,
+        *(["--folder", str(asked.folder)] if asked.folder else []),
+        *["--json"] * asked.json,
+    ]
 
     def one(job: tuple[str, str]) -> int:
         name, kind = job
-        command = [sys.executable, "-m", "tests.longruns.crash.steps", "--script", name, "--fault", kind, *more]
+        command = [
+            sys.executable,
+            "-m",
+            "tests.longruns.crash.steps",
+            "--script",
+            name,
+            "--fault",
+            kind,
+            *more,
+        ]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         sys.stdout.write(done.stdout + done.stderr)
         sys.stdout.flush()
@@ -325,7 +386,8 @@ def _say(report: Report, as_json: bool) -> None:
         struck = " ".join(f"{call}:{number}" for call, number in sorted(report.struck.items()))
         outcomes = ", ".join(f"{number} {what}" for what, number in report.outcomes.most_common())
         sys.stdout.write(
-            f"{report.script:15} {report.fault:7} {sum(report.struck.values()):4} points  {report.seconds:6.1f} s  {struck}\n"
+            f"{report.script:15} {report.fault:7} {sum(report.struck.values()):4} points  "
+            f"{report.seconds:6.1f} s  {struck}\n"
         )
         sys.stdout.write(f"{'':29}{outcomes}; {report.pages_lost} pages lost\n")
         for wrong in report.wrong:

@@ -1,7 +1,8 @@
-"""The node under fault injection: the real runtime, journal and object store on real files, with a fake network.
+"""The node under fault injection: the real runtime, journal and object store on real files, with a
+fake network.
 
-``Subject`` is one run of that node. Whenever the node would promise a client or peer that data is durable, it calls ``tell``.
-The checks later use these calls to determine what must be on disk.
+``Subject`` is one run of that node. Whenever the node would promise a client or peer that data is
+durable, it calls ``tell``. The checks later use these calls to determine what must be on disk.
 """
 
 import asyncio
@@ -62,14 +63,17 @@ HURRY = (
     (syncer, "SYNC_DELAY_S", 0.01),
     (syncer, "SYNC_RETRY", Backoff(0.01, 0.1)),
 )
-"""Shorter pauses for writing, in seconds. They save time, because the tests start the node thousands of times."""
+"""Shorter pauses for writing, in seconds.
+They save time, because the tests start the node thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0
-"""``PATIENCE_S`` limits waits that must succeed. ``HINDERED_S`` limits waits that a fault may block; no check depends on it."""
+"""``PATIENCE_S`` limits waits that must succeed.
+``HINDERED_S`` limits waits that a fault may block; no check depends on it."""
 
 
 def hurry() -> None:
-    """Shortens the pauses for the whole process. Tests that run in a shared process must patch the constants instead."""
+    """Shortens the pauses for the whole process.
+    Tests that run in a shared process must patch the constants instead."""
     for module, name, value in HURRY:
         setattr(module, name, value)
     repacker.NICE = 0
@@ -88,25 +92,43 @@ class Source:
         if not isinstance(message, History | SnapshotWanted) or self._chain is None:
             raise PeerUnreachable("nobody is there")
         chain = self._chain
-        entries = tuple(HistoryEntry(change, chain.certificate(change), 1) for change in chain.changes[message.since :])
+        entries = tuple(
+            HistoryEntry(change, chain.certificate(change), 1)
+            for change in chain.changes[message.since :]
+        )
         if isinstance(message, SnapshotWanted):
-            small = tuple(pack for pack in self._packs.values() if len(pack.pack) < TINY_PACK_BYTES_MAX)
+            small = tuple(
+                pack for pack in self._packs.values() if len(pack.pack) < TINY_PACK_BYTES_MAX
+            )
             return structs.replace(Snapshot(chain.register, entries[-1]).page(0), packs=small)
         far = chain.by_snapshot and message.to_catch_up
-        return HistoryPage(message.repository, entries[: message.limit], chain.position, 0, snapshot_is_shorter=far)
+        return HistoryPage(
+            message.repository, entries[: message.limit], chain.position, 0, snapshot_is_shorter=far
+        )
 
     async def download(self, sender: NodeId, message: Download) -> AsyncIterator[bytes] | None:
         held = self._packs.get(message.pack.sha256)
-        return _chunks((held.index if message.index else held.pack)[message.offset :]) if held else None
+        return (
+            _chunks((held.index if message.index else held.pack)[message.offset :])
+            if held
+            else None
+        )
 
 
 class Subject:
     """One run of the node in ``data_dir``, from start to stop."""
 
     def __init__(
-        self, data_dir: Path, nodes: tuple[NodeId, ...], tell: Tell, chain: Chain | None, packs: list[Packed], epoch: str
+        self,
+        data_dir: Path,
+        nodes: tuple[NodeId, ...],
+        tell: Tell,
+        chain: Chain | None,
+        packs: list[Packed],
+        epoch: str,
     ) -> None:
-        """``epoch`` identifies this run, so that no two runs on a disk use the same transaction IDs."""
+        """``epoch`` identifies this run, so that no two runs on a disk use the same transaction
+        IDs."""
         self.data_dir = data_dir
         self.tell = tell
         self._nodes = nodes
@@ -129,14 +151,24 @@ class Subject:
 
     async def start(self) -> None:
         """Starts the node. Raises ``NodeError`` if it refuses to start."""
-        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # only the disk can cause delay
-        settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1, **deadline)
+        # Only the disk can cause delay.
+        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}
+        settings = config(
+            self.data_dir,
+            self._nodes,
+            free_bytes_min=self.free_bytes_min,
+            bitmap_objects=1,
+            **deadline,
+        )
         self.journal = await asyncio.to_thread(
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
         )
-        if self.journal.epochs.member_record.state is MemberState.NEW:  # bootstrap the cluster without any peers
+        # Bootstrap the cluster without any peers.
+        if self.journal.epochs.member_record.state is MemberState.NEW:
             await self.journal.epochs.found((self.journal.identity.journal,), 1)
-        self.store = await asyncio.to_thread(DiskObjects, self.data_dir, replace(LIMITS, free_bytes_min=self.free_bytes_min))
+        self.store = await asyncio.to_thread(
+            DiskObjects, self.data_dir, replace(LIMITS, free_bytes_min=self.free_bytes_min)
+        )
         epochs = SeenEpochs(self.journal.epochs)
         adapters = Adapters(
             clock=LoopClock(),
@@ -150,7 +182,8 @@ class Subject:
             hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryCursors()),
         )
         self.runtime = Runtime(settings, adapters)
-        # The fake peer ignores heartbeats. Bypass the circuit breaker, so that the node still asks it for history and packs.
+        # The fake peer ignores heartbeats. Bypass the circuit breaker, so that the node still asks
+        # it for history and packs.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]
         await self.runtime.start()
 
@@ -158,7 +191,8 @@ class Subject:
         await self.runtime.stop()
 
     async def settle(self) -> None:
-        """Waits until all applied changes are synced and recorded as synced. Gives up if the disk keeps failing."""
+        """Waits until all applied changes are synced and recorded as synced.
+        Gives up if the disk keeps failing."""
         try:
             async with asyncio.timeout(self.patience_s):
                 if not self.journal.failed:
@@ -170,8 +204,9 @@ class Subject:
             self.tell("unsettled", reason=str(error) or "still unsynced")
 
     async def settle_doubts(self) -> list[str]:
-        """Resolves the in-doubt changes of a single-node cluster, as a read would. This is needed because an acknowledged push
-        may be among them (J1). Returns the changes that remain in doubt."""
+        """Resolves the in-doubt changes of a single-node cluster, as a read would. This is needed
+        because an acknowledged push may be among them (J1). Returns the changes that remain in
+        doubt."""
         stay = []
         for repository in await self.journal.in_doubt() if len(self._nodes) == 1 else ():
             replica = await self.replica(repository)
@@ -191,13 +226,20 @@ class Subject:
     # ------------------------------------------------------------ what clients and peers ask
 
     async def create(self, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
-        outcome = await self.runtime.service.names.create(name, by=Credential(), head=None, key=None)
+        outcome = await self.runtime.service.names.create(
+            name, by=Credential(), head=None, key=None
+        )
         return _told(outcome, tell or self.tell)
 
     async def delete(self, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
-        return _told(await self.runtime.service.names.delete(name, by=Credential(), key=None), tell or self.tell)
+        return _told(
+            await self.runtime.service.names.delete(name, by=Credential(), key=None),
+            tell or self.tell,
+        )
 
-    async def push(self, ref: RefName, pack: Packed, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
+    async def push(
+        self, ref: RefName, pack: Packed, name: RepositoryName = NAME, tell: Tell | None = None
+    ) -> bool:
         tell = tell or self.tell
         txn = self._entropy.next_txn
         tell("asked", ref=ref, oid=pack.tip, txn=txn)
@@ -217,7 +259,9 @@ class Subject:
     async def upload(self, content: bytes) -> bool:
         try:
             register = (await self.replica()).register
-            outcome = await self.runtime.service.files.upload(register, file_of(content), _chunks(content), by=Credential())
+            outcome = await self.runtime.service.files.upload(
+                register, file_of(content), _chunks(content), by=Credential()
+            )
         except NodeError as error:
             self.tell("no", reason=str(error))
             return False
@@ -225,7 +269,12 @@ class Subject:
 
     async def fork(self, name: RepositoryName) -> bool:
         try:
-            return _told((await self.runtime.service.forks.fork(NAME, name, by=Credential(), key=None)).outcome, self.tell)
+            return _told(
+                (
+                    await self.runtime.service.forks.fork(NAME, name, by=Credential(), key=None)
+                ).outcome,
+                self.tell,
+            )
         except NodeError as error:
             self.tell("no", reason=str(error))
             return False
@@ -238,7 +287,13 @@ class Subject:
 
     def tell_state(self) -> None:
         state = self.runtime.service.status.state()
-        self.tell("state", ready=state.ready, write_ready=state.write_ready, problem=state.problem, failed=self.journal.failed)
+        self.tell(
+            "state",
+            ready=state.ready,
+            write_ready=state.write_ready,
+            problem=state.problem,
+            failed=self.journal.failed,
+        )
 
 
 def _told(outcome: Outcome, tell: Tell) -> bool:

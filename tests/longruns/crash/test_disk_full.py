@@ -1,4 +1,5 @@
-"""Tests a full or nearly full disk: writes are refused with a reason, reads work, and recovery is automatic."""
+"""Tests a full or nearly full disk: writes are refused with a reason, reads work, and recovery is
+automatic."""
 
 import asyncio
 import os
@@ -78,7 +79,9 @@ async def disk(tmp_path: Path) -> AsyncIterator[Path]:
         yield made.path
 
 
-async def test_a_node_low_on_disk_space_rejects_changes_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
+async def test_a_node_low_on_disk_space_rejects_changes_and_recovers_without_a_restart(
+    disk: Path, tmp_path: Path
+) -> None:
     told = RecordedEvents()
     packs = [packed(tmp_path / "packs", f"p{n}", size=2000)[0] for n in range(4)]
     node = Subject(disk / "data", (A,), told, None, [], "watermark")
@@ -97,7 +100,9 @@ async def test_a_node_low_on_disk_space_rejects_changes_and_recovers_without_a_r
         assert "8 MiB are needed (free_bytes_min)" in state().problem
         assert not await node.push(RefName("refs/heads/b1"), packs[1])
         assert "disk full" in told.reasons()
-        assert (await node.runtime.service.reads.read(NAME, Consistency.LINEARIZABLE)).refs[MAIN].oid == packs[0].tip
+        assert (await node.runtime.service.reads.read(NAME, Consistency.LINEARIZABLE)).refs[
+            MAIN
+        ].oid == packs[0].tip
         filler.go()
         await until(lambda: state().write_ready, 20, 0.05)
         assert state().problem == ""
@@ -109,7 +114,9 @@ async def test_a_node_low_on_disk_space_rejects_changes_and_recovers_without_a_r
         await node.stop()
 
 
-async def test_a_voter_low_on_disk_space_votes_no_and_states_the_reason(disk: Path, tmp_path: Path) -> None:
+async def test_a_voter_low_on_disk_space_votes_no_and_states_the_reason(
+    disk: Path, tmp_path: Path
+) -> None:
     told = RecordedEvents()
     script = Script("voter", (A, B, C), _learned_creation)
     script.make(tmp_path / "packs")
@@ -120,16 +127,22 @@ async def test_a_voter_low_on_disk_space_votes_no_and_states_the_reason(disk: Pa
         assert await _learned_creation(script, node)
         change = script.history.changes[1]
         packs = (script.packs[0].inline,)
-        prepare = Prepare(NAME.key, script.history.voters.digest, Ballot(2, B, 1), change, 2, 5.0, packs, (B,))
+        prepare = Prepare(
+            NAME.key, script.history.voters.digest, Ballot(2, B, 1), change, 2, 5.0, packs, (B,)
+        )
         filler = Filler(disk)
         filler.leave(4 * MIB)
-        await until(lambda: node.runtime.service.status.state().problem.startswith("disk full"), 20, 0.05)
+        await until(
+            lambda: node.runtime.service.status.state().problem.startswith("disk full"), 20, 0.05
+        )
         vote = await node.request(prepare)
         assert isinstance(vote, Vote)
         assert vote.kind == VoteKind.NO
         assert vote.reason == "disk full"
         filler.go()
-        await until(lambda: not node.runtime.service.status.state().problem.startswith("disk"), 20, 0.05)
+        await until(
+            lambda: not node.runtime.service.status.state().problem.startswith("disk"), 20, 0.05
+        )
         vote = await node.request(prepare)
         assert isinstance(vote, Vote)
         assert vote.kind is VoteKind.YES
@@ -137,7 +150,9 @@ async def test_a_voter_low_on_disk_space_votes_no_and_states_the_reason(disk: Pa
         await node.stop()
 
 
-async def test_a_full_disk_blocks_writes_but_not_reads_until_space_is_freed(disk: Path, tmp_path: Path) -> None:
+async def test_a_full_disk_blocks_writes_but_not_reads_until_space_is_freed(
+    disk: Path, tmp_path: Path
+) -> None:
     told = RecordedEvents()
     packs = [packed(tmp_path / "packs", f"p{n}", size=30_000)[0] for n in range(60)]
     node = Subject(disk / "data", (A,), told, None, [], "full")
@@ -156,7 +171,9 @@ async def test_a_full_disk_blocks_writes_but_not_reads_until_space_is_freed(disk
         assert refused >= 3, "a full disk was never met"
         assert not node.journal.failed, "full is not failed"
         assert node.runtime.service.status.state().ready
-        assert (await node.runtime.service.reads.read(NAME, Consistency.LOCAL)).refs[MAIN].oid == packs[0].tip
+        assert (await node.runtime.service.reads.read(NAME, Consistency.LOCAL)).refs[
+            MAIN
+        ].oid == packs[0].tip
         filler.go()
         async with asyncio.timeout(30):
             while not await node.push(RefName("refs/heads/after"), packs[-1]):  # noqa: ASYNC110

@@ -1,4 +1,5 @@
-"""Injects faults at an evenly spread sample of the system calls. ``make test-crash`` covers every call."""
+"""Injects faults at an evenly spread sample of the system calls.
+``make test-crash`` covers every call."""
 
 import json
 import subprocess
@@ -17,7 +18,8 @@ from tests.support.marks import needs_seccomp
 ROOT = Path(__file__).parents[3]
 SHARE = "7/80"
 QUICK = ("push-small",)
-"""The scripts that run even when slow tests are skipped. In ``push-small``, the node under test coordinates a push."""
+"""The scripts that run even when slow tests are skipped.
+In ``push-small``, the node under test coordinates a push."""
 
 
 def steps(*arguments: str) -> tuple[int, list[dict[str, Any]]]:
@@ -42,7 +44,9 @@ def test_writes_stay_durable_and_atomic_under_every_kind_of_fault(script: str) -
     struck: Counter[str] = Counter()
     for report in reports:
         struck[report["fault"]] += sum(report["struck"].values())
-        sys.stdout.write(f"{report['script']} {report['fault']}: {report['struck']} {report['outcomes']}\n")
+        sys.stdout.write(
+            f"{report['script']} {report['fault']}: {report['struck']} {report['outcomes']}\n"
+        )
     wrong = [line for report in reports for line in report["wrong"]]
     assert not wrong, "\n".join(wrong)
     assert code == 0

@@ -1,4 +1,5 @@
-"""A node that already has data must never bootstrap a new cluster, even if it is killed while recovering its journal."""
+"""A node that already has data must never bootstrap a new cluster, even if it is killed while
+recovering its journal."""
 
 import asyncio
 import shutil
@@ -29,7 +30,8 @@ async def state(data):
 
 @pytest.fixture
 def data(tmp_path):
-    """Returns the data directory of a killed member. It contains one repository, which exists only in the journal."""
+    """Returns the data directory of a killed member.
+    It contains one repository, which exists only in the journal."""
 
     async def run():
         journal = open_(tmp_path / "running")
@@ -50,7 +52,9 @@ def replace_by_blank(data, kept):
         db.execute("PRAGMA journal_mode = WAL")
 
 
-@pytest.mark.parametrize("trace", ["alice/project.git", ".rescued/alice--project.git-17", ".journal/damaged-1"])
+@pytest.mark.parametrize(
+    "trace", ["alice/project.git", ".rescued/alice--project.git-17", ".journal/damaged-1"]
+)
 async def test_an_empty_journal_in_a_used_directory_makes_the_node_rejoin(data, trace):
     replace_by_blank(data, data.parent / "elsewhere")
     (data / trace).mkdir(parents=True)
@@ -93,9 +97,16 @@ def test_a_node_rejoins_after_being_killed_at_any_step_of_journal_recovery(data)
     def run(fault):
         shutil.copytree(data, copy)
         seen = watch.run(partial(recover, copy), copy, fault)
-        assert (seen.code, bool(seen.fired)) == ((-9, True) if fault else (0, False)), (fault, seen.told)
+        assert (seen.code, bool(seen.fired)) == ((-9, True) if fault else (0, False)), (
+            fault,
+            seen.told,
+        )
         assert asyncio.run(state(copy)) is MemberState.REJOINING, fault
-        (kept,) = (path for path in copy.glob(".journal/damaged-*/journal.sqlite") if path.read_bytes() == damaged)
+        (kept,) = (
+            path
+            for path in copy.glob(".journal/damaged-*/journal.sqlite")
+            if path.read_bytes() == damaged
+        )
         assert kept.with_name("journal.sqlite-wal").read_bytes() == log, fault
         shutil.rmtree(copy)
         return seen.points

@@ -1,15 +1,19 @@
-"""Runs a function in a child process, and can inject a fault into any system call that changes the disk. The faults are:
+"""Runs a function in a child process, and can inject a fault into any system call that changes the
+disk. The faults are:
 
     kill    the process and its git processes get SIGKILL before the call runs
-    eio     the call fails with EIO, once. A failed fsync loses data, as on ext4 and xfs. The unsaved pages are marked clean,
-            so a later fsync succeeds. The pages are lost when the cache evicts them (``forget``)
+    eio     the call fails with EIO, once. A failed fsync loses data, as on ext4 and xfs. The
+            unsaved pages are marked clean, so a later fsync succeeds. The pages are lost when the
+            cache evicts them (``forget``)
     enospc  the call fails with ENOSPC, once
-    full    only half of a write succeeds. From then on, every call that needs space fails with ENOSPC, until the process
-            reports that space was freed
-    gone    while the process runs, the folder is renamed, is replaced by a copy, or loses its journal. A copy of the folder is
-            saved at that moment. The copy must contain every write that the process acknowledges, before or after the fault
+    full    only half of a write succeeds. From then on, every call that needs space fails with
+            ENOSPC, until the process reports that space was freed
+    gone    while the process runs, the folder is renamed, is replaced by a copy, or loses its
+            journal. A copy of the folder is saved at that moment. The copy must contain every write
+            that the process acknowledges, before or after the fault
 
-A point is a pair (call name, n): the n-th such call on a file below ``folder``, counted across all threads and children.
+A point is a pair (call name, n): the n-th such call on a file below ``folder``, counted across all
+threads and children.
 """
 
 import errno
@@ -32,7 +36,8 @@ from tests.longruns.crash.seccomp import Call
 from tests.support.waiting import wait
 
 PATIENCE_S = 60.0
-"""How long the child may be inactive before it is killed. This is longer than any single wait in ``Subject``."""
+"""How long the child may be inactive before it is killed.
+This is longer than any single wait in ``Subject``."""
 PAGE = 4096
 
 BY_DESCRIPTOR = {
@@ -98,7 +103,8 @@ NEEDS_ROOM = frozenset(
 SYNCS = frozenset(("fsync", "fdatasync"))
 KINDS = ("kill", "eio", "enospc", "full", "gone")
 KEPT = "kept"
-"""The name of the backup folder, which receives a copy of the watched folder just before the fault "gone" is injected."""
+"""The name of the backup folder, which receives a copy of the watched folder just before the fault
+"gone" is injected."""
 
 
 @dataclass(frozen=True)
@@ -117,7 +123,8 @@ class Seen:
 
     points: Counter[str]
     fired: str = ""
-    """The path of the file on which the fault was injected. It is empty if the fault never fired."""
+    """The path of the file on which the fault was injected.
+    It is empty if the fault never fired."""
     started: bool = False
     """Whether the node had started when the fault fired."""
     told: list[dict[str, Any]] = field(default_factory=list)
@@ -156,7 +163,8 @@ class Lost:
         self.dirty |= set(range(at // PAGE, (at + max(call.args[2], 1) - 1) // PAGE + 1))
 
     def forget(self) -> int:
-        """Reverts the pages that the failed fsync lost, unless they were saved later. Returns the number of reverted pages."""
+        """Reverts the pages that the failed fsync lost, unless they were saved later.
+        Returns the number of reverted pages."""
         now = _content(self.descriptor)
         gone = 0
         for at in range(0, len(now), PAGE):
@@ -178,7 +186,8 @@ def run(
     fault: Fault | None = None,
     lost: "Lost | None" = None,
 ) -> Seen:
-    """Runs ``function(tell, made_room)`` in a child. Faults are possible only after ``tell("phase", name="watched")``."""
+    """Runs ``function(tell, made_room)`` in a child.
+    Faults are possible only after ``tell("phase", name="watched")``."""
     ours, theirs = socket.socketpair()
     pid = os.fork()
     if pid == 0:
@@ -191,7 +200,9 @@ def run(
         ours.close()
 
 
-def _child(function: Callable[[Callable[..., None], Callable[[], None]], None], link: socket.socket) -> None:
+def _child(
+    function: Callable[[Callable[..., None], Callable[[], None]], None], link: socket.socket
+) -> None:
     """Runs ``function`` in the forked child, and exits without returning."""
     code = 3
     try:
@@ -211,13 +222,20 @@ def _child(function: Callable[[Callable[..., None], Callable[[], None]], None], 
     except BaseException as error:
         import traceback
 
-        link.sendall(json.dumps({"kind": "broke", "error": "".join(traceback.format_exception(error))}).encode() + b"\n")
+        link.sendall(
+            json.dumps(
+                {"kind": "broke", "error": "".join(traceback.format_exception(error))}
+            ).encode()
+            + b"\n"
+        )
     finally:
         os._exit(code)
 
 
 class _Watch:
-    def __init__(self, pid: int, link: socket.socket, folder: Path, fault: Fault | None, lost: Lost | None) -> None:
+    def __init__(
+        self, pid: int, link: socket.socket, folder: Path, fault: Fault | None, lost: Lost | None
+    ) -> None:
         self._pid = pid
         self._link = link
         self._folder = str(folder.resolve()) + "/"
@@ -241,7 +259,9 @@ class _Watch:
             while open_:
                 ready = poll.poll(PATIENCE_S * 1000)
                 if not ready:
-                    self._seen.told.append({"kind": "broke", "error": f"nothing happened for {PATIENCE_S:g} s"})
+                    self._seen.told.append(
+                        {"kind": "broke", "error": f"nothing happened for {PATIENCE_S:g} s"}
+                    )
                     self._kill()
                     break
                 for descriptor, events in ready:
@@ -288,7 +308,12 @@ class _Watch:
         fault = self._fault
         if self._sticky and call.name in NEEDS_ROOM:
             seccomp.fail(listener, call, errno.ENOSPC)
-        elif self._striking and fault and not self._seen.fired and (call.name, points[call.name]) == (fault.call, fault.number):
+        elif (
+            self._striking
+            and fault
+            and not self._seen.fired
+            and (call.name, points[call.name]) == (fault.call, fault.number)
+        ):
             self._seen.fired = path
             self._seen.started = any(one["kind"] == "started" for one in self._seen.told)
             self._strike(listener, call, fault)
@@ -320,7 +345,8 @@ class _Watch:
                     seccomp.fail(listener, call, errno.ENOSPC)
 
     def _vanish(self, number: int) -> None:
-        """Injects the fault "gone". New writes wait for this supervisor, but calls that it has allowed may still be running."""
+        """Injects the fault "gone". New writes wait for this supervisor, but calls that it has
+        allowed may still be running."""
         folder = Path(self._folder)
         wait(lambda: _copy(folder, folder.with_name(KEPT)), PATIENCE_S, "the folder is copied")
         if number % 3 == 0:
@@ -331,7 +357,8 @@ class _Watch:
             shutil.copytree(folder.with_name(KEPT), folder, symlinks=True)
 
     def _kill(self) -> None:
-        """Kills the process and its git processes. The behavior of an orphaned git process is not tested here."""
+        """Kills the process and its git processes.
+        The behavior of an orphaned git process is not tested here."""
         for pid in [*_children(self._pid), self._pid]:
             with suppress(ProcessLookupError):  # a git process has exited meanwhile
                 os.kill(pid, signal.SIGKILL)
@@ -344,7 +371,11 @@ class _Watch:
             content = memory.read(half)
         descriptor = seccomp.descriptor_of(call.pid, call.args[0])
         try:
-            return os.write(descriptor, content) if call.name == "write" else os.pwrite(descriptor, content, call.args[3])
+            return (
+                os.write(descriptor, content)
+                if call.name == "write"
+                else os.pwrite(descriptor, content, call.args[3])
+            )
         finally:
             os.close(descriptor)
 
@@ -358,7 +389,12 @@ class _Watch:
         self._seen.lost = Lost(descriptor, before, _content(descriptor))
 
     def _note_synced(self, call: Call) -> None:
-        if self._fault is None or self._fault.kind != "eio" or self._fault.call not in SYNCS or self._seen.fired:
+        if (
+            self._fault is None
+            or self._fault.kind != "eio"
+            or self._fault.call not in SYNCS
+            or self._seen.fired
+        ):
             return
         path = f"/proc/{call.pid}/fd/{call.args[0]}"
         status = os.stat(path)
@@ -367,10 +403,13 @@ class _Watch:
                 self._synced[status.st_dev, status.st_ino] = file.read()
 
     def _path(self, call: Call) -> str | None:
-        """Returns the path modified by a call, or ``None`` for a pipe, a socket, or a process that has exited."""
+        """Returns the path modified by a call, or ``None`` for a pipe, a socket, or a process that
+        has exited."""
         try:
             if (number := BY_DESCRIPTOR.get(call.name)) is not None:
-                return os.readlink(f"/proc/{call.pid}/fd/{call.args[number]}").removesuffix(" (deleted)")
+                return os.readlink(f"/proc/{call.pid}/fd/{call.args[number]}").removesuffix(
+                    " (deleted)"
+                )
             if (number := BY_PATH.get(call.name)) is not None:
                 return self._named(call.pid, f"/proc/{call.pid}/cwd", call.args[number])
             directory, number = BY_DIRECTORY_AND_PATH[call.name]
@@ -388,7 +427,9 @@ class _Watch:
                 memory.seek(at)
                 text += memory.read(PAGE - at % PAGE)
         path = os.fsdecode(text.partition(b"\0")[0])
-        return os.path.normpath(path if path.startswith("/") else os.path.join(os.readlink(directory), path))
+        return os.path.normpath(
+            path if path.startswith("/") else os.path.join(os.readlink(directory), path)
+        )
 
 
 def _children(pid: int) -> list[int]:
@@ -406,7 +447,8 @@ def _content(descriptor: int) -> bytes:
 
 
 def _copy(source: Path, target: Path) -> bool:
-    """Replaces ``target`` with a copy of ``source``. Returns false if a file was renamed or deleted during the copy."""
+    """Replaces ``target`` with a copy of ``source``.
+    Returns false if a file was renamed or deleted during the copy."""
     shutil.rmtree(target, ignore_errors=True)
     with suppress(shutil.Error):
         shutil.copytree(source, target, symlinks=True)

@@ -1,8 +1,10 @@
-"""Checks the Helm chart without Kubernetes: validates its schemas, and runs what ``pods.py`` leaves out on real nodes.
+"""Checks the Helm chart without Kubernetes: validates its schemas, and runs what ``pods.py`` leaves
+out on real nodes.
 
 Those are the configuration for a mesh, and the removal of a founder.
 
-Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH. ``make test-chart`` installs them, and runs this script.
+Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH. ``make test-chart`` installs them, and
+runs this script.
 """
 
 import json
@@ -28,7 +30,9 @@ GITQUORUM = (sys.executable, "-P", "-m", "node")
 
 
 def run(*command, **options):
-    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=300, **options).stdout
+    return subprocess.run(
+        command, check=True, stdout=subprocess.PIPE, text=True, timeout=300, **options
+    ).stdout
 
 
 class Release:
@@ -39,14 +43,23 @@ class Release:
         self.port = base_port()
         self.processes = {}
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.options = [CHART, "-n", "dev", "-f", self.folder / "git-helm/values.json", *(f"--set={s}" for s in settings)]
+        self.options = [
+            CHART,
+            "-n",
+            "dev",
+            "-f",
+            self.folder / "git-helm/values.json",
+            *(f"--set={s}" for s in settings),
+        ]
 
     def render(self, pods, *words):
         run(*GITQUORUM, "init", "--helm", "dev/git", "--nodes", str(pods), *words, cwd=self.folder)
         authority.issue(self.folder / "git-helm/keys", [f"127.0.0.1{pod}" for pod in range(pods)])
         run("helm", "lint", "--strict", *self.options)
         documents = list(yaml.safe_load_all(run("helm", "template", "git", *self.options)))
-        (self.folder / "all.yaml").write_text(yaml.safe_dump_all(d for d in documents if "istio" not in d["apiVersion"]))
+        (self.folder / "all.yaml").write_text(
+            yaml.safe_dump_all(d for d in documents if "istio" not in d["apiVersion"])
+        )
         sys.stdout.write(run("kubernetes-validate", "--strict", self.folder / "all.yaml"))
         self.kinds = {document["kind"]: document for document in documents}
         self.template = self.kinds["StatefulSet"]["spec"]["template"]
@@ -54,19 +67,27 @@ class Release:
     def local(self, text, pod):
         root = self.folder / f"git-{pod}"
         text = text.replace('metrics_host = ""', 'metrics_host = "0.0.0.0"')
-        text = re.sub(r"git-(\d)\.git-nodes\.dev\.svc", r"127.0.0.1\1", text).replace("0.0.0.0", f"127.0.0.1{pod}")
+        text = re.sub(r"git-(\d)\.git-nodes\.dev\.svc", r"127.0.0.1\1", text).replace(
+            "0.0.0.0", f"127.0.0.1{pod}"
+        )
         ports = ("3001", "3021", "3101")
-        text = re.sub(rf"\b({'|'.join(ports)})\b", lambda found: str(self.port + ports.index(found[0])), text)
+        text = re.sub(
+            rf"\b({'|'.join(ports)})\b", lambda found: str(self.port + ports.index(found[0])), text
+        )
         text = re.sub(r"/etc/gitquorum|/mnt/config|/data(?=/node)", str(root), text)
         return text.replace("/mnt/keys", str(self.folder / "git-helm/keys"))
 
     def start(self, pod):
         root = self.folder / f"git-{pod}"
         root.mkdir(exist_ok=True)
-        (root / f"{root.name}.toml").write_text(self.local(self.kinds["ConfigMap"]["data"][f"{root.name}.toml"], pod))
+        (root / f"{root.name}.toml").write_text(
+            self.local(self.kinds["ConfigMap"]["data"][f"{root.name}.toml"], pod)
+        )
         script = self.template["spec"]["initContainers"][0]["command"]
         run(*(self.local(word, pod) for word in script), env={**os.environ, "POD": root.name})
-        process = subprocess.Popen([*GITQUORUM, "serve", "--config", root / "node.toml", "--log", root / "log"])
+        process = subprocess.Popen(
+            [*GITQUORUM, "serve", "--config", root / "node.toml", "--log", root / "log"]
+        )
         self.stack.callback(process.wait, 60)
         self.stack.callback(process.terminate)
         self.processes[pod] = process
@@ -76,7 +97,8 @@ class Release:
         self.processes[pod].wait(60)
 
     def add(self, pod, node):
-        """Starts the pod, and runs the ``node add`` command that the chart's notes show for its node."""
+        """Starts the pod, and runs the ``node add`` command that the chart's notes show for its
+        node."""
         self.start(pod)
         self.probe(pod, "startup")
         notes = run("helm", "install", "--dry-run=client", "git", *self.options)
@@ -86,18 +108,35 @@ class Release:
         self.execute(pod, "selfcheck")
 
     def nodes(self, pod):
-        return [each["node_id"] for each in json.loads(self.execute(pod, "node", "list", "--json"))["nodes"]]
+        return [
+            each["node_id"]
+            for each in json.loads(self.execute(pod, "node", "list", "--json"))["nodes"]
+        ]
 
     def settings(self, *options):
         """Returns the first pod's settings, or Helm's error message."""
-        command = ["helm", "template", "git", *self.options, "-s", "templates/configmap.yaml", *options]
+        command = [
+            "helm",
+            "template",
+            "git",
+            *self.options,
+            "-s",
+            "templates/configmap.yaml",
+            *options,
+        ]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-        return done.stderr if done.returncode else tomllib.loads(yaml.safe_load(done.stdout)["data"]["git-0.toml"])
+        return (
+            done.stderr
+            if done.returncode
+            else tomllib.loads(yaml.safe_load(done.stdout)["data"]["git-0.toml"])
+        )
 
     def probe(self, pod, kind):
         container = self.template["spec"]["containers"][0]
         request = container[f"{kind}Probe"]["httpGet"]
-        (port,) = (each["containerPort"] for each in container["ports"] if each["name"] == request["port"])
+        (port,) = (
+            each["containerPort"] for each in container["ports"] if each["name"] == request["port"]
+        )
         url = self.local(f"http://0.0.0.0:{port}{request['path']}", pod)
 
         def passes():
@@ -122,7 +161,8 @@ def install(release, pods):
 
 
 def shrink_and_grow(release):
-    """Removes the last pod's node and adds a new one. The pod must refuse to start until its old volume is deleted."""
+    """Removes the last pod's node and adds a new one.
+    The pod must refuse to start until its old volume is deleted."""
     before = release.template
     release.execute(0, "node", "drain", "git-3", "--watch")
     release.execute(0, "node", "remove", "git-3", "--yes")
@@ -145,16 +185,21 @@ def check_values(release):
     release.render(3)
     pod = release.template["spec"]
     (mount,) = (each for each in pod["containers"][0]["volumeMounts"] if each["name"] == "bucket")
-    assert {"name": "GITQUORUM_LFS_CREDENTIALS_FILE", "value": f"{mount['mountPath']}/credentials"} in pod["containers"][0][
-        "env"
-    ]
+    assert {
+        "name": "GITQUORUM_LFS_CREDENTIALS_FILE",
+        "value": f"{mount['mountPath']}/credentials",
+    } in pod["containers"][0]["env"]
     assert {"name": "bucket", "secret": {"secretName": "s3"}} in pod["volumes"]
     own = ["git", "git.dev", "git.dev.svc", "git.dev.svc.cluster.local"]
     assert release.settings()["host_names"] == own
-    assert release.settings("--set=clusterDomain=example.net")["host_names"][-1] == "git.dev.svc.example.net"
+    assert (
+        release.settings("--set=clusterDomain=example.net")["host_names"][-1]
+        == "git.dev.svc.example.net"
+    )
     assert release.settings("--set-literal=extraConfig=host_names = []")["host_names"] == own
     extra = release.settings(
-        '--set-literal=extraConfig=trash_days = 30\n host_names=[\n  "a.example",  # one\n  "b.example"\n]'
+        '--set-literal=extraConfig=trash_days = 30\n host_names=[\n  "a.example",  # one\n'
+        '  "b.example"\n]'
     )
     assert extra["host_names"] == [*own, "a.example", "b.example"]
     assert extra["trash_days"] == 30

@@ -2,9 +2,10 @@
 
     .venv/bin/python -m tests.longruns.kubernetes.chart_updates OLD_CHART
 
-``OLD_CHART`` is the chart of release 0.3.0. The script installs that chart, shows that an update takes two pods down, and
-upgrades to the current chart. The script stands in for the kubelet: it reports pod readiness, and runs the updater under the
-updater's service account. It needs ``helm`` on PATH, as well as the programs listed in ``control_plane.py``.
+``OLD_CHART`` is the chart of release 0.3.0. The script installs that chart, shows that an update
+takes two pods down, and upgrades to the current chart. The script stands in for the kubelet: it
+reports pod readiness, and runs the updater under the updater's service account. It needs ``helm``
+on PATH, as well as the programs listed in ``control_plane.py``.
 """
 
 import argparse
@@ -46,13 +47,23 @@ class Release:
         plane.run(*GITQUORUM, "init", "--helm", "dev/git")
 
     def helm(self, chart, *settings):
-        """Installs or upgrades the release. If the chart asks for a preparatory command, runs that command and retries."""
-        options = ("-f", "git-helm/values.json", *(f"--set={each}" for each in settings), *self.helm_options)
+        """Installs or upgrades the release.
+        If the chart asks for a preparatory command, runs that command and retries."""
+        options = (
+            "-f",
+            "git-helm/values.json",
+            *(f"--set={each}" for each in settings),
+            *self.helm_options,
+        )
         self.restarted = []
         self.most_down = 0
         with tempfile.TemporaryDirectory() as copy:
             template = shutil.copytree(chart, Path(copy, "chart")) / "templates/statefulset.yaml"
-            template.write_text(template.read_text().replace("minReadySeconds: 10", f"minReadySeconds: {MIN_READY_S}"))
+            template.write_text(
+                template.read_text().replace(
+                    "minReadySeconds: 10", f"minReadySeconds: {MIN_READY_S}"
+                )
+            )
             command = ("helm", "upgrade", "--install", "git", template.parents[1], *options)
             ran = self.plane.run(*command, ok=False)
             if ran.code:
@@ -78,14 +89,25 @@ class Release:
         wait(lambda: condition(self._tick()), 90, what, 0.3)
 
     def until_updated(self, restarts):
-        self.until(lambda ready: len(self.restarted) >= restarts and ready == NAMES, f"{restarts} pods have restarted")
+        self.until(
+            lambda ready: len(self.restarted) >= restarts and ready == NAMES,
+            f"{restarts} pods have restarted",
+        )
         if self._updater:
             self.until(lambda _: self._done.exists(), "the updater is ready")
 
     def _tick(self):
         """Simulates one kubelet iteration, and returns the names of the ready pods."""
-        pods = [each for each in self.plane.call("GET", PODS)["items"] if "deletionTimestamp" not in each["metadata"]]
-        self._run_updater(next((each for each in pods if each["metadata"]["name"].startswith("git-updater-")), None))
+        pods = [
+            each
+            for each in self.plane.call("GET", PODS)["items"]
+            if "deletionTimestamp" not in each["metadata"]
+        ]
+        self._run_updater(
+            next(
+                (each for each in pods if each["metadata"]["name"].startswith("git-updater-")), None
+            )
+        )
         ready = []
         for pod in (each for each in pods if each["metadata"]["name"] in NAMES):
             name = pod["metadata"]["name"]
@@ -100,9 +122,16 @@ class Release:
         return ready
 
     def _report(self, pod, ready):
-        if [each["status"] for each in pod["status"].get("conditions", ()) if each["type"] == "Ready"] != [str(ready)]:
+        if [
+            each["status"]
+            for each in pod["status"].get("conditions", ())
+            if each["type"] == "Ready"
+        ] != [str(ready)]:
             now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-            status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(ready), "lastTransitionTime": now}]}
+            status = {
+                "phase": "Running",
+                "conditions": [{"type": "Ready", "status": str(ready), "lastTransitionTime": now}],
+            }
             self.plane.call("PATCH", f"{PODS}/{pod['metadata']['name']}/status", {"status": status})
 
     def _run_updater(self, pod):
@@ -119,14 +148,25 @@ class Release:
         if pod:
             folder = self.plane.folder
             container = pod["spec"]["containers"][0]
-            (folder / "token").write_text(self.plane.run("kubectl", "create", "token", pod["spec"]["serviceAccountName"]).out)
+            (folder / "token").write_text(
+                self.plane.run("kubectl", "create", "token", pod["spec"]["serviceAccountName"]).out
+            )
             (folder / "namespace").write_text("dev")
             (folder / "ca.crt").write_bytes((folder / "ca.pem").read_bytes())
-            program = container["command"][2].replace("/var/run/secrets/kubernetes.io/serviceaccount", str(folder))
-            program = program.replace(container["readinessProbe"]["exec"]["command"][-1], str(self._done))
+            program = container["command"][2].replace(
+                "/var/run/secrets/kubernetes.io/serviceaccount", str(folder)
+            )
+            program = program.replace(
+                container["readinessProbe"]["exec"]["command"][-1], str(self._done)
+            )
             environment = {each["name"]: each["value"] for each in container["env"]}
-            address = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": str(self.plane.port)}
-            self._updater = self.plane.start("updater", [sys.executable, "-I", "-c", program], **environment, **address)
+            address = {
+                "KUBERNETES_SERVICE_HOST": "127.0.0.1",
+                "KUBERNETES_SERVICE_PORT": str(self.plane.port),
+            }
+            self._updater = self.plane.start(
+                "updater", [sys.executable, "-I", "-c", program], **environment, **address
+            )
 
 
 def scenarios(release, old_chart):
@@ -185,15 +225,22 @@ def scenarios(release, old_chart):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("old_chart", type=Path)
-    parser.add_argument("--client-side", action="store_true", help="make Helm 4 apply changes as Helm 3 does")
+    parser.add_argument(
+        "--client-side", action="store_true", help="make Helm 4 apply changes as Helm 3 does"
+    )
     options = parser.parse_args()
     with ExitStack() as stack:
         plane = ControlPlane(stack, Path(stack.enter_context(tempfile.TemporaryDirectory())))
         release = Release(plane, ["--server-side=false"] if options.client_side else [])
         for name in scenarios(release, options.old_chart.absolute()):
-            sys.stdout.write(f"{name}: restarted {', '.join(release.restarted)}; at most {release.most_down} down\n")
+            sys.stdout.write(
+                f"{name}: restarted {', '.join(release.restarted)}; "
+                f"at most {release.most_down} down\n"
+            )
             sys.stdout.flush()
 
 

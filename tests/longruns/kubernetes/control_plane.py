@@ -1,4 +1,5 @@
-"""A real Kubernetes control plane on loopback: etcd, the API server and the controllers. No pod runs, as there is no kubelet.
+"""A real Kubernetes control plane on loopback: etcd, the API server and the controllers. No pod
+runs, as there is no kubelet.
 
 Needs ``etcd``, ``kube-apiserver``, ``kube-controller-manager`` and ``kubectl`` on PATH.
 """
@@ -29,27 +30,44 @@ class ControlPlane:
         authority.create(folder)
         authority.issue(folder, ["127.0.0.1"])
         (folder / "tokens.csv").write_text(f"{self._token},admin,admin,system:masters\n")
-        server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": str(folder / "ca.pem")}
+        server = {
+            "server": f"https://127.0.0.1:{self.port}",
+            "certificate-authority": str(folder / "ca.pem"),
+        }
         config = {
             "clusters": [{"name": "test", "cluster": server}],
             "users": [{"name": "test", "user": {"token": self._token}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test", "namespace": "dev"}}],
+            "contexts": [
+                {"name": "test", "context": {"cluster": "test", "user": "test", "namespace": "dev"}}
+            ],
             "current-context": "test",
         }
         (folder / "kubeconfig").write_text(json.dumps(config))
-        self.environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "KUBECONFIG": str(folder / "kubeconfig")}
+        self.environment = {
+            "PATH": os.environ["PATH"],
+            "HOME": str(folder),
+            "KUBECONFIG": str(folder / "kubeconfig"),
+        }
         clients, peers = (f"http://127.0.0.1:{self.port + number}" for number in (1, 2))
         self.start(
             "etcd",
-            f"etcd --unsafe-no-fsync --listen-client-urls={clients} --advertise-client-urls={clients} "
-            f"--listen-peer-urls={peers} --initial-advertise-peer-urls={peers} --initial-cluster=default={peers}".split(),
+            (
+                f"etcd --unsafe-no-fsync --listen-client-urls={clients} "
+                f"--advertise-client-urls={clients} --listen-peer-urls={peers} "
+                f"--initial-advertise-peer-urls={peers} --initial-cluster=default={peers}"
+            ).split(),
         )
         self.start(
             "apiserver",
-            f"kube-apiserver --etcd-servers={clients} --bind-address=127.0.0.1 --secure-port={self.port} "
-            "--advertise-address=127.0.0.1 --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24 "
-            "--tls-cert-file=cert.pem --tls-private-key-file=tls.pem --token-auth-file=tokens.csv --authorization-mode=RBAC "
-            "--service-account-issuer=test --service-account-key-file=ca.pem --service-account-signing-key-file=ca.key".split(),
+            (
+                f"kube-apiserver --etcd-servers={clients} --bind-address=127.0.0.1 "
+                f"--secure-port={self.port} --advertise-address=127.0.0.1 "
+                "--endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24 "
+                "--tls-cert-file=cert.pem --tls-private-key-file=tls.pem "
+                "--token-auth-file=tokens.csv --authorization-mode=RBAC "
+                "--service-account-issuer=test --service-account-key-file=ca.pem "
+                "--service-account-signing-key-file=ca.key"
+            ).split(),
         )
         wait(self._ready, 180, "the API server is ready", 0.5)
         self.start(
@@ -61,7 +79,9 @@ class ControlPlane:
 
     def start(self, name, command, **environment):
         with open(self.folder / f"{name}.log", "ab") as log:
-            process = subprocess.Popen(command, cwd=self.folder, env=self.environment | environment, stdout=log, stderr=log)
+            process = subprocess.Popen(
+                command, cwd=self.folder, env=self.environment | environment, stdout=log, stderr=log
+            )
         self.stack.callback(process.wait, 60)
         self.stack.callback(process.kill)
         self._processes[name] = process
@@ -71,10 +91,13 @@ class ControlPlane:
         return run(list(map(str, command)), self.environment, self.folder, 180, ok)
 
     def call(self, method, path, body=None):
-        """Returns the answer, or None if the object is absent. The body of a PATCH is a merge patch."""
+        """Returns the answer, or None if the object is absent.
+        The body of a PATCH is a merge patch."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         tls = ssl.create_default_context(cafile=self.folder / "ca.pem")
-        with closing(HTTPSConnection("127.0.0.1", self.port, timeout=30, context=tls)) as connection:
+        with closing(
+            HTTPSConnection("127.0.0.1", self.port, timeout=30, context=tls)
+        ) as connection:
             headers = {"Authorization": f"Bearer {self._token}", "Content-Type": kind}
             connection.request(method, path, body and json.dumps(body), headers)
             response = connection.getresponse()

@@ -1,7 +1,9 @@
-"""Follows docs/run/kubernetes.md on real pods while three clients push. ``make test-pods`` runs it, as root and with Docker.
+"""Follows docs/run/kubernetes.md on real pods while three clients push. ``make test-pods`` runs it,
+as root and with Docker.
 
-It builds the images of this checkout and of the latest release, starts Kubernetes (``cluster.sh``), and runs ``steps.py`` in
-that cluster's network, once for each DNS cache time. It fails if a push fails in a planned step, or if any is lost.
+It builds the images of this checkout and of the latest release, starts Kubernetes (``cluster.sh``),
+and runs ``steps.py`` in that cluster's network, once for each DNS cache time. It fails if a push
+fails in a planned step, or if any is lost.
 """
 
 import argparse
@@ -28,14 +30,33 @@ def build(stack, source, version):
     assert not isinstance(engine, str), engine
     base = engine.python_image
     tag = f"{IMAGE}:{version}"
-    run("docker", "build", "--quiet", "--build-arg", f"BASE_IMAGE={base}", "--tag", tag, source, stdout=subprocess.DEVNULL)
+    run(
+        "docker",
+        "build",
+        "--quiet",
+        "--build-arg",
+        f"BASE_IMAGE={base}",
+        "--tag",
+        tag,
+        source,
+        stdout=subprocess.DEVNULL,
+    )
     stack.callback(run, "docker", "rmi", "--no-prune", tag, stdout=subprocess.DEVNULL)
     return tag
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--dns", type=int, nargs="+", default=[30, 60], metavar="SECONDS", help="how long DNS is cached")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--dns",
+        type=int,
+        nargs="+",
+        default=[30, 60],
+        metavar="SECONDS",
+        help="how long DNS is cached",
+    )
     parser.add_argument("--only", choices=SCENARIOS, help="one scenario instead of both")
     options = parser.parse_args()
     began_at = time.monotonic()
@@ -47,11 +68,30 @@ def main():
         images = build(stack, ROOT, __version__), build(stack, old, OLD_VERSION)
         stack.callback(run, SCRIPT, state, "down")
         run(SCRIPT, state, "up", *images)
-        steps = SCRIPT, state, "run", sys.executable, "-m", "tests.longruns.kubernetes.steps", old, results
-        runs = [(name, str(cache_s)) for cache_s in options.dns for name in ([options.only] if options.only else SCENARIOS)]
-        failed = [each for each in runs if subprocess.run([*steps, *each], cwd=ROOT, check=False).returncode]
+        steps = (
+            SCRIPT,
+            state,
+            "run",
+            sys.executable,
+            "-m",
+            "tests.longruns.kubernetes.steps",
+            old,
+            results,
+        )
+        runs = [
+            (name, str(cache_s))
+            for cache_s in options.dns
+            for name in ([options.only] if options.only else SCENARIOS)
+        ]
+        failed = [
+            each
+            for each in runs
+            if subprocess.run([*steps, *each], cwd=ROOT, check=False).returncode
+        ]
     verdict = f"FAILED: {failed}" if failed else "passed"
-    sys.stdout.write(f"{verdict} after {(time.monotonic() - began_at) / 60:.0f} min; the logs are in {results}\n")
+    sys.stdout.write(
+        f"{verdict} after {(time.monotonic() - began_at) / 60:.0f} min; the logs are in {results}\n"
+    )
     return bool(failed)
 
 

@@ -1,4 +1,5 @@
-"""Three stock git clients that keep pushing through the Service: two over HTTPS and one over SSH. None repeats a push.
+"""Three stock git clients that keep pushing through the Service: two over HTTPS and one over SSH.
+None repeats a push.
 
 Each push creates a tag of its own, so that every acknowledgement can be checked at the end.
 """
@@ -25,8 +26,14 @@ class Pushers:
         self.slowest_s = defaultdict(float)
         self.https = f"https://ada:{token}@git.example.org/ada/demo.git"
         self.ssh = "git@git.example.org:ada/demo.git"
-        ssh = f"ssh -F /dev/null -i {folder}/id -o UserKnownHostsFile={folder}/known -o StrictHostKeyChecking=accept-new"
-        self._environment = environment | {"GIT_SSL_CAINFO": f"{folder}/git-helm/keys/ca.pem", "GIT_SSH_COMMAND": ssh}
+        ssh = (
+            f"ssh -F /dev/null -i {folder}/id -o UserKnownHostsFile={folder}/known -o "
+            "StrictHostKeyChecking=accept-new"
+        )
+        self._environment = environment | {
+            "GIT_SSL_CAINFO": f"{folder}/git-helm/keys/ca.pem",
+            "GIT_SSH_COMMAND": ssh,
+        }
 
     def git(self, *words, ok=True):
         command = ["git", "-c", "user.name=Ada", "-c", "user.email=ada@example.org", *words]
@@ -36,7 +43,9 @@ class Pushers:
     def running(self):
         stop = threading.Event()
         clients = {"https-1": self.https, "https-2": self.https, "ssh": self.ssh}
-        threads = [threading.Thread(target=self._push, args=(*client, stop)) for client in clients.items()]
+        threads = [
+            threading.Thread(target=self._push, args=(*client, stop)) for client in clients.items()
+        ]
         for thread in threads:
             thread.start()
         try:
@@ -51,7 +60,9 @@ class Pushers:
         """Returns the acknowledged pushes that a fresh clone lacks."""
         self.git("clone", "--quiet", "--mirror", self.https, "mirror")
         self.git("-C", "mirror", "fsck", "--strict")
-        found = self.git("-C", "mirror", "for-each-ref", "--format=%(refname) %(objectname)").out.splitlines()
+        found = self.git(
+            "-C", "mirror", "for-each-ref", "--format=%(refname) %(objectname)"
+        ).out.splitlines()
         return {each for pushes in self.acknowledged.values() for each in pushes} - set(found)
 
     def _push(self, client, url, stop):
@@ -66,10 +77,15 @@ class Pushers:
             try:
                 ran = self.git("-C", client, "push", "--quiet", url, f"HEAD:{tag}", ok=False)
             except subprocess.TimeoutExpired:
-                self.failed[step].append(f"{time.strftime('%X')} {tag}: no answer within {PUSH_S:g} s")
+                self.failed[step].append(
+                    f"{time.strftime('%X')} {tag}: no answer within {PUSH_S:g} s"
+                )
                 continue
             self.slowest_s[step] = max(self.slowest_s[step], ran.seconds)
             if ran.code:
-                self.failed[step].append(f"{time.strftime('%X')} {tag}, after {ran.seconds:.1f} s: {' '.join(ran.err.split())}")
+                self.failed[step].append(
+                    f"{time.strftime('%X')} {tag}, after {ran.seconds:.1f} s: "
+                    f"{' '.join(ran.err.split())}"
+                )
             else:
                 self.acknowledged[step].append(f"{tag} {commit}")

@@ -1,6 +1,8 @@
-"""The steps of docs/run/kubernetes.md. The commands come from the page, and from what those commands print.
+"""The steps of docs/run/kubernetes.md. The commands come from the page, and from what those
+commands print.
 
-``pods.py`` runs this module in the network of its Kubernetes cluster, once for each scenario and DNS cache time.
+``pods.py`` runs this module in the network of its Kubernetes cluster, once for each scenario and
+DNS cache time.
 """
 
 import json
@@ -41,13 +43,19 @@ COREFILE = """.:53 {{
 KEEP_LOGS = """while sleep 3; do
   for log in ~/node*/log/pods/dev_*/gitquorum/*.log; do pod=${log%/gitquorum/*}; ln "$log" "$0/${pod##*/}-${log##*/}"; done
 done"""
-"""The kubelet deletes a pod's log with the pod, so this script links the logs into the folder that it is given."""
+"""The kubelet deletes a pod's log with the pod, so this script links the logs into the folder that
+it is given."""
 
 
 def blocks(heading, page="kubernetes"):
     """Returns the lines of each block of commands under a heading."""
-    section = (ROOT / f"docs/run/{page}.md").read_text().split(f"# {heading}\n")[1].split("\n## ")[0]
-    return [text.splitlines() for text in re.findall(r"^```(?:sh)?\n([a-z].*?)^```$", section, re.MULTILINE | re.DOTALL)]
+    section = (
+        (ROOT / f"docs/run/{page}.md").read_text().split(f"# {heading}\n")[1].split("\n## ")[0]
+    )
+    return [
+        text.splitlines()
+        for text in re.findall(r"^```(?:sh)?\n([a-z].*?)^```$", section, re.MULTILINE | re.DOTALL)
+    ]
 
 
 class Release:
@@ -63,7 +71,9 @@ class Release:
         (self.folder / "chart").unlink(missing_ok=True)
         (self.folder / "chart").symlink_to(source / "chart")
         program = self.folder / "bin/gitquorum"
-        program.write_text(f'#!/bin/sh\nPYTHONPATH={source} exec {sys.executable} -P -m node "$@"\n')
+        program.write_text(
+            f'#!/bin/sh\nPYTHONPATH={source} exec {sys.executable} -P -m node "$@"\n'
+        )
         program.chmod(0o755)
 
     def shell(self, *lines, ok=True):
@@ -71,7 +81,9 @@ class Release:
         said = ""
         for line in lines:
             print(f"{time.strftime('%X')} $ {line}", file=self._log, flush=True)
-            ran = run(["bash", "-o", "pipefail", "-c", line], self.environment, self.folder, STEP_S, ok)
+            ran = run(
+                ["bash", "-o", "pipefail", "-c", line], self.environment, self.folder, STEP_S, ok
+            )
             print(ran.said, file=self._log, flush=True)
             said += f"{ran.out}{ran.err}"
         return said
@@ -80,7 +92,11 @@ class Release:
         return self.shell(f"kubectl -n dev exec -i {pod} -c gitquorum -- gitquorum {words}")
 
     def get(self, *words):
-        return json.loads(run(["kubectl", "-n", "dev", "get", "-o", "json", *words], self.environment, self.folder).out)
+        return json.loads(
+            run(
+                ["kubectl", "-n", "dev", "get", "-o", "json", *words], self.environment, self.folder
+            ).out
+        )
 
     def pods(self):
         listed = self.get("pods", "-l", "app.kubernetes.io/name=gitquorum")["items"]
@@ -90,32 +106,50 @@ class Release:
         return {name: pod["status"].get("podIP") for name, pod in self.pods().items()}
 
     def await_ready(self, count, replaced=()):
-        """``replaced`` are the addresses of the pods that must be gone. So a step fails if no address has changed."""
+        """``replaced`` are the addresses of the pods that must be gone.
+        So a step fails if no address has changed."""
 
         def is_ready(pod):
-            conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions", ())}
-            is_new = "deletionTimestamp" not in pod["metadata"] and pod["status"].get("podIP") not in replaced
+            conditions = {
+                each["type"]: each["status"] for each in pod["status"].get("conditions", ())
+            }
+            is_new = (
+                "deletionTimestamp" not in pod["metadata"]
+                and pod["status"].get("podIP") not in replaced
+            )
             return is_new and conditions.get("Ready") == "True"
 
-        wait(lambda: list(map(is_ready, self.pods().values())) == [True] * count, STEP_S, f"{count} pods are ready", 3)
+        wait(
+            lambda: list(map(is_ready, self.pods().values())) == [True] * count,
+            STEP_S,
+            f"{count} pods are ready",
+            3,
+        )
 
     def set_value(self, **values):
         file = self.folder / "git-helm/values.json"
         file.write_text(json.dumps(json.loads(file.read_text()) | values))
 
     def follow(self, *lines):
-        """Runs ``init --helm``, the commands that it prints, and the ``node add`` that Helm prints."""
+        """Runs ``init --helm``, the commands that it prints, and the ``node add`` that Helm
+        prints."""
         notes = self.shell(*re.findall(r"(?m)^  ((?:kubectl|helm) .*)", self.shell(*lines)))
         (add,) = re.findall(r"kubectl .* node add .*", notes)
         self.shell(add)
 
     def await_healthy(self):
-        """Commands find the pods through DNS, so ``doctor`` reports a restarted pod until the cache has its address."""
-        doctor = "kubectl -n dev exec git-0 -c gitquorum -- gitquorum doctor >&2 && echo healthy || true"
+        """Commands find the pods through DNS, so ``doctor`` reports a restarted pod until the cache
+        has its address."""
+        doctor = (
+            "kubectl -n dev exec git-0 -c gitquorum -- gitquorum doctor >&2 && echo healthy || true"
+        )
         wait(lambda: self.shell(doctor).startswith("healthy"), 180, "doctor finds no problem", 10)
 
     def nodes(self):
-        return {each["node_id"]: each for each in json.loads(self.gitquorum("node list --json 2>/dev/null"))["nodes"]}
+        return {
+            each["node_id"]: each
+            for each in json.loads(self.gitquorum("node list --json 2>/dev/null"))["nodes"]
+        }
 
 
 def install(release):
@@ -130,8 +164,12 @@ def upgrade(release):
     before = release.addresses()
     release.check_out(ROOT)
     release.shell(*blocks("Updates")[0])
-    assert set(release.addresses().values()).isdisjoint(before.values()), "helm has waited for the whole update"
-    assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {f"{IMAGE}:{__version__}"}
+    assert set(release.addresses().values()).isdisjoint(before.values()), (
+        "helm has waited for the whole update"
+    )
+    assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {
+        f"{IMAGE}:{__version__}"
+    }
 
 
 def finalize(release):
@@ -148,10 +186,16 @@ def restart(release):
 
 
 def drain(release):
-    """Drains the machine of each pod, without a pause. Only the disruption budget keeps two pods from being down."""
+    """Drains the machine of each pod, without a pause.
+    Only the disruption budget keeps two pods from being down."""
     before = release.addresses()
     for pod in release.pods().values():
-        release.shell(*(line.replace("MACHINE", pod["spec"]["nodeName"]) for line in blocks("Drain a machine")[0]))
+        release.shell(
+            *(
+                line.replace("MACHINE", pod["spec"]["nodeName"])
+                for line in blocks("Drain a machine")[0]
+            )
+        )
     release.await_ready(3, before.values())
 
 
@@ -183,10 +227,15 @@ def grow_again(release):
 
 
 def lose_volume(release):
-    """The only step that is not planned. The machine lives on, so recovery.md's first command is left out."""
+    """The only step that is not planned.
+    The machine lives on, so recovery.md's first command is left out."""
     address = release.addresses()["git-2"]
     volume = release.get("pvc/data-git-2")["spec"]["volumeName"]
-    ((_, delete, _),) = (each for each in blocks("Replace a dead machine", "recovery") if each[0].startswith("kubectl"))
+    ((_, delete, _),) = (
+        each
+        for each in blocks("Replace a dead machine", "recovery")
+        if each[0].startswith("kubectl")
+    )
     release.shell(delete)
     release.await_ready(4, [address])
     assert release.get("pvc/data-git-2")["spec"]["volumeName"] != volume
@@ -199,7 +248,10 @@ def check(release):
         release.gitquorum(words, "git-2")
 
 
-SCENARIOS = {"routine": (restart, drain, grow, shrink, grow_again, lose_volume), "upgrade": (upgrade, finalize)}
+SCENARIOS = {
+    "routine": (restart, drain, grow, shrink, grow_again, lose_volume),
+    "upgrade": (upgrade, finalize),
+}
 
 
 def run_scenario(release, name, old, say):
@@ -208,7 +260,12 @@ def run_scenario(release, name, old, say):
     token, created = install(release)
     assert name == "upgrade" or "git clone https://git.example.org/ada/demo.git" in created, created
     pushers = Pushers(release.folder, release.environment, token)
-    wait(lambda: not pushers.git("ls-remote", pushers.https, ok=False).code, 120, "DNS has the new Service's address", 2)
+    wait(
+        lambda: not pushers.git("ls-remote", pushers.https, ok=False).code,
+        120,
+        "DNS has the new Service's address",
+        2,
+    )
     with pushers.running():
         for step in SCENARIOS[name]:
             pushers.step, began_at = step.__name__, time.monotonic()
@@ -216,15 +273,28 @@ def run_scenario(release, name, old, say):
                 step(release)
                 time.sleep(AFTER_S)
             finally:
-                acknowledged, failed = pushers.acknowledged[pushers.step], pushers.failed[pushers.step]
-                counts = (
-                    f"{len(acknowledged)} acknowledged, {len(failed)} failed, slowest {pushers.slowest_s[pushers.step]:.1f} s"
+                acknowledged, failed = (
+                    pushers.acknowledged[pushers.step],
+                    pushers.failed[pushers.step],
                 )
-                say("\n  ".join([f"{pushers.step}: {time.monotonic() - began_at:.0f} s, {counts}", *failed]))
+                counts = (
+                    f"{len(acknowledged)} acknowledged, {len(failed)} failed, "
+                    f"slowest {pushers.slowest_s[pushers.step]:.1f} s"
+                )
+                say(
+                    "\n  ".join(
+                        [f"{pushers.step}: {time.monotonic() - began_at:.0f} s, {counts}", *failed]
+                    )
+                )
             assert acknowledged, "the clients have pushed"
     lost = pushers.lost()
-    acknowledged, failed = (sum(map(len, each.values())) for each in (pushers.acknowledged, pushers.failed))
-    say(f"in all: {acknowledged} acknowledged, {failed} failed, {len(lost)} lost {' '.join(sorted(lost))}")
+    acknowledged, failed = (
+        sum(map(len, each.values())) for each in (pushers.acknowledged, pushers.failed)
+    )
+    say(
+        f"in all: {acknowledged} acknowledged, {failed} failed, "
+        f"{len(lost)} lost {' '.join(sorted(lost))}"
+    )
     check(release)
     return not lost and failed == len(pushers.failed[lose_volume.__name__])
 
@@ -234,15 +304,25 @@ def main(old, results, name, cache_s):
     kept.mkdir()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        (folder / "Corefile").write_text(COREFILE.format(kubeconfig=os.environ["KUBECONFIG"], cache_s=cache_s))
+        (folder / "Corefile").write_text(
+            COREFILE.format(kubeconfig=os.environ["KUBECONFIG"], cache_s=cache_s)
+        )
         for command in (["coredns", "-quiet"], ["sh", "-c", KEEP_LOGS, kept]):
-            process = stack.enter_context(subprocess.Popen(command, cwd=folder, stderr=subprocess.DEVNULL))
+            process = stack.enter_context(
+                subprocess.Popen(command, cwd=folder, stderr=subprocess.DEVNULL)
+            )
             stack.callback(process.kill)
         release = Release(folder, stack.enter_context((kept / "terminal").open("w")))
-        stack.callback(release.shell, "kubectl -n dev get pods,events -o wide", "kubectl delete namespace dev")
-        passed = run_scenario(release, name, Path(old), lambda line: sys.stderr.write(f"DNS {cache_s} s, {line}\n"))
+        stack.callback(
+            release.shell, "kubectl -n dev get pods,events -o wide", "kubectl delete namespace dev"
+        )
+        passed = run_scenario(
+            release, name, Path(old), lambda line: sys.stderr.write(f"DNS {cache_s} s, {line}\n")
+        )
     complaints = re.compile("Unclosed|Traceback")
-    noisy = [log.name for log in kept.glob("*.log") if complaints.search(log.read_text(errors="replace"))]
+    noisy = [
+        log.name for log in kept.glob("*.log") if complaints.search(log.read_text(errors="replace"))
+    ]
     assert name == "upgrade" or not noisy, f"see the logs {noisy}"
     return not passed
 

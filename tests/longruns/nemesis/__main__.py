@@ -1,6 +1,8 @@
-"""``python -m tests.longruns.nemesis --minutes M --seed S --faults all --json``: injects faults into real processes.
+"""``python -m tests.longruns.nemesis --minutes M --seed S --faults all --json``: injects faults
+into real processes.
 
-Exit code 0: no violation found, and every fault fired. Exit code 1: a check failed; the data is kept, and its path is printed.
+Exit code 0: no violation found, and every fault fired. Exit code 1: a check failed; the data is
+kept, and its path is printed.
 """
 
 import argparse
@@ -25,34 +27,88 @@ from tests.longruns.nemesis.slow_disks import SLOW_KINDS
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=10.0, help="of faults; starting and judging come on top (10)")
-    parser.add_argument("--seed", type=int, default=None, help="which faults strike, and what clients want (from the clock)")
+    parser.add_argument(
+        "--minutes",
+        type=float,
+        default=10.0,
+        help="of faults; starting and judging come on top (10)",
+    )
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=None,
+        help="which faults strike, and what clients want (from the clock)",
+    )
     faults = [*(kind.name for kind in (*KINDS, *SLOW_KINDS)), *(drop.value for drop in Drop), LAG]
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(faults)}")
-    parser.add_argument("--placement", action="store_true", help="five nodes, three copies, renames, and changing members")
+    parser.add_argument(
+        "--placement",
+        action="store_true",
+        help="five nodes, three copies, renames, and changing members",
+    )
     parser.add_argument(
         "--long-list",
         action=argparse.BooleanOptionalAction,
-        help="add 5,100 idle names, so that the list of repositories is on disk (the default with --placement)",
+        help=(
+            "add 5,100 idle names, so that the list of repositories is on disk (the default "
+            "with --placement)"
+        ),
     )
-    parser.add_argument("--regions", action="store_true", help="three more nodes behind 80 ms, and cuts of their region")
-    parser.add_argument("--outposts", action="store_true", help="--regions, and two repositories with an outpost there")
-    parser.add_argument("--grants", action="store_true", help="grant and revoke access, with access_max_age_s = 3")
-    parser.add_argument("--pace", type=float, default=1.0, help="multiplies the clients' pauses, to need less processor (1)")
-    parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
-    parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git, behind a load balancer (1)")
-    parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH (0)")
-    parser.add_argument("--teammates", type=int, default=2, help="users of stock git who share a token and roll back (2)")
     parser.add_argument(
-        "--json", action="store_true", help="the summary as JSON on standard output; progress is on standard error"
+        "--regions",
+        action="store_true",
+        help="three more nodes behind 80 ms, and cuts of their region",
     )
-    parser.add_argument("--judge", type=Path, metavar="HISTORY", help="run nothing: is this history.jsonl linearizable?")
+    parser.add_argument(
+        "--outposts",
+        action="store_true",
+        help="--regions, and two repositories with an outpost there",
+    )
+    parser.add_argument(
+        "--grants", action="store_true", help="grant and revoke access, with access_max_age_s = 3"
+    )
+    parser.add_argument(
+        "--pace",
+        type=float,
+        default=1.0,
+        help="multiplies the clients' pauses, to need less processor (1)",
+    )
+    parser.add_argument(
+        "--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)"
+    )
+    parser.add_argument(
+        "--git-users",
+        type=int,
+        default=1,
+        help="clients that are stock git, behind a load balancer (1)",
+    )
+    parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH (0)")
+    parser.add_argument(
+        "--teammates",
+        type=int,
+        default=2,
+        help="users of stock git who share a token and roll back (2)",
+    )
+    parser.add_argument(
+        "--json",
+        action="store_true",
+        help="the summary as JSON on standard output; progress is on standard error",
+    )
+    parser.add_argument(
+        "--judge",
+        type=Path,
+        metavar="HISTORY",
+        help="run nothing: is this history.jsonl linearizable?",
+    )
     parser.add_argument("--keep", action="store_true", help="keep the data also of a good run")
     options = parser.parse_args()
     if options.long_list and not options.placement:
         parser.error("--long-list needs --placement")
     if options.grants and (options.regions or options.outposts):
-        parser.error("--grants cannot be used with --regions or --outposts, which need a long access_max_age_s")
+        parser.error(
+            "--grants cannot be used with --regions or --outposts, "
+            "which need a long access_max_age_s"
+        )
     if options.judge is not None:
         return judge(options.judge)
     why = missing()
@@ -93,15 +149,15 @@ def main() -> int:
         shutil.rmtree(folder)
     else:
         sys.stderr.write(
-            f"data: {folder} (history.jsonl, reports.jsonl, changes.jsonl, outages.jsonl, summary.json, cluster/node-*/log; "
-            "disks are images to mount)\n"
+            f"data: {folder} (history.jsonl, reports.jsonl, changes.jsonl, outages.jsonl, "
+            "summary.json, cluster/node-*/log; disks are images to mount)\n"
         )
     return 0 if summary.good else 1
 
 
 def judge(file: Path) -> int:
-    """Checks that the operations recorded by an earlier run are linearizable. Skips renamed repositories, because checking
-    them also requires the history stored on each node."""
+    """Checks that the operations recorded by an earlier run are linearizable. Skips renamed
+    repositories, because checking them also requires the history stored on each node."""
     history = History()
     history.operations += (each for each in read(file) if not is_renamed(each.repository))
     bad = 0
@@ -122,9 +178,16 @@ async def _interruptible(run_options: RunOptions, say: object) -> Summary:
 
 def told(summary: Summary) -> str:
     """Formats the summary as text."""
-    figures = {name: value for name, value in summary.json().items() if name not in ("faults", "bad", "faults_not_possible")}
+    figures = {
+        name: value
+        for name, value in summary.json().items()
+        if name not in ("faults", "bad", "faults_not_possible")
+    }
     lines = [f"{name.replace('_', ' '):24} {value}" for name, value in figures.items()]
-    lines += [f"fault {name:24} fired {each['fired']} of {each['tried']}" for name, each in summary.faults.items()]
+    lines += [
+        f"fault {name:24} fired {each['fired']} of {each['tried']}"
+        for name, each in summary.faults.items()
+    ]
     lines += [f"not possible here: {each}" for each in summary.faults_not_possible]
     lines += [f"BAD {each}" for each in summary.bad] or ["no violation found"]
     return "\n".join(lines) + "\n"

@@ -1,8 +1,9 @@
 """A load balancer between stock git and the nodes, which loses the answers to pushes.
 
-Git sends a push as a POST on the connection that listed the refs. If a reused connection breaks before the first byte of the
-answer, curl sends the POST again on a new connection, and git never learns of it. The balancer gives that connection to a
-random node. It also records every POST, so that a run can show which nodes saw a push, and what each of them answered.
+Git sends a push as a POST on the connection that listed the refs. If a reused connection breaks
+before the first byte of the answer, curl sends the POST again on a new connection, and git never
+learns of it. The balancer gives that connection to a random node. It also records every POST, so
+that a run can show which nodes saw a push, and what each of them answered.
 """
 
 import asyncio
@@ -22,14 +23,19 @@ from tests.longruns.nemesis.proxy import Link
 PUSH_WAIT_S = 20.0
 """How long a fault waits for its first push."""
 WITHHELD_S = (0.0, 0.0, 0.2, 1.0)
-"""How long an answer is withheld before it is dropped. Meanwhile, other clients may move the ref or rename the repository."""
+"""How long an answer is withheld before it is dropped.
+Meanwhile, other clients may move the ref or rename the repository."""
 IN_FLIGHT_S = (0.0, 0.002, 0.01, 0.05)
 """How long a node may work on a push before the client's connection breaks."""
 
-_PUSH = re.compile(rb"POST \S+/git-receive-pack .*?\r\n\r\n.*?[0-9a-f]{44,68} [0-9a-f]{40,64} refs/", re.DOTALL)
+_PUSH = re.compile(
+    rb"POST \S+/git-receive-pack .*?\r\n\r\n.*?[0-9a-f]{44,68} [0-9a-f]{40,64} refs/", re.DOTALL
+)
 _LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)", re.IGNORECASE)
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding: *chunked", re.IGNORECASE)
-_TOLD = re.compile(rb"(?<=^HTTP/1\.1 )\d+|(?:ok|ng) refs/[^\n]*|gitquorum: [^\n]*|outcome unknown[^\n]*")
+_TOLD = re.compile(
+    rb"(?<=^HTTP/1\.1 )\d+|(?:ok|ng) refs/[^\n]*|gitquorum: [^\n]*|outcome unknown[^\n]*"
+)
 
 
 class Drop(Enum):
@@ -59,15 +65,23 @@ class Balancer:
 
     @property
     def kinds(self) -> list[Kind]:
-        """The drops after which git reports no outcome are rarer, because unknown outcomes show less."""
+        """The drops after which git reports no outcome are rarer, because unknown outcomes show
+        less."""
         times = {Drop.ANSWER: 4, Drop.IN_FLIGHT: 4}
         return [
-            Kind(drop.value, "clients", partial(self._lose_answers, drop), times=times.get(drop, 1), silences=False)
+            Kind(
+                drop.value,
+                "clients",
+                partial(self._lose_answers, drop),
+                times=times.get(drop, 1),
+                silences=False,
+            )
             for drop in Drop
         ]
 
     async def _lose_answers(self, drop: Drop, scene: Scene) -> int:
-        """Loses answers for a few seconds. A drop that curl can repeat counts only if the repeat has reached another node."""
+        """Loses answers for a few seconds.
+        A drop that curl can repeat counts only if the repeat has reached another node."""
         self._struck.clear()
         self._dropped.clear()
         self.drop = drop
@@ -89,7 +103,8 @@ class Balancer:
 
 
 class Frontend(Link):
-    """The balancer's port for one client, which runs one git command at a time. It stores and forwards whole HTTP messages."""
+    """The balancer's port for one client, which runs one git command at a time.
+    It stores and forwards whole HTTP messages."""
 
     def __init__(self, client: str, balancer: Balancer) -> None:
         super().__init__(client, "balancer", self._choose)
@@ -141,10 +156,13 @@ class Frontend(Link):
             await asyncio.sleep(rng.choice(IN_FLIGHT_S))
             self.balancer.note_drop(posts, drop)
             client.close()
-            if rng.random() < 0.5:  # some balancers close both connections, and others let the node finish
+            # Some balancers close both connections, and others let the node finish.
+            if rng.random() < 0.5:
                 return
         answer = await _message(back)
-        posts[at] = replace(posts[at], answer=b"; ".join(_TOLD.findall(answer)).decode(errors="replace")[:300])
+        posts[at] = replace(
+            posts[at], answer=b"; ".join(_TOLD.findall(answer)).decode(errors="replace")[:300]
+        )
         if drop is None:
             client.write(answer)
         elif drop is not Drop.IN_FLIGHT:

@@ -1,7 +1,9 @@
-"""An HTTP client that pushes in-memory packs, creates, deletes and reads. It records each request as an ``Operation``.
+"""An HTTP client that pushes in-memory packs, creates, deletes and reads. It records each request
+as an ``Operation``.
 
-Every operation has its own connection and is sent once, because an automatic retry would turn it into two. A response that is
-not understood is ``UNKNOWN``. An explicit refusal is trusted, and the checkers detect a refused write that took effect.
+Every operation has its own connection and is sent once, because an automatic retry would turn it
+into two. A response that is not understood is ``UNKNOWN``. An explicit refusal is trusted, and the
+checkers detect a refused write that took effect.
 """
 
 import json
@@ -16,7 +18,16 @@ from uuid import uuid4
 
 import aiohttp
 
-from tests.longruns.nemesis.history import History, Kind, Operation, Outcome, Post, Update, Value, refs
+from tests.longruns.nemesis.history import (
+    History,
+    Kind,
+    Operation,
+    Outcome,
+    Post,
+    Update,
+    Value,
+    refs,
+)
 from tests.support.regions.commits import format_of
 from tests.support.regions.git_session import PUSH_CAPABILITIES, ls_refs
 from tests.support.wire import PUSH_TYPE, bands_of, packets, push_body, report_of
@@ -107,7 +118,8 @@ class Client:
             timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
             headers=recorder.authorization,
         )
-        # By default aiohttp retries a DELETE if the connection breaks. If the retry is refused, the request looks unsent.
+        # By default aiohttp retries a DELETE if the connection breaks. If the retry is refused, the
+        # request looks unsent.
         self._session._retry_connection = False
 
     async def __aenter__(self) -> Self:
@@ -120,22 +132,32 @@ class Client:
         await self._session.close()
 
     async def create(self, node: int, repository: str) -> Operation:
-        """Creates a repository. On an odd-numbered node, omits the object format, so that the first push determines it."""
-        body = {"repo_id": repository} | ({} if node % 2 else {"object_format": format_of(repository).value})
+        """Creates a repository.
+        On an odd-numbered node, omits the object format, so that the first push determines it."""
+        body = {"repo_id": repository} | (
+            {} if node % 2 else {"object_format": format_of(repository).value}
+        )
         return await self._do(Kind.CREATE, repository, node, "POST", "/repos", _of_rest, json=body)
 
     async def delete(self, node: int, repository: str) -> Operation:
-        return await self._do(Kind.DELETE, repository, node, "DELETE", f"/repos/{repository}", _of_rest)
+        return await self._do(
+            Kind.DELETE, repository, node, "DELETE", f"/repos/{repository}", _of_rest
+        )
 
     async def rename(self, node: int, repository: str, to: str) -> Operation:
         path = f"/repos/{repository}/rename"
-        return await self._do(Kind.RENAME, repository, node, "POST", path, _of_rename, to=to, json={"to": to})
+        return await self._do(
+            Kind.RENAME, repository, node, "POST", path, _of_rename, to=to, json={"to": to}
+        )
 
-    async def push(self, node: int, repository: str, updates: tuple[Update, ...], pack: bytes) -> Operation:
+    async def push(
+        self, node: int, repository: str, updates: tuple[Update, ...], pack: bytes
+    ) -> Operation:
         """Pushes ``updates`` atomically. If no pack is given, all updates must be deletions.
 
-        Two clients may send the same deletion with the same credential. A session ID keeps the later one from counting as a
-        repeat (D2). Every second push lists the refs first, as git does, so that the node prepares for it (C13).
+        Two clients may send the same deletion with the same credential. A session ID keeps the
+        later one from counting as a repeat (D2). Every second push lists the refs first, as git
+        does, so that the node prepares for it (C13).
         """
         self._pushes += 1
         capabilities = f"{PUSH_CAPABILITIES} session-id={uuid4().hex}"
@@ -143,11 +165,22 @@ class Client:
         start = self._recorder.now()
         if self._pushes % 2 == 0 and (problem := await self._list_refs(node, repository)):
             told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {problem}")
-            return self._recorder.add(self.name, Kind.PUSH, repository, node, start, told, "raw", updates)
+            return self._recorder.add(
+                self.name, Kind.PUSH, repository, node, start, told, "raw", updates
+            )
         path = f"/{repository}.git/git-receive-pack"
         headers = {"Content-Type": PUSH_TYPE}
         return await self._do(
-            Kind.PUSH, repository, node, "POST", path, _of_push, via="raw", updates=updates, data=body, headers=headers
+            Kind.PUSH,
+            repository,
+            node,
+            "POST",
+            path,
+            _of_push,
+            via="raw",
+            updates=updates,
+            data=body,
+            headers=headers,
         )
 
     async def _list_refs(self, node: int, repository: str) -> str:
@@ -163,7 +196,9 @@ class Client:
             self._recorder.odd.append(f"node-{node} GET {url}: {problem}")
         return problem
 
-    async def read(self, node: int, repository: str, *, raw: bool = False, local: bool = False) -> Operation:
+    async def read(
+        self, node: int, repository: str, *, raw: bool = False, local: bool = False
+    ) -> Operation:
         """Reads all refs through REST, or with ``raw`` through git's protocol."""
         kind, headers = (Kind.LOCAL_READ, LOCAL) if local else (Kind.READ, {})
         if not raw:
@@ -178,7 +213,11 @@ class Client:
             _of_ls_refs,
             via="raw",
             data=ls_refs(repository),
-            headers={"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2", **headers},
+            headers={
+                "Content-Type": "application/x-git-upload-pack-request",
+                "Git-Protocol": "version=2",
+                **headers,
+            },
         )
 
     async def _do(
@@ -198,7 +237,8 @@ class Client:
     ) -> Operation:
         start = self._recorder.now()
         if data:
-            request["data"] = BytesIO(data)  # aiohttp warns about a large body that is passed as bytes
+            # aiohttp warns about a large body that is passed as bytes.
+            request["data"] = BytesIO(data)
         try:
             async with self._session.request(method, self._urls[node] + path, **request) as answer:
                 body = await answer.read()
@@ -212,11 +252,14 @@ class Client:
         except (AssertionError, ValueError, KeyError) as error:
             told = ParsedResponse(Outcome.UNKNOWN, f"not understood: {error!r}")
             self._recorder.odd.append(f"node-{node} {method} {path}: {error!r}")
-        return self._recorder.add(self.name, kind, repository, node, start, told, via, updates, to, len(data))
+        return self._recorder.add(
+            self.name, kind, repository, node, start, told, via, updates, to, len(data)
+        )
 
 
 def refusal_of(status: int, data: bytes) -> ParsedResponse:
-    """Interprets a problem document. Storage failures and internal errors leave the outcome unknown."""
+    """Interprets a problem document.
+    Storage failures and internal errors leave the outcome unknown."""
     try:
         document = json.loads(data)
     except ValueError:
@@ -235,14 +278,20 @@ def _of_rest(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResp
         body = json.loads(data)
         return ParsedResponse(Outcome.COMMITTED, "", body["version"], body["transaction_id"])
     if status == 202:
-        return ParsedResponse(Outcome.UNKNOWN, "202", transaction=json.loads(data)["transaction_id"])
+        return ParsedResponse(
+            Outcome.UNKNOWN, "202", transaction=json.loads(data)["transaction_id"]
+        )
     return refusal_of(status, data)
 
 
 def _of_rename(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status == 200:
         return ParsedResponse(Outcome.COMMITTED, renamed=json.loads(data)["id"])
-    return ParsedResponse(Outcome.UNKNOWN, f"202 {data[:250]!r}") if status == 202 else refusal_of(status, data)
+    return (
+        ParsedResponse(Outcome.UNKNOWN, f"202 {data[:250]!r}")
+        if status == 202
+        else refusal_of(status, data)
+    )
 
 
 def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
@@ -285,7 +334,10 @@ def _of_refs(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResp
     assert body["next"] is None, "a ref table of one page"
     assert body["version"] == int(headers["X-Gitquorum-Version"])
     return ParsedResponse(
-        Outcome.COMMITTED, "", body["version"], value=refs((each["name"], each["oid"]) for each in body["refs"])
+        Outcome.COMMITTED,
+        "",
+        body["version"],
+        value=refs((each["name"], each["oid"]) for each in body["refs"]),
     )
 
 
@@ -298,7 +350,8 @@ def _of_ls_refs(status: int, headers: Mapping[str, str], data: bytes) -> ParsedR
 
 
 def _not_read(status: int, data: bytes) -> ParsedResponse:
-    """Interprets a read's error response. A 404 for an absent repository counts as a successful read; other errors do not."""
+    """Interprets a read's error response.
+    A 404 for an absent repository counts as a successful read; other errors do not."""
     told = refusal_of(status, data)
     if status == 404 and "repository-absent" in told.reason:
         return ParsedResponse(Outcome.COMMITTED, told.reason)

@@ -1,8 +1,9 @@
-"""One function per kind of fault. Each breaks something, waits, repairs it, and returns how often the fault took effect.
+"""One function per kind of fault. Each breaks something, waits, repairs it, and returns how often
+the fault took effect.
 
-The effect is verified: a process is gone or stopped, bytes were held back, the broker reports its alarm, the node's clock is
-wrong, or its log shows that the fault point fired. A fault without effect is not counted. The run fails if some kind of fault
-never takes effect.
+The effect is verified: a process is gone or stopped, bytes were held back, the broker reports its
+alarm, the node's clock is wrong, or its log shows that the fault point fired. A fault without
+effect is not counted. The run fails if some kind of fault never takes effect.
 """
 
 import asyncio
@@ -40,7 +41,8 @@ ALARM_WAIT_S = 10.0
 READERS = 3
 CLONE_TIMEOUT_S = 20.0
 HISTORY_WAIT_S = 15.0
-"""How long a disk-destroying fault waits until the other nodes have complete history. On a timeout, the fault is skipped."""
+"""How long a disk-destroying fault waits until the other nodes have complete history.
+On a timeout, the fault is skipped."""
 
 
 @dataclass
@@ -75,9 +77,11 @@ class Kind:
     needs: str = ""
     """The ``FaultyCluster`` feature required for this kind of fault: ``disks`` or ``compiler``."""
     times: int = 2
-    """The relative frequency of this fault. It is lower if the fault stops all writes or is slow, like a broker restart."""
+    """The relative frequency of this fault.
+    It is lower if the fault stops all writes or is slow, like a broker restart."""
     silences: bool = True
-    """Whether the fault is an outage of its victims, which may justify a refusal (``checks/refusals.py``)."""
+    """Whether the fault is an outage of its victims, which may justify a refusal
+    (``checks/refusals.py``)."""
 
 
 # ---------------------------------------------------------------- nodes
@@ -90,7 +94,9 @@ async def kill(scene: Scene) -> int:
 
 async def kill_majority(scene: Scene) -> int:
     """Kills two or three nodes at once."""
-    return await _killed(scene, *scene.rng.sample(scene.cluster.at_home, scene.rng.choice((2, 2, 3))))
+    return await _killed(
+        scene, *scene.rng.sample(scene.cluster.at_home, scene.rng.choice((2, 2, 3)))
+    )
 
 
 async def _killed(scene: Scene, *numbers: int) -> int:
@@ -106,7 +112,8 @@ async def _killed(scene: Scene, *numbers: int) -> int:
 
 
 async def pause(scene: Scene) -> int:
-    """Pauses a node with SIGSTOP. A short pause ends before peers suspect the node, and a long one exceeds every deadline."""
+    """Pauses a node with SIGSTOP. A short pause ends before peers suspect the node, and a long one
+    exceeds every deadline."""
     return await _paused(scene, scene.node())
 
 
@@ -122,7 +129,11 @@ async def _paused(scene: Scene, *numbers: int) -> int:
             cluster.pause(number)
         await scene.hold(*SHORT_HOLD_S)  # wait first: a process stops only once it is scheduled
         processes = [cluster.nodes[number].process for number in numbers]
-        struck = sum(psutil.Process(each.pid).status() == psutil.STATUS_STOPPED for each in processes if each is not None)
+        struck = sum(
+            psutil.Process(each.pid).status() == psutil.STATUS_STOPPED
+            for each in processes
+            if each is not None
+        )
     finally:
         for number in numbers:
             cluster.resume(number)
@@ -130,7 +141,8 @@ async def _paused(scene: Scene, *numbers: int) -> int:
 
 
 def dies_at(point: FaultPoint) -> Act:
-    """Returns a fault that restarts a node with the fault point ``point`` enabled. A push that reaches it kills the node."""
+    """Returns a fault that restarts a node with the fault point ``point`` enabled.
+    A push that reaches it kills the node."""
 
     async def act(scene: Scene) -> int:
         number = scene.rng.choice(scene.cluster.at_home)
@@ -140,14 +152,18 @@ def dies_at(point: FaultPoint) -> Act:
         said = f"fault {point.value} fired"
         before = node.log().count(said)
         await cluster.kill(number)
-        await cluster.start(number, wait=False, env={"GITQUORUM_FAULT_POINTS": json.dumps([point.value])})
+        await cluster.start(
+            number, wait=False, env={"GITQUORUM_FAULT_POINTS": json.dumps([point.value])}
+        )
         process = node.process
         assert process is not None
-        with suppress(RuntimeError, subprocess.TimeoutExpired):  # the node may die before it reports that it is ready
+        # The node may die before it reports that it is ready.
+        with suppress(RuntimeError, subprocess.TimeoutExpired):
             await cluster.ready(number)
             await asyncio.to_thread(process.wait, DEATH_WAIT_S)
         struck = node.log().count(said) - before
-        await cluster.kill(number)  # if the node is still alive, its fault point must not fire later
+        # If the node is still alive, its fault point must not fire later.
+        await cluster.kill(number)
         await scene.hold(0.0, 3.0)
         await cluster.start(number)
         return struck
@@ -162,7 +178,8 @@ async def disk_watermark(scene: Scene) -> int:
 
 
 async def disk_full(scene: Scene) -> int:
-    """Fills the disk completely, so that writes to the journal, the stage and the repositories fail."""
+    """Fills the disk completely, so that writes to the journal, the stage and the repositories
+    fail."""
     return await _filled(scene, 0)
 
 
@@ -182,7 +199,8 @@ async def _filled(scene: Scene, leave_bytes: int) -> int:
 
 
 async def clock_jump(scene: Scene) -> int:
-    """Moves a node's wall clock by up to a day in either direction, then resets it. Monotonic time is unaffected."""
+    """Moves a node's wall clock by up to a day in either direction, then resets it.
+    Monotonic time is unaffected."""
     number = scene.node()
     offset_s = scene.rng.choice((-1, 1)) * scene.rng.choice((30, 3600, 86_400))
     try:
@@ -203,7 +221,8 @@ async def _offset_shown(cluster: FaultyCluster, number: int, offset_s: int) -> i
 
 
 async def wipe(scene: Scene) -> int:
-    """Erases a node's disk and restarts it. The node must detect the loss and rejoin before its vote counts."""
+    """Erases a node's disk and restarts it.
+    The node must detect the loss and rejoin before its vote counts."""
     number = await _spare_disk(scene)
     if not number:
         return 0
@@ -215,7 +234,8 @@ async def wipe(scene: Scene) -> int:
 
 
 async def restore(scene: Scene) -> int:
-    """Restarts a node from an old copy of its data, after its peers have seen the node in a newer state."""
+    """Restarts a node from an old copy of its data, after its peers have seen the node in a newer
+    state."""
     number = await _spare_disk(scene)
     if not number:
         return 0
@@ -229,15 +249,16 @@ async def restore(scene: Scene) -> int:
     has = await cluster.versions(number)
     await cluster.kill(number)
     await asyncio.to_thread(cluster.restore_copy, number)
-    if not _moved(had, has):  # the old copy may still be up to date, and then the node does not rejoin
+    # The old copy may still be up to date, and then the node does not rejoin.
+    if not _moved(had, has):
         await cluster.start(number)
         return 0
     return await _rejoined(scene, number, before)
 
 
 async def vanish(scene: Scene) -> int:
-    """Removes a running node's data or only its journal, and may put an older copy in its place. The node must notice the
-    loss, even if it is killed at the same moment."""
+    """Removes a running node's data or only its journal, and may put an older copy in its place.
+    The node must notice the loss, even if it is killed at the same moment."""
     number = await _spare_disk(scene)
     if not number:
         return 0
@@ -254,7 +275,8 @@ async def vanish(scene: Scene) -> int:
     await asyncio.to_thread(cluster.vanish, number, part, copied=copied)
     if killed:
         await cluster.kill(number)
-        if copied and not _moved(had, has):  # the old copy may still be up to date, and then the node does not rejoin
+        # The old copy may still be up to date, and then the node does not rejoin.
+        if copied and not _moved(had, has):
             await cluster.start(number)
             return 0
         return await _rejoined(scene, number, before)
@@ -262,13 +284,21 @@ async def vanish(scene: Scene) -> int:
 
 
 async def _spare_disk(scene: Scene) -> int:
-    """Picks a node whose disk may be destroyed, once all other nodes have the full history (K10). Returns 0 on a timeout."""
+    """Picks a node whose disk may be destroyed, once all other nodes have the full history (K10).
+    Returns 0 on a timeout."""
     number = scene.node()
-    return 0 if await scene.cluster.lacking_history(set(scene.cluster.members) - {number}, HISTORY_WAIT_S) else number
+    return (
+        0
+        if await scene.cluster.lacking_history(
+            set(scene.cluster.members) - {number}, HISTORY_WAIT_S
+        )
+        else number
+    )
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
-    """Whether any repository's version has increased. Skips unlisted repositories, as an isolated node may list none."""
+    """Whether any repository's version has increased.
+    Skips unlisted repositories, as an isolated node may list none."""
     return any(had[name] < has[name] for name in had.keys() & has.keys())
 
 
@@ -278,20 +308,24 @@ async def _rejoined(scene: Scene, number: int, before: int) -> int:
 
 
 async def _back(scene: Scene, number: int, before: int) -> int:
-    """Waits until the node has rejoined with a new incarnation, and returns 1. Waiting prevents a second loss of data."""
+    """Waits until the node has rejoined with a new incarnation, and returns 1. Waiting prevents a
+    second loss of data."""
     give_up_at = time.monotonic() + PATIENCE_S
     while time.monotonic() < give_up_at:
-        if (await scene.cluster.get(number, "/readyz"))[0] == 200 and await scene.cluster.incarnation(number) > before:
+        if (await scene.cluster.get(number, "/readyz"))[
+            0
+        ] == 200 and await scene.cluster.incarnation(number) > before:
             return 1
         await asyncio.sleep(0.3)
     raise RuntimeError(
-        f"node-{number} has not rejoined within {PATIENCE_S:g} s: {(await scene.cluster.get(number, '/health'))[1]}"
+        f"node-{number} has not rejoined within {PATIENCE_S:g} s: "
+        f"{(await scene.cluster.get(number, '/health'))[1]}"
     )
 
 
 async def flip(scene: Scene) -> int:
-    """Flips a bit in a pack, an index, a loose object or a ref of a running node. An immediate check must find the damage, and
-    the repository must be repaired from the other nodes."""
+    """Flips a bit in a pack, an index, a loose object or a ref of a running node. An immediate
+    check must find the damage, and the repository must be repaired from the other nodes."""
     number = scene.node()
     names = [name for name in await scene.cluster.versions(number) if name.startswith("steady/")]
     if not names:
@@ -306,17 +340,26 @@ async def flip(scene: Scene) -> int:
     while time.monotonic() < give_up_at:
         await scene.cluster.post(number, f"/repair/{name}")
         status, left = await scene.cluster.get(number, f"/repair/{name}")
-        if (status == 200 and not left["found"]) or (status == 404 and scene.cluster.listed):  # 404: moved to other nodes
+        # 404: moved to other nodes.
+        if (status == 200 and not left["found"]) or (status == 404 and scene.cluster.listed):
             return struck
         await asyncio.sleep(1)
-    raise RuntimeError(f"node-{number} has not repaired {name} ({flipped}) within {PATIENCE_S:g} s: {left}")
+    raise RuntimeError(
+        f"node-{number} has not repaired {name} ({flipped}) within {PATIENCE_S:g} s: {left}"
+    )
 
 
 def _flip(scene: Scene, number: int, name: str) -> str:
-    """Flips a random bit in the repository. Returns its location, or "" if no file was available."""
+    """Flips a random bit in the repository.
+    Returns its location, or "" if no file was available."""
     bare = scene.cluster.nodes[number].place.data / f"{name}.git"
-    files = [path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare))]
-    with suppress(FileNotFoundError, IndexError, ValueError):  # the file was just replaced or moved, or is empty
+    files = [
+        path
+        for path in bare.rglob("*")
+        if path.is_file() and _damageable(bare, path.relative_to(bare))
+    ]
+    # The file was just replaced or moved, or is empty.
+    with suppress(FileNotFoundError, IndexError, ValueError):
         path = scene.rng.choice(sorted(files))
         path.chmod(0o600)
         with path.open("r+b") as file:
@@ -338,8 +381,8 @@ def _damageable(bare: Path, path: Path) -> bool:
 
 
 async def damage_under_readers(scene: Scene) -> int:
-    """Damages a repository on one node while git clients clone it from that node. The clones alone must trigger the repair,
-    and a clone must eventually succeed."""
+    """Damages a repository on one node while git clients clone it from that node. The clones alone
+    must trigger the repair, and a clone must eventually succeed."""
     number = scene.node()
     names = [name for name in await scene.cluster.versions(number) if name.startswith("steady/")]
     if not names:
@@ -356,21 +399,37 @@ async def damage_under_readers(scene: Scene) -> int:
         give_up_at = time.monotonic() + PATIENCE_S
         while not await _clone(scene, number, name):
             if time.monotonic() > give_up_at:
-                raise RuntimeError(f"node-{number} cannot be cloned {PATIENCE_S:g} s after {damaged} of {name}")
+                raise RuntimeError(
+                    f"node-{number} cannot be cloned {PATIENCE_S:g} s after {damaged} of {name}"
+                )
             await asyncio.sleep(0.2)
     finally:
         await asyncio.gather(*reading)
     after = await scene.cluster.get(number, "/scrub")
-    # The count may not rise: another fault may restart the node and reset it, or a push may overwrite the damaged file.
+    # The count may not rise: another fault may restart the node and reset it, or a push may
+    # overwrite the damaged file.
     return int(before[0] == after[0] == 200 and after[1]["repaired"] > before[1]["repaired"])
 
 
 async def _clone(scene: Scene, number: int, name: str) -> bool:
     """Clones with stock git, and returns whether that succeeded."""
     with tempfile.TemporaryDirectory(prefix="nemesis-clone-") as folder:
-        shown = (f"--config=http.extraHeader={header}: {value}" for header, value in scene.cluster.authorization.items())
-        command = ("git", "clone", "--quiet", "--bare", *shown, f"{scene.cluster.nodes[number].url}/{name}.git", folder)
-        process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        shown = (
+            f"--config=http.extraHeader={header}: {value}"
+            for header, value in scene.cluster.authorization.items()
+        )
+        command = (
+            "git",
+            "clone",
+            "--quiet",
+            "--bare",
+            *shown,
+            f"{scene.cluster.nodes[number].url}/{name}.git",
+            folder,
+        )
+        process = await asyncio.create_subprocess_exec(
+            *command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        )
         try:
             async with asyncio.timeout(CLONE_TIMEOUT_S):
                 return await process.wait() == 0
@@ -393,7 +452,11 @@ def _damage(scene: Scene, number: int, name: str) -> str:
         bare.rename(aside)
         shutil.rmtree(aside)
         return "the removal"
-    files = sorted(path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare)))
+    files = sorted(
+        path
+        for path in bare.rglob("*")
+        if path.is_file() and _damageable(bare, path.relative_to(bare))
+    )
     path = scene.rng.choice(files)
     with suppress(FileNotFoundError):  # the file was just replaced
         if how == "removed":
@@ -442,9 +505,17 @@ async def broker_alarm(scene: Scene) -> int:
     """Triggers the broker's memory or disk alarm, which blocks all publishers."""
     memory = scene.rng.random() < 0.5
     on, off, shown = (
-        (("set_vm_memory_high_watermark", "0.000001"), ("set_vm_memory_high_watermark", "0.2"), "mem_alarm")
+        (
+            ("set_vm_memory_high_watermark", "0.000001"),
+            ("set_vm_memory_high_watermark", "0.2"),
+            "mem_alarm",
+        )
         if memory
-        else (("set_disk_free_limit", "900000000000000"), ("set_disk_free_limit", "50000000"), "disk_free_alarm")
+        else (
+            ("set_disk_free_limit", "900000000000000"),
+            ("set_disk_free_limit", "50000000"),
+            "disk_free_alarm",
+        )
     )
     struck = 0
     try:
@@ -472,8 +543,9 @@ async def queue_delete(scene: Scene) -> int:
 
 
 async def queue_purge(scene: Scene) -> int:
-    """Purges the queues of a node that has stopped reading, and returns the number of purged messages. The node's connection is
-    broken first, so that messages already sent to it are requeued too."""
+    """Purges the queues of a node that has stopped reading, and returns the number of purged
+    messages. The node's connection is broken first, so that messages already sent to it are
+    requeued too."""
     number = scene.node()
     link = scene.cluster.network.link(f"node-{number}", BROKER)
     try:
@@ -492,7 +564,10 @@ def _purge(cluster: FaultyCluster, number: int) -> int:
     assert at is not None, "the broker runs"
     url = f"amqp://{ADMIN}:{quote(cluster.passwords[ADMIN])}@127.0.0.1:{at.amqp_port}/{quote(VHOST, safe='')}"
     found = 0
-    with suppress(AMQPError, AMQPConnectorException), closing(pika.BlockingConnection(pika.URLParameters(url))) as connection:
+    with (
+        suppress(AMQPError, AMQPConnectorException),
+        closing(pika.BlockingConnection(pika.URLParameters(url))) as connection,
+    ):
         channel = connection.channel()
         for queue in ("inbox", "replies"):
             found += channel.queue_purge(f"gitquorum.node-{number}.{queue}").method.message_count
@@ -512,7 +587,8 @@ async def _mended(links: list[Link]):  # type: ignore[no-untyped-def]
 
 
 async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
-    """Cuts links, and returns how much data was held back. In half of the cuts that data arrives late; otherwise it is lost."""
+    """Cuts links, and returns how much data was held back.
+    In half of the cuts that data arrives late; otherwise it is lost."""
     before = sum(link.counts["held"] for link in links)
     async with _mended(links):
         for link in links:
@@ -559,7 +635,9 @@ async def one_way(scene: Scene) -> int:
 async def delay(scene: Scene) -> int:
     """Delays all traffic between one node and its peers."""
     name, *others = _shuffled(scene, victims=1)
-    return await _delayed(scene, scene.cluster.network.between(name, name, *others), scene.rng.uniform(0.02, 1.0))
+    return await _delayed(
+        scene, scene.cluster.network.between(name, name, *others), scene.rng.uniform(0.02, 1.0)
+    )
 
 
 async def delay_broker(scene: Scene) -> int:

@@ -1,8 +1,10 @@
-"""The cluster under test: node processes, a private RabbitMQ, and a network between them that can be cut.
+"""The cluster under test: node processes, a private RabbitMQ, and a network between them that can
+be cut.
 
-Where permitted, each node has its own file system (ext4 on a loop device), so that one disk can be filled. If there is a C
-compiler, each node also has its own wall clock, and its syncs can be delayed (``wall_clock.c`` and ``slow_syncs.c``,
-preloaded). Processes are tracked and killed only by their process IDs.
+Where permitted, each node has its own file system (ext4 on a loop device), so that one disk can be
+filled. If there is a C compiler, each node also has its own wall clock, and its syncs can be
+delayed (``wall_clock.c`` and ``slow_syncs.c``, preloaded). Processes are tracked and killed only by
+their process IDs.
 """
 
 import asyncio
@@ -49,7 +51,8 @@ MAINTENANCE = {
     "GITQUORUM_BITMAP_OBJECTS": "300",
     "GITQUORUM_HISTORY_DAYS": "0.0002",
 }
-"""Settings that make nodes constantly repack, delete packs and build bitmaps. History counts as old after only 17 s."""
+"""Settings that make nodes constantly repack, delete packs and build bitmaps.
+History counts as old after only 17 s."""
 
 NODES = (1, 2, 3)
 PLACED_NODES = (1, 2, 3, 4, 5)
@@ -58,15 +61,17 @@ HOME = "us"
 FAR = "eu"
 FAR_NODES = 3
 NUMBERS_MAX = 60
-"""The maximum number of nodes in one run, including removed ones. Each node reserves a dozen ports."""
+"""The maximum number of nodes in one run, including removed ones.
+Each node reserves a dozen ports."""
 RECENT = 10
 RENAMED_OWNERS = ("renamed", "transferred")
 """The owners of the repositories that are renamed (``renames.py``)."""
 DELEGATED = re.compile(r"^gitquorum_requests_delegated_total\S* (\S+)$", re.MULTILINE)
 WIPES_MAX = 100
 PATIENCE_S = 600.0
-"""How long to wait for anything that must happen eventually, such as a start, a rejoin or a repair. Each normally takes
-seconds. On an overloaded machine and under other faults it can take minutes, which is not a bug."""
+"""How long to wait for anything that must happen eventually, such as a start, a rejoin or a repair.
+Each normally takes seconds. On an overloaded machine and under other faults it can take minutes,
+which is not a bug."""
 DISK_BYTES = 4 * 1024**3
 """The size of a node's file system. Its image is sparse, so only written data takes space."""
 FREE_BYTES_MIN = 256 * 1024**2
@@ -80,7 +85,9 @@ def missing() -> str:
 
 def own_disks() -> bool:
     """Whether each node can have a file system of its own."""
-    return os.geteuid() == 0 and bool(shutil.which("mkfs.ext4")) and Path("/dev/loop-control").exists()
+    return (
+        os.geteuid() == 0 and bool(shutil.which("mkfs.ext4")) and Path("/dev/loop-control").exists()
+    )
 
 
 @dataclass
@@ -126,7 +133,8 @@ class Node:
 
 @dataclass
 class FaultyCluster:
-    """A cluster whose processes, disks, clocks and network can be made to fail. Call ``open`` first and ``close`` last."""
+    """A cluster whose processes, disks, clocks and network can be made to fail.
+    Call ``open`` first and ``close`` last."""
 
     folder: Path
     disks: bool = field(default_factory=own_disks)
@@ -137,9 +145,11 @@ class FaultyCluster:
     token: str = ""
     """An admin's token, once it has been created."""
     placed: bool = False
-    """Whether the cluster uses placement: five nodes, three copies of each repository, a node list and a repository list."""
+    """Whether the cluster uses placement: five nodes, three copies of each repository, a node list
+    and a repository list."""
     regions: bool = False
-    """Whether there are more nodes in a second region. Clients and faults treat them like any other member."""
+    """Whether there are more nodes in a second region.
+    Clients and faults treat them like any other member."""
     settings: Mapping[str, str] = field(default_factory=dict)
     """Environment variables for every node, in addition to ``MAINTENANCE``."""
 
@@ -152,12 +162,17 @@ class FaultyCluster:
         self._founders = len(self.members)
         self.draining = 0
         self.delegated: dict[tuple[int, int], int] = {}
-        """How many requests each process has delegated to other nodes, as last polled. The key is (node number, process ID)."""
+        """How many requests each process has delegated to other nodes, as last polled.
+        The key is (node number, process ID)."""
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
-        self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "disks", "members", "clients")}
+        self.fault_groups = {
+            group: asyncio.Lock() for group in ("nodes", "wires", "disks", "members", "clients")
+        }
         """A lock for each group of faults, held while one of its faults runs."""
-        self.network = Network((f"node-{each}" for each in self.members), (f"node-{each}" for each in self.far))
+        self.network = Network(
+            (f"node-{each}" for each in self.members), (f"node-{each}" for each in self.far)
+        )
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
         self.session: aiohttp.ClientSession | None = None
         self._home = Home(self.folder / "cluster")
@@ -176,8 +191,12 @@ class FaultyCluster:
         self._cluster = await asyncio.to_thread(self._make)
         if self.compiler:
             await asyncio.to_thread(self._build_libraries)
-        for number, member in zip(self.members, read_toml(self._cluster.nodes[0].config)["members"], strict=True):
-            self.nodes[number] = Node(number, self._cluster.node(str(number)), member["public_keys"][0])
+        for number, member in zip(
+            self.members, read_toml(self._cluster.nodes[0].config)["members"], strict=True
+        ):
+            self.nodes[number] = Node(
+                number, self._cluster.node(str(number)), member["public_keys"][0]
+            )
         await self.broker_start()
         await self.network.open(self._port_of)
         for node in self.nodes.values():
@@ -188,14 +207,21 @@ class FaultyCluster:
         for number in self.members:
             await self.ready(number)
         if self.listed:
-            await self.insist("PATCH", "/-/nodes", {"replicas": REPLICAS} | ({"home": HOME} if self.regions else {}))
+            await self.insist(
+                "PATCH",
+                "/-/nodes",
+                {"replicas": REPLICAS} | ({"home": HOME} if self.regions else {}),
+            )
         for number in self.far:
             await self.insist("PATCH", f"/-/nodes/node-{number}", {"region": FAR})
         if self.closed:
             await self._admit()
 
-    async def insist(self, method: str, path: str, body: Mapping[str, Any], done: Collection[int] = (200,)) -> Any:
-        """Repeats a request until it succeeds, and returns the body. New nodes may not trust each other yet."""
+    async def insist(
+        self, method: str, path: str, body: Mapping[str, Any], done: Collection[int] = (200,)
+    ) -> Any:
+        """Repeats a request until it succeeds, and returns the body.
+        New nodes may not trust each other yet."""
         give_up_at = time.monotonic() + PATIENCE_S
         while (answer := await self.ask(1, method, path, {}, body))[0] not in done:
             assert time.monotonic() < give_up_at, f"{method} {path}: {answer}"
@@ -204,7 +230,11 @@ class FaultyCluster:
 
     async def _admit(self) -> None:
         """Creates an account with a token and a key."""
-        record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(self.folder / "id")}}}
+        record = {
+            "kind": "user",
+            "admin": True,
+            "keys": {"desk": {"key": new_key(self.folder / "id")}},
+        }
         await self.insist("PATCH", "/access", {"ada": record})
         self.token = await self.new_token("all")
         host_keys = read_host_keys(self.nodes[1].place.folder / "ssh.key")
@@ -227,7 +257,9 @@ class FaultyCluster:
     def _make(self) -> Cluster:
         access = "tokens" if self.closed else "open"
         count = len(self.members)
-        return init(self._home, nodes=count, base_port=free_port_range(count), name="nemesis", access=access)
+        return init(
+            self._home, nodes=count, base_port=free_port_range(count), name="nemesis", access=access
+        )
 
     def _port_of(self, name: str) -> int:
         return self._amqp_port if name == BROKER else self.nodes[number_of(name)].place.port
@@ -243,22 +275,32 @@ class FaultyCluster:
         self.ssh_urls[node.number] = f"ssh://git@127.0.0.1:{node.place.port + SSH_ABOVE}"
 
     def _configure(self, node: Node) -> None:
-        """Routes the node's connections to peers and to the broker through proxy links, from the node's next start on."""
+        """Routes the node's connections to peers and to the broker through proxy links, from the
+        node's next start on."""
 
         def member(peer: Node) -> dict[str, Any]:
-            url = peer.url if peer is node else f"http://127.0.0.1:{self.network.link(node.name, peer.name).port}"
+            url = (
+                peer.url
+                if peer is node
+                else f"http://127.0.0.1:{self.network.link(node.name, peer.name).port}"
+            )
             return {"id": peer.name, "url": url, "public_keys": [peer.key]}
 
         settings = read_toml(node.place.config)
-        for name in ("replicas", "trash_days"):  # either setting would enable the repository list and the node list
+        # Either setting would enable the repository list and the node list.
+        for name in ("replicas", "trash_days"):
             settings.pop(name, None)
         port = self.network.link(node.name, BROKER).port
         password = self.passwords[node.name]
         settings |= {
             "transport": "amqp",
-            "amqp_url": f"amqp://{quote(node.name)}:{password}@127.0.0.1:{port}/{quote(VHOST, safe='')}",
+            "amqp_url": (
+                f"amqp://{quote(node.name)}:{password}@127.0.0.1:{port}/{quote(VHOST, safe='')}"
+            ),
             "existing_cluster": len(self.nodes) > self._founders,
-            "members": [member(self.nodes[number]) for number in sorted({*self.members, node.number})],
+            "members": [
+                member(self.nodes[number]) for number in sorted({*self.members, node.number})
+            ],
         }
         if node.number in self.far:
             settings["access_max_age_s"] = regions.ACCESS_MAX_AGE_S
@@ -271,7 +313,12 @@ class FaultyCluster:
         place = self._home.local_node(f"node-{number}", free_port_range(1))
         node = self.nodes[number] = Node(number, place, make_files(place))
         shared_keys.complete((first.folder, place.folder))
-        own = {"node_id": place.id, "port": place.port, "ssh_port": place.port + SSH_ABOVE, "metrics_port": place.metrics_port}
+        own = {
+            "node_id": place.id,
+            "port": place.port,
+            "ssh_port": place.port + SSH_ABOVE,
+            "metrics_port": place.metrics_port,
+        }
         settings = {name: own.get(name, value) for name, value in read_toml(first.config).items()}
         write_private_text(place.config, settings_toml(settings, "the nemesis"))
         await self.network.add(node.name, self._port_of)
@@ -290,8 +337,14 @@ class FaultyCluster:
             self._configure(self.nodes[member])
 
     def sign_without(self, number: int) -> None:
-        """Stops using this node's key to sign operator requests. Removing the node will invalidate the key."""
-        self._home.save(replace(self._cluster, nodes=tuple(self.nodes[each].place for each in self.members if each != number)))
+        """Stops using this node's key to sign operator requests.
+        Removing the node will invalidate the key."""
+        self._home.save(
+            replace(
+                self._cluster,
+                nodes=tuple(self.nodes[each].place for each in self.members if each != number),
+            )
+        )
         self._wallet = CredentialStore(self._home)
 
     async def retire(self, number: int) -> None:
@@ -307,7 +360,9 @@ class FaultyCluster:
 
     async def _unmount(self, node: Node) -> None:
         if node.mounted:
-            await asyncio.to_thread(subprocess.run, ["umount", "--lazy", str(node.place.data)], check=True)
+            await asyncio.to_thread(
+                subprocess.run, ["umount", "--lazy", str(node.place.data)], check=True
+            )
             node.mounted = False
 
     async def close(self) -> None:
@@ -322,7 +377,8 @@ class FaultyCluster:
     def _end(self, node: Node) -> None:
         if node.process is not None:
             with suppress(ProcessLookupError):
-                os.killpg(node.process.pid, signal.SIGKILL)  # the node has its own session, so its git processes die too
+                # The node has its own session, so its git processes die too.
+                os.killpg(node.process.pid, signal.SIGKILL)
             node.process.wait(PATIENCE_S)
 
     def _broker_end(self) -> None:
@@ -333,7 +389,9 @@ class FaultyCluster:
 
     # ------------------------------------------------------------ nodes
 
-    async def start(self, number: int, *, wait: bool = True, env: Mapping[str, str] | None = None) -> None:
+    async def start(
+        self, number: int, *, wait: bool = True, env: Mapping[str, str] | None = None
+    ) -> None:
         """Starts a node from its current disk, with the extra environment ``env``."""
         node = self.nodes[number]
         assert not node.alive, f"{node.name} runs"
@@ -350,7 +408,9 @@ class FaultyCluster:
             await self.ready(number)
 
     def _spawn(self, node: Node, env: Mapping[str, str]) -> "subprocess.Popen[bytes]":
-        kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
+        kept = {
+            name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")
+        }
         with node.place.log.open("ab") as log:
             return subprocess.Popen(
                 node_command(node.place),
@@ -358,15 +418,26 @@ class FaultyCluster:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 cwd=node.place.folder,
-                env={**node_environment(kept), **MAINTENANCE, **self.settings, **self._preloads(node), **env},
+                env={
+                    **node_environment(kept),
+                    **MAINTENANCE,
+                    **self.settings,
+                    **self._preloads(node),
+                    **env,
+                },
                 start_new_session=True,
             )
 
     def _preloads(self, node: Node) -> dict[str, str]:
-        return {"LD_PRELOAD": self._libraries, "WALL_CLOCK_FILE": str(node.clock)} if self.compiler else {}
+        return (
+            {"LD_PRELOAD": self._libraries, "WALL_CLOCK_FILE": str(node.clock)}
+            if self.compiler
+            else {}
+        )
 
     def set_clock(self, number: int, offset_s: int) -> None:
-        """Sets the offset of a node's wall clock. The change is immediate, because the node memory-maps the offset file."""
+        """Sets the offset of a node's wall clock.
+        The change is immediate, because the node memory-maps the offset file."""
         file = self.nodes[number].clock
         with file.open("r+b" if file.exists() else "wb") as written:
             written.write(offset_s.to_bytes(8, sys.byteorder, signed=True))
@@ -403,14 +474,17 @@ class FaultyCluster:
         node.paused = False
 
     async def ready(self, number: int, timeout_s: float = PATIENCE_S) -> None:
-        """Waits until the node serves requests. Does not wait for a quorum, because other nodes may be down."""
+        """Waits until the node serves requests.
+        Does not wait for a quorum, because other nodes may be down."""
         node = self.nodes[number]
         give_up_at = time.monotonic() + timeout_s
         while not _serves(*await self.get(number, "/readyz")):
             if not node.alive:
                 raise RuntimeError(f"{node.name} ended: {node.log()[-2000:]}")
             if time.monotonic() > give_up_at:
-                raise RuntimeError(f"{node.name} is not ready after {timeout_s:g} s: {node.log()[-2000:]}")
+                raise RuntimeError(
+                    f"{node.name} is not ready after {timeout_s:g} s: {node.log()[-2000:]}"
+                )
             await asyncio.sleep(0.1)
 
     async def get(self, number: int, path: str, **headers: str) -> tuple[int, Any]:
@@ -418,7 +492,8 @@ class FaultyCluster:
         return await self.ask(number, "GET", path, headers)
 
     async def answered(self, number: int, path: str, **headers: str) -> tuple[int, Any]:
-        """Like ``get``, but repeats the request while the node is too slow to answer it, or says that it is unavailable."""
+        """Like ``get``, but repeats the request while the node is too slow to answer it, or says
+        that it is unavailable."""
         give_up_at = time.monotonic() + PATIENCE_S
         while (answer := await self.get(number, path, **headers))[0] in (0, 503):
             if time.monotonic() > give_up_at or not self.nodes[number].alive:
@@ -429,14 +504,18 @@ class FaultyCluster:
     async def post(self, number: int, path: str, body: Any = None) -> tuple[int, Any]:
         return await self.ask(number, "POST", path, {}, body)
 
-    async def ask(self, number: int, method: str, path: str, headers: Mapping[str, str], body: Any = None) -> tuple[int, Any]:
+    async def ask(
+        self, number: int, method: str, path: str, headers: Mapping[str, str], body: Any = None
+    ) -> tuple[int, Any]:
         if self.session is None:
             self.session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=15))
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         if self.closed:  # operator requests are served even without a majority
             named["Authorization"] = f"Bearer {self._wallet.operator()}"
         try:
-            async with self.session.request(method, self.nodes[number].url + path, headers=named, json=body) as answer:
+            async with self.session.request(
+                method, self.nodes[number].url + path, headers=named, json=body
+            ) as answer:
                 return answer.status, await answer.json(content_type=None)
         except (aiohttp.ClientError, TimeoutError, OSError):
             return 0, None
@@ -447,7 +526,8 @@ class FaultyCluster:
         return int(health["incarnation"]) if health else 0
 
     async def count_delegated(self) -> None:
-        """Polls the nodes' metrics to update ``delegated``. A node may be killed between polls, so this is a lower bound."""
+        """Polls the nodes' metrics to update ``delegated``.
+        A node may be killed between polls, so this is a lower bound."""
 
         async def count(node: Node, session: aiohttp.ClientSession) -> None:
             process = node.process
@@ -459,14 +539,28 @@ class FaultyCluster:
                     self.delegated[node.number, process.pid] = round(sum(map(float, found)))
 
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=1)) as session:
-            await asyncio.gather(*(count(self.nodes[number], session) for number in self.members if self.nodes[number].alive))
+            await asyncio.gather(
+                *(
+                    count(self.nodes[number], session)
+                    for number in self.members
+                    if self.nodes[number].alive
+                )
+            )
 
     async def without_broker(self) -> list[int]:
-        """Waits until every node uses the broker, which a successful push does not prove. Returns the nodes that time out."""
+        """Waits until every node uses the broker, which a successful push does not prove.
+        Returns the nodes that time out."""
         give_up_at = time.monotonic() + PATIENCE_S
         while True:
-            seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.members}
-            left = [number for number, broker in seen.items() if broker.get("state") != "up" or broker.get("fallback")]
+            seen = {
+                number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {}
+                for number in self.members
+            }
+            left = [
+                number
+                for number, broker in seen.items()
+                if broker.get("state") != "up" or broker.get("fallback")
+            ]
             if not left or time.monotonic() > give_up_at:
                 return left
             await asyncio.sleep(0.3)
@@ -475,13 +569,18 @@ class FaultyCluster:
         """Waits until these nodes report a complete history. Returns the nodes that time out."""
         give_up_at = time.monotonic() + patience_s
         while True:
-            left = [number for number in numbers if not ((await self.get(number, "/health"))[1] or {}).get("history_whole")]
+            left = [
+                number
+                for number in numbers
+                if not ((await self.get(number, "/health"))[1] or {}).get("history_whole")
+            ]
             if not left or time.monotonic() > give_up_at:
                 return left
             await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
-        """Maps repositories to their versions on this node. With placement, covers only recent repositories it votes on."""
+        """Maps repositories to their versions on this node.
+        With placement, covers only recent repositories it votes on."""
         _, page = await self.get(number, "/repos?limit=1000")
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
         if not self.listed:
@@ -489,7 +588,11 @@ class FaultyCluster:
         fixed = (name for name in found if not is_renamed(name))
         recent = sorted(fixed, key=lambda name: int(re.sub(r"\D", "", name) or 0))[-RECENT:]
         places = [(await self.get(number, f"/repos/{name}/voters"))[1] or {} for name in recent]
-        return {each["id"]: each["version"] for each in places if f"node-{number}" in each.get("voters", ())}
+        return {
+            each["id"]: each["version"]
+            for each in places
+            if f"node-{number}" in each.get("voters", ())
+        }
 
     # ------------------------------------------------------------ disks
 
@@ -499,12 +602,17 @@ class FaultyCluster:
             file.truncate(DISK_BYTES)
         options = ["-q", "-m", "0", "-E", "lazy_itable_init=1,nodiscard"]
         subprocess.run(["mkfs.ext4", *options, str(image)], check=True, capture_output=True)
-        subprocess.run(["mount", "-o", "loop", str(image), str(node.place.data)], check=True, capture_output=True)
+        subprocess.run(
+            ["mount", "-o", "loop", str(image), str(node.place.data)],
+            check=True,
+            capture_output=True,
+        )
         node.mounted = True
         (node.place.data / "lost+found").rmdir()
 
     def fill(self, number: int, leave_bytes: int) -> None:
-        """Fills a node's disk except for ``leave_bytes``. The blocks are only reserved, not written."""
+        """Fills a node's disk except for ``leave_bytes``.
+        The blocks are only reserved, not written."""
         node = self.nodes[number]
         with node.filler.open("ab") as file:
             wanted = node.free_bytes() - leave_bytes
@@ -517,7 +625,8 @@ class FaultyCluster:
                     wanted = min(wanted, node.free_bytes() - leave_bytes)
 
     def wipe(self, number: int) -> None:
-        """Empties a stopped node's data directory. Retries, because an orphaned git process may briefly keep writing there."""
+        """Empties a stopped node's data directory.
+        Retries, because an orphaned git process may briefly keep writing there."""
         for _ in range(WIPES_MAX):
             self.vanish(number, "", copied=False)
             if not any(self.nodes[number].place.data.iterdir()):
@@ -529,7 +638,12 @@ class FaultyCluster:
         """Saves a copy of a stopped node's data directory."""
         kept = self.folder / f"kept-{number}"
         shutil.rmtree(kept, ignore_errors=True)
-        shutil.copytree(self.nodes[number].place.data, kept, symlinks=True, ignore=shutil.ignore_patterns(".bench-*"))
+        shutil.copytree(
+            self.nodes[number].place.data,
+            kept,
+            symlinks=True,
+            ignore=shutil.ignore_patterns(".bench-*"),
+        )
 
     def restore_copy(self, number: int) -> None:
         self.wipe(number)
@@ -538,22 +652,31 @@ class FaultyCluster:
         shutil.rmtree(kept)
 
     def copy_running(self, number: int) -> None:
-        """Like ``keep_copy``, but copies a running node, as a careless operator would. Short-lived files may be missing."""
+        """Like ``keep_copy``, but copies a running node, as a careless operator would.
+        Short-lived files may be missing."""
         kept = self.folder / f"kept-{number}"
         shutil.rmtree(kept, ignore_errors=True)
-        subprocess.run(["cp", "-a", f"{self.nodes[number].place.data}/.", str(kept)], check=False, capture_output=True)
+        subprocess.run(
+            ["cp", "-a", f"{self.nodes[number].place.data}/.", str(kept)],
+            check=False,
+            capture_output=True,
+        )
 
     def vanish(self, number: int, part: str, *, copied: bool) -> None:
-        """Deletes ``part`` (or all) of a running node's data directory. If ``copied`` is true, the saved copy replaces it."""
+        """Deletes ``part`` (or all) of a running node's data directory.
+        If ``copied`` is true, the saved copy replaces it."""
         data = self.nodes[number].place.data
         kept = self.folder / f"kept-{number}"
         for path in [data / part] if part else list(data.iterdir()):
             if path.is_dir():
-                shutil.rmtree(path, ignore_errors=True)  # the node may still be writing to this folder
+                # The node may still be writing to this folder.
+                shutil.rmtree(path, ignore_errors=True)
             else:
                 path.unlink(missing_ok=True)
         if copied:
-            subprocess.run(["cp", "-a", f"{kept / part}/.", str(data / part)], check=False, capture_output=True)
+            subprocess.run(
+                ["cp", "-a", f"{kept / part}/.", str(data / part)], check=False, capture_output=True
+            )
             shutil.rmtree(kept)
 
     def empty(self, number: int) -> None:
@@ -573,20 +696,30 @@ class FaultyCluster:
 
     def _definitions(self) -> dict[str, Any]:
         """Returns the product's broker definitions, plus an administrator for the faults."""
-        data = definitions([NodeId(f"node-{number}") for number in self.members], self.passwords, 1000)
-        if self.placed:  # define all future nodes now, since the broker may be down when one is added
+        data = definitions(
+            [NodeId(f"node-{number}") for number in self.members], self.passwords, 1000
+        )
+        # Define all future nodes now, since the broker may be down when one is added.
+        if self.placed:
             names = [NodeId(f"node-{number}") for number in range(1, NUMBERS_MAX + 1)]
             full = definitions(names, self.passwords, 1000)
-            data |= {part: full[part] for part in ("users", "permissions", "topic_permissions", "parameters")}
+            data |= {
+                part: full[part]
+                for part in ("users", "permissions", "topic_permissions", "parameters")
+            }
         (admin,) = definitions([NodeId(ADMIN)], {ADMIN: self.passwords[ADMIN]}, 0)["users"]
         data["users"].append({**admin, "tags": ["administrator"], "limits": {}})
-        data["permissions"].append({"user": ADMIN, "vhost": VHOST, "configure": ".*", "write": ".*", "read": ".*"})
+        data["permissions"].append(
+            {"user": ADMIN, "vhost": VHOST, "configure": ".*", "write": ".*", "read": ".*"}
+        )
         return data
 
     async def broker_start(self) -> None:
         at = await asyncio.to_thread(self.rabbit.start, self._definitions(), timeout_s=PATIENCE_S)
         self._amqp_port = at.amqp_port
-        self._admin = Management(f"http://127.0.0.1:{at.management_port}", ADMIN, self.passwords[ADMIN])
+        self._admin = Management(
+            f"http://127.0.0.1:{at.management_port}", ADMIN, self.passwords[ADMIN]
+        )
         if self.network.links:
             await self.network.back(BROKER)
 

@@ -1,7 +1,9 @@
-"""A client that runs stock git: ``ls-remote``, ``fetch`` and ``push --force-with-lease``, each in a separate process.
+"""A client that runs stock git: ``ls-remote``, ``fetch`` and ``push --force-with-lease``, each in a
+separate process.
 
-Over HTTP it goes through the load balancer. A push counts as failed only if git prints a refusal of its ref, or could not even
-list the refs. Anything else, such as ``RPC failed`` or a hang-up, leaves the outcome unknown.
+Over HTTP it goes through the load balancer. A push counts as failed only if git prints a refusal of
+its ref, or could not even list the refs. Anything else, such as ``RPC failed`` or a hang-up, leaves
+the outcome unknown.
 """
 
 import asyncio
@@ -15,23 +17,35 @@ from random import Random
 
 from node.protocol.model.object_format import ObjectFormat
 from tests.longruns.nemesis.balancer import Balancer, Frontend
-from tests.longruns.nemesis.clients import TIMEOUT_S, ParsedResponse, Recorder, told_committed, told_refused
+from tests.longruns.nemesis.clients import (
+    TIMEOUT_S,
+    ParsedResponse,
+    Recorder,
+    told_committed,
+    told_refused,
+)
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Post, Update, refs
 from tests.support.cluster.harness import GIT, git, git_environment, refs_of
 from tests.support.regions.commits import format_of
 from tests.support.values.ssh import ssh_command
 
 LARGE_EVERY, LARGE_BYTES = 12, (256 * 1024, 1280 * 1024)
-"""Every twelfth push has a blob in this range of sizes. Curl can repeat a POST of up to 1 MiB, and git streams a larger one."""
+"""Every twelfth push has a blob in this range of sizes.
+Curl can repeat a POST of up to 1 MiB, and git streams a larger one."""
 
 _REFUSED = re.compile(r"^!\t.*\[(?:remote )?rejected\] \((.*)\)$", re.MULTILINE)
-UNSENT = re.compile(r"^fatal: unable to access .*: (?:Failed to connect|.* error: 5\d\d)|^ssh: connect to host", re.MULTILINE)
+UNSENT = re.compile(
+    r"^fatal: unable to access .*: (?:Failed to connect|.* error: 5\d\d)|^ssh: connect to host",
+    re.MULTILINE,
+)
 
 
 class GitClient:
     """Runs stock git in its own bare repositories, one for each object format."""
 
-    def __init__(self, name: str, remote: Balancer | Mapping[int, str], recorder: Recorder, folder: Path) -> None:
+    def __init__(
+        self, name: str, remote: Balancer | Mapping[int, str], recorder: Recorder, folder: Path
+    ) -> None:
         """``remote`` is the load balancer, or maps node numbers to their SSH URLs."""
         self.name = name
         self.token = ""
@@ -76,9 +90,12 @@ class GitClient:
         return self._recorder.add(self.name, Kind.READ, repository, node, start, told, self._via)
 
     async def push(self, node: int, repository: str, ref: str) -> Operation | None:
-        """Fetches the ref, commits on top of it and pushes. Returns ``None`` if a step before the push has failed."""
+        """Fetches the ref, commits on top of it and pushes.
+        Returns ``None`` if a step before the push has failed."""
         url = await self.url(node, repository)
-        code, _, err = await self.git(repository, "fetch", "--quiet", "--no-tags", url, f"+{ref}:refs/seen")
+        code, _, err = await self.git(
+            repository, "fetch", "--quiet", "--no-tags", url, f"+{ref}:refs/seen"
+        )
         if code and "couldn't find remote ref" not in err:
             return None
         old = ZERO if code else await self._oid(repository, "rev-parse", "refs/seen")
@@ -88,9 +105,19 @@ class GitClient:
         url = await self.url(node, repository)
         start = self._recorder.now()
         lease = f"--force-with-lease={ref}:{'' if old == ZERO else old}"
-        told = told_by_git(*await self.git(repository, "push", "--porcelain", lease, url, f"{new}:{ref}"))
+        told = told_by_git(
+            *await self.git(repository, "push", "--porcelain", lease, url, f"{new}:{ref}")
+        )
         return self._recorder.add(
-            self.name, Kind.PUSH, repository, node, start, told, self._via, (Update(ref, old, new),), posts=self.posts
+            self.name,
+            Kind.PUSH,
+            repository,
+            node,
+            start,
+            told,
+            self._via,
+            (Update(ref, old, new),),
+            posts=self.posts,
         )
 
     async def commit(self, repository: str, old: str) -> str:
@@ -99,12 +126,23 @@ class GitClient:
         tree = format_of(repository).empty_tree
         if self._count % LARGE_EVERY == 0:
             rng = Random(f"{self.name} {self._count}")
-            blob = await self._oid(repository, "hash-object", "-w", "--stdin", stdin=rng.randbytes(rng.randrange(*LARGE_BYTES)))
-            tree = await self._oid(repository, "mktree", stdin=f"100644 blob {blob}\tlarge\n".encode())
-        return await self._oid(repository, "commit-tree", *(() if old == ZERO else ("-p", old)), "-m", text, tree)
+            blob = await self._oid(
+                repository,
+                "hash-object",
+                "-w",
+                "--stdin",
+                stdin=rng.randbytes(rng.randrange(*LARGE_BYTES)),
+            )
+            tree = await self._oid(
+                repository, "mktree", stdin=f"100644 blob {blob}\tlarge\n".encode()
+            )
+        return await self._oid(
+            repository, "commit-tree", *(() if old == ZERO else ("-p", old)), "-m", text, tree
+        )
 
     async def _oid(self, repository: str, *arguments: str, stdin: bytes = b"") -> str:
-        """Runs a local command that prints an object ID. Returns "" if it fails, as it may by a timeout."""
+        """Runs a local command that prints an object ID. Returns "" if it fails, as it may by a
+        timeout."""
         code, out, _ = await self.git(repository, *arguments, stdin=stdin)
         return "" if code else out.strip()
 
@@ -113,7 +151,9 @@ class GitClient:
         base = await self._frontend.url(node) if self._frontend else self._urls[node]
         return f"{base}/{repository if node % 2 else repository.upper()}.git"
 
-    async def git(self, repository: str, *arguments: str, stdin: bytes = b"") -> tuple[int, str, str]:
+    async def git(
+        self, repository: str, *arguments: str, stdin: bytes = b""
+    ) -> tuple[int, str, str]:
         """Runs git and returns its exit code, stdout and stderr. The code is -1 after a timeout."""
         headers = {"Authorization": f"Authorization: Bearer {self.token}"} if self.token else {}
         process = await asyncio.create_subprocess_exec(
@@ -136,9 +176,14 @@ class GitClient:
         finally:
             if process.returncode is None:
                 with suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)  # otherwise git's helpers would go on with the push
+                    # Otherwise git's helpers would go on with the push.
+                    os.killpg(process.pid, signal.SIGKILL)
                 await process.wait()
-        return process.returncode or 0, out.decode("utf-8", "replace"), err.decode("utf-8", "replace")
+        return (
+            process.returncode or 0,
+            out.decode("utf-8", "replace"),
+            err.decode("utf-8", "replace"),
+        )
 
 
 def told_by_git(code: int, out: str, err: str) -> ParsedResponse:

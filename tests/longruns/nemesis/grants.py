@@ -1,7 +1,8 @@
-"""A workload that grants and revokes access through any node, while the accounts concerned keep reading from all nodes.
+"""A workload that grants and revokes access through any node, while the accounts concerned keep
+reading from all nodes.
 
-A change with an unknown outcome may take effect at any later time. It is therefore repeated until it is acknowledged, and that
-account's access is never changed again.
+A change with an unknown outcome may take effect at any later time. It is therefore repeated until
+it is acknowledged, and that account's access is never changed again.
 """
 
 import asyncio
@@ -23,10 +24,12 @@ from tests.longruns.nemesis.history import Outcome
 from tests.support.values.access import user
 
 MAX_AGE_S = 3.0
-"""The nodes' ``access_max_age_s``. It is shorter than many faults, so that a node that is cut off has to stop serving."""
+"""The nodes' ``access_max_age_s``.
+It is shorter than many faults, so that a node that is cut off has to stop serving."""
 SETTINGS = {"GITQUORUM_ACCESS_MAX_AGE_S": str(MAX_AGE_S)}
 WAYS = {
-    # record: (its field that gives access, the repository that this opens, whether it is too long to be stored in the record)
+    # record: (its field that gives access, the repository that this opens, whether it is too long
+    # to be stored in the record)
     "rights/few": ("grants", "rights/few", False),
     "rights/many": ("grants", "rights/many", True),
     "crowd": ("members", "crowd/web", True),
@@ -55,11 +58,19 @@ class Grants:
         idle = [f"idle-{number}" for number in range(IDLE_ACCOUNTS)]
         names = [*self._unused, *idle]
         for first in range(0, len(names), PER_REQUEST):
-            await insist("PATCH", "/access", {name: user(name) for name in names[first : first + PER_REQUEST]})
+            await insist(
+                "PATCH",
+                "/access",
+                {name: user(name) for name in names[first : first + PER_REQUEST]},
+            )
         await insist("PATCH", "/access", {name: {"kind": "group"} for name in ("rights", "crowd")})
         for record, (field, repository, is_long) in WAYS.items():
             await insist("POST", "/repos", {"repo_id": repository}, (201, 409))
-            await insist("PATCH", "/access", {record: {field: dict.fromkeys(idle if is_long else idle[:1], "read")}})
+            await insist(
+                "PATCH",
+                "/access",
+                {record: {field: dict.fromkeys(idle if is_long else idle[:1], "read")}},
+            )
 
     async def live(self, until: asyncio.Event, pace: float) -> None:
         async with self._session() as session, asyncio.TaskGroup() as group:
@@ -67,7 +78,8 @@ class Grants:
                 group.create_task(self._keep_changing(session, record, until, pace))
 
     async def settle(self) -> list[str]:
-        """Lets every account that was used read from every node. Returns the nodes that give no answer."""
+        """Lets every account that was used read from every node.
+        Returns the nodes that give no answer."""
         await asyncio.sleep(MAX_AGE_S)
         async with self._session() as session:
             for node in self._cluster.members:
@@ -82,13 +94,17 @@ class Grants:
 
     def judge(self, file: Path) -> GrantFindings:
         """Checks the history, and saves it in ``file``."""
-        changes = {account: [vars(change) for change in each] for account, each in self._changes.items()}
+        changes = {
+            account: [vars(change) for change in each] for account, each in self._changes.items()
+        }
         file.write_text(json.dumps({"changes": changes, "probes": self._probes}))
         found = check_grants(self._changes, self._probes, MAX_AGE_S)
         found.counts.update(self._outcomes)
         return found
 
-    async def _keep_changing(self, session: aiohttp.ClientSession, record: str, until: asyncio.Event, pace: float) -> None:
+    async def _keep_changing(
+        self, session: aiohttp.ClientSession, record: str, until: asyncio.Event, pace: float
+    ) -> None:
         field, repository, _ = WAYS[record]
         while self._unused and not until.is_set():
             account = self._unused.pop()
@@ -106,21 +122,32 @@ class Grants:
                         break
                     is_certain &= outcome is not Outcome.UNKNOWN
                     await asyncio.sleep(0.3)
-                await self._read_for(session, account, self._rng.uniform(0.2, 2) + MAX_AGE_S * (not change.grants), pace)
+                await self._read_for(
+                    session,
+                    account,
+                    self._rng.uniform(0.2, 2) + MAX_AGE_S * (not change.grants),
+                    pace,
+                )
 
-    async def _read_for(self, session: aiohttp.ClientSession, account: str, seconds: float, pace: float) -> None:
+    async def _read_for(
+        self, session: aiohttp.ClientSession, account: str, seconds: float, pace: float
+    ) -> None:
         """Reads from random nodes. A node that does not answer delays no other read."""
         ends_at = self._recorder.now() + seconds
         async with asyncio.TaskGroup() as group:
             while self._recorder.now() < ends_at:
-                group.create_task(self._probe(session, account, self._rng.choice(self._cluster.members)))
+                group.create_task(
+                    self._probe(session, account, self._rng.choice(self._cluster.members))
+                )
                 await asyncio.sleep(pace * 0.25)
 
     async def _send(self, session: aiohttp.ClientSession, patch: Mapping[str, Any]) -> Outcome:
         url = self._cluster.urls[self._rng.choice(self._cluster.members)]
         outcome = Outcome.UNKNOWN
         try:
-            async with session.patch(f"{url}/access", json=patch, headers=self._cluster.authorization) as answer:
+            async with session.patch(
+                f"{url}/access", json=patch, headers=self._cluster.authorization
+            ) as answer:
                 if answer.status == 200:
                     outcome = Outcome.COMMITTED
                 elif answer.status >= 400:
@@ -135,22 +162,30 @@ class Grants:
         return outcome
 
     async def _probe(self, session: aiohttp.ClientSession, account: str, node: int) -> bool:
-        """Records whether the node allows a read, and returns whether it has decided. A node that is cut off serves a local
-        read. A local 404 may also mean that the node lacks the repository, so a linearizable read must confirm it."""
+        """Records whether the node allows a read, and returns whether it has decided. A node that
+        is cut off serves a local read. A local 404 may also mean that the node lacks the
+        repository, so a linearizable read must confirm it."""
         url = f"{self._cluster.nodes[node].url}/repos/{self._repositories[account]}/refs"
         start = self._recorder.now()
         with suppress(aiohttp.ClientError, TimeoutError, OSError):
             for consistency in ("local", "linearizable"):
-                headers = {"Authorization": f"Bearer {account}-read", CONSISTENCY_HEADER: consistency}
+                headers = {
+                    "Authorization": f"Bearer {account}-read",
+                    CONSISTENCY_HEADER: consistency,
+                }
                 async with session.get(url, headers=headers) as answer:
                     if (status := answer.status) != 404:
                         break
             if status in (200, 401, 403, 404):
-                self._probes.append(Probe(account, node, start, self._recorder.now(), status == 200))
+                self._probes.append(
+                    Probe(account, node, start, self._recorder.now(), status == 200)
+                )
                 return True
         return False
 
     @staticmethod
     def _session() -> aiohttp.ClientSession:
         connector = aiohttp.TCPConnector(force_close=True, limit=0)
-        return aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(total=TIMEOUT_S))
+        return aiohttp.ClientSession(
+            connector=connector, timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)
+        )

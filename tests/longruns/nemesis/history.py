@@ -1,8 +1,8 @@
 """Records each client request and its response as an ``Operation``, in memory and as JSON lines.
 
-All clients of a run are in one process, so ``start`` and ``end`` come from one monotonic clock and can be compared. Every push
-creates a new object, so each value (an oid) is written by at most one operation. The checkers rely on that to identify the
-writer of a value.
+All clients of a run are in one process, so ``start`` and ``end`` come from one monotonic clock and
+can be compared. Every push creates a new object, so each value (an oid) is written by at most one
+operation. The checkers rely on that to identify the writer of a value.
 """
 
 import json
@@ -44,9 +44,11 @@ class Outcome(Enum):
     ABORTED = "aborted"
     """The write was attempted, and certainly had no effect."""
     REJECTED = "rejected"
-    """The write was refused before any vote (stale old value, bad name, missing objects, no quorum), so it had no effect."""
+    """The write was refused before any vote (stale old value, bad name, missing objects, no
+    quorum), so it had no effect."""
     UNKNOWN = "unknown"
-    """The response was "unknown", or none arrived. The operation may take effect at any time after its start, or never."""
+    """The response was "unknown", or none arrived.
+    The operation may take effect at any time after its start, or never."""
     UNSENT = "unsent"
     """The connection failed, so the request was never sent."""
 
@@ -71,12 +73,16 @@ class Post:
     """The fault that kept the answer from git, if any."""
 
     def __str__(self) -> str:
-        return f"POST to node-{self.node}{f' ({self.dropped})' * bool(self.dropped)}: {self.answer or 'no answer'}"
+        return (
+            f"POST to node-{self.node}{f' ({self.dropped})' * bool(self.dropped)}: "
+            f"{self.answer or 'no answer'}"
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One client request. ``start`` is taken just before sending and ``end`` just after reading the response, in seconds."""
+    """One client request. ``start`` is taken just before sending and ``end`` just after reading the
+    response, in seconds."""
 
     number: int
     client: str
@@ -102,11 +108,13 @@ class Operation:
     sent_bytes: int = 0
     """The size of a raw request's body."""
     posts: tuple[Post, ...] = ()
-    """For a push by stock git over HTTP, each POST that reached a node. There are two if curl has repeated it."""
+    """For a push by stock git over HTTP, each POST that reached a node.
+    There are two if curl has repeated it."""
 
     @property
     def writes(self) -> bool:
-        """Whether the operation writes a repository's value. A rename writes only the list of repositories."""
+        """Whether the operation writes a repository's value.
+        A rename writes only the list of repositories."""
         return self.kind in (Kind.PUSH, Kind.CREATE, Kind.DELETE)
 
     @property
@@ -114,13 +122,16 @@ class Operation:
         return self.writes and self.outcome in (Outcome.COMMITTED, Outcome.UNKNOWN)
 
     def __str__(self) -> str:
-        what = " ".join(f"{each.ref} {short(each.old)}→{short(each.new)}" for each in self.updates) or self.to
+        what = (
+            " ".join(f"{each.ref} {short(each.old)}→{short(each.new)}" for each in self.updates)
+            or self.to
+        )
         if self.kind in (Kind.READ, Kind.LOCAL_READ) and self.outcome is Outcome.COMMITTED:
             what = shown(self.value)
         at = f" v{self.version}" if self.version is not None else ""
         return (
-            f"#{self.number} {self.start:.3f}–{self.end:.3f} {self.client} node-{self.node} {self.kind.value} "
-            f"{self.repository} {what} {self.outcome.value}{at}"
+            f"#{self.number} {self.start:.3f}–{self.end:.3f} {self.client} node-{self.node} "
+            f"{self.kind.value} {self.repository} {what} {self.outcome.value}{at}"
         )
 
 
@@ -141,7 +152,8 @@ def refs(mapping: Iterable[tuple[str, str]] | dict[str, str]) -> Refs:
 
 @dataclass
 class History:
-    """The operations of a run. Each is also appended to ``file`` at once, so that the file is complete if the run crashes."""
+    """The operations of a run.
+    Each is also appended to ``file`` at once, so that the file is complete if the run crashes."""
 
     file: Path | None = None
     operations: list[Operation] = field(default_factory=list)
@@ -174,6 +186,8 @@ def read(file: Path) -> Iterator[Operation]:
                 "outcome": Outcome(data["outcome"]),
                 "updates": tuple(Update(**each) for each in data["updates"]),
                 "posts": tuple(Post(**each) for each in data.get("posts", ())),
-                "value": None if data["value"] is None else refs((ref, oid) for ref, oid in data["value"]),
+                "value": None
+                if data["value"] is None
+                else refs((ref, oid) for ref, oid in data["value"]),
             }
         )

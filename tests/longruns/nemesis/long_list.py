@@ -1,7 +1,8 @@
-"""Adds many entries to the list of repositories before a run, so that the faults meet a long list on disk (N7).
+"""Adds many entries to the list of repositories before a run, so that the faults meet a long list
+on disk (N7).
 
-The added entries are all former names of one repository. Real repositories would each have voters, so every membership change
-would need thousands of handovers. That would take up the whole run.
+The added entries are all former names of one repository. Real repositories would each have voters,
+so every membership change would need thousands of handovers. That would take up the whole run.
 """
 
 import asyncio
@@ -22,9 +23,11 @@ QUIET_S = 2.0
 
 
 async def lengthen_list(cluster: FaultyCluster) -> None:
-    """Writes the entries into the journals of the stopped nodes, and returns when every node has built its index."""
+    """Writes the entries into the journals of the stopped nodes, and returns when every node has
+    built its index."""
     await cluster.insist("POST", "/repos", {"repo_id": "idle/first"}, (201, 409))
-    for name in (SEED, "idle/last"):  # makes ``SEED`` a former name; ``list_idlers`` uses its entry as a template
+    # Makes ``SEED`` a former name; ``list_idlers`` uses its entry as a template.
+    for name in (SEED, "idle/last"):
         await cluster.insist("POST", "/repos/idle/first/rename", {"to": name})
     moving = await unfinished_moves(cluster)
     assert not moving, moving
@@ -36,14 +39,18 @@ async def lengthen_list(cluster: FaultyCluster) -> None:
     for config in configs:
         await list_idlers(config, range(IDLE_NAMES))
     await cluster.restart(*cluster.members)
-    await cluster.insist("POST", "/repos/idle/first/rename", {"to": "idle/first"})  # a real commit certifies the added entries
-    while late := [number for number in cluster.members if BUILT not in cluster.nodes[number].log()]:
+    # A real commit certifies the added entries.
+    await cluster.insist("POST", "/repos/idle/first/rename", {"to": "idle/first"})
+    while late := [
+        number for number in cluster.members if BUILT not in cluster.nodes[number].log()
+    ]:
         assert time.monotonic() < give_up_at, f"these nodes have not moved the list to disk: {late}"
         await asyncio.sleep(0.5)
 
 
 async def _stopped_alike(cluster: FaultyCluster, configs: list[Config]) -> bool:
-    """Stops all nodes, and returns whether their repository lists match. Appending to unequal lists would make them diverge."""
+    """Stops all nodes, and returns whether their repository lists match.
+    Appending to unequal lists would make them diverge."""
     for number in cluster.members:
         await cluster.get(number, "/-/trash")  # makes the node fetch the newest list
     await asyncio.sleep(QUIET_S)

@@ -1,13 +1,20 @@
-"""Adds, drains and removes nodes while the other faults strike. The cluster has four to six members in the home region."""
+"""Adds, drains and removes nodes while the other faults strike.
+The cluster has four to six members in the home region."""
 
 import asyncio
 import time
 
 from tests.longruns.nemesis.faults import Kind, Scene
-from tests.longruns.nemesis.faulty_cluster import NUMBERS_MAX, PATIENCE_S, PLACED_NODES, FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import (
+    NUMBERS_MAX,
+    PATIENCE_S,
+    PLACED_NODES,
+    FaultyCluster,
+)
 
 DRAIN_S = 30.0
-"""How long to wait for a node to drain before removing it. After a timeout, the removal is retried later."""
+"""How long to wait for a node to drain before removing it.
+After a timeout, the removal is retried later."""
 
 
 async def add(scene: Scene) -> int:
@@ -16,10 +23,17 @@ async def add(scene: Scene) -> int:
     if len(cluster.at_home) > len(PLACED_NODES) or len(cluster.nodes) == NUMBERS_MAX:
         return 0
     node = await cluster.new_machine()
-    await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": cluster.listed_url(node), "public_key": node.key})
+    await _insist(
+        scene,
+        "POST",
+        "/-/nodes",
+        {"node_id": node.name, "url": cluster.listed_url(node), "public_key": node.key},
+    )
     await cluster.ready(node.number)
     cluster.enlist(node.number)
-    if cluster.far:  # until they restart, nodes in the second region would reach the new node without the inter-region link
+    # Until they restart, nodes in the second region would reach the new node without the
+    # inter-region link.
+    if cluster.far:
         async with cluster.fault_groups["nodes"]:
             await cluster.restart(*cluster.far)
     return 1
@@ -41,11 +55,13 @@ async def drain(scene: Scene) -> int:
 
 
 async def remove(scene: Scene) -> int:
-    """Removes the draining node, and kills it permanently as soon as the cluster allows the removal."""
+    """Removes the draining node, and kills it permanently as soon as the cluster allows the
+    removal."""
     cluster = scene.cluster
     give_up_at = time.monotonic() + DRAIN_S
     while cluster.draining and time.monotonic() < give_up_at:
-        async with cluster.fault_groups["nodes"]:  # a concurrent fault could wait forever for the removed node
+        # A concurrent fault could wait forever for the removed node.
+        async with cluster.fault_groups["nodes"]:
             if await _removed(scene):
                 await cluster.retire(cluster.draining)
                 cluster.draining = 0
@@ -57,14 +73,21 @@ async def remove(scene: Scene) -> int:
 async def _removed(scene: Scene) -> bool:
     cluster = scene.cluster
     cluster.sign_without(cluster.draining)
-    return await _insist(scene, "DELETE", f"/-/nodes/node-{cluster.draining}", None, (200, 404, 409)) != 409
+    return (
+        await _insist(scene, "DELETE", f"/-/nodes/node-{cluster.draining}", None, (200, 404, 409))
+        != 409
+    )
 
 
-async def _insist(scene: Scene, method: str, path: str, body: object, final: tuple[int, ...] = (200, 202)) -> int:
+async def _insist(
+    scene: Scene, method: str, path: str, body: object, final: tuple[int, ...] = (200, 202)
+) -> int:
     cluster = scene.cluster
     give_up_at = time.monotonic() + PATIENCE_S
     while True:
-        through = scene.rng.choice([number for number in cluster.members if number != cluster.draining])
+        through = scene.rng.choice(
+            [number for number in cluster.members if number != cluster.draining]
+        )
         status, answer = await cluster.ask(through, method, path, {}, body)
         if status in final:
             return status
@@ -78,7 +101,9 @@ async def unfinished_moves(cluster: FaultyCluster) -> list[str]:
     give_up_at = time.monotonic() + PATIENCE_S
     while True:
         status, listed = await cluster.get(cluster.members[0], "/-/nodes")
-        well = status == 200 and all(each["reachable"] and each["state"] != "joining" for each in listed["nodes"])
+        well = status == 200 and all(
+            each["reachable"] and each["state"] != "joining" for each in listed["nodes"]
+        )
         if well and listed["settled"] and not listed["under_replicated"]:
             return []
         if time.monotonic() > give_up_at:

@@ -1,8 +1,9 @@
 """Chooses the order of faults from a seed. The choice is reproducible, but the timing is not.
 
-Four groups of faults run concurrently, so that a node may die during a partition: one on nodes and their data, one on the
-broker and network, one on the speed of disks, and one on the answers to stock git. Each group runs all of its fault kinds in
-random order before repeating, so a short run covers every kind. With placement, a fifth group changes the members.
+Four groups of faults run concurrently, so that a node may die during a partition: one on nodes and
+their data, one on the broker and network, one on the speed of disks, and one on the answers to
+stock git. Each group runs all of its fault kinds in random order before repeating, so a short run
+covers every kind. With placement, a fifth group changes the members.
 """
 
 import asyncio
@@ -25,16 +26,19 @@ PAUSE_S = (1.0, 5.0)
 MEMBERS_PAUSE_S = (5.0, 20.0)
 
 STALL_S = 0.3
-"""A heartbeat needs several iterations of the proxies' event loop, so it times out if they take this long."""
+"""A heartbeat needs several iterations of the proxies' event loop, so it times out if they take
+this long."""
 STALLED = "stalled links"
 
 EXTRA_S = 180.0
-"""A run is extended to retry the fault kinds that have not taken effect yet: by up to this time, or half of its length."""
+"""A run is extended to retry the fault kinds that have not taken effect yet: by up to this time, or
+half of its length."""
 
 
 @dataclass
 class Tally:
-    """For each kind: how often it was tried, how often it took effect, and its total effect (messages, connections, etc.)."""
+    """For each kind: how often it was tried, how often it took effect, and its total effect
+    (messages, connections, etc.)."""
 
     tried: Counter[str] = field(default_factory=Counter)
     fired: Counter[str] = field(default_factory=Counter)
@@ -50,33 +54,54 @@ class Tally:
         return [kind.name for kind in kinds if not self.fired[kind.name]]
 
 
-def chosen(names: Sequence[str], cluster: FaultyCluster, more: Sequence[Kind] = ()) -> tuple[list[Kind], list[str]]:
-    """Returns the requested fault kinds that this machine supports, and the reason for skipping each of the others."""
-    known = (*KINDS, *SLOW_KINDS, *MEMBER_KINDS * cluster.placed, *REGION_KINDS * cluster.regions, *more)
+def chosen(
+    names: Sequence[str], cluster: FaultyCluster, more: Sequence[Kind] = ()
+) -> tuple[list[Kind], list[str]]:
+    """Returns the requested fault kinds that this machine supports, and the reason for skipping
+    each of the others."""
+    known = (
+        *KINDS,
+        *SLOW_KINDS,
+        *MEMBER_KINDS * cluster.placed,
+        *REGION_KINDS * cluster.regions,
+        *more,
+    )
     wanted = [kind for kind in known if "all" in names or kind.name in names]
     unknown = set(names) - {"all"} - {kind.name for kind in known}
     if unknown:
-        raise ValueError(f"no such fault: {', '.join(sorted(unknown))}; there are {', '.join(kind.name for kind in known)}")
+        raise ValueError(
+            f"no such fault: {', '.join(sorted(unknown))}; "
+            f"there are {', '.join(kind.name for kind in known)}"
+        )
     reasons = {
         "disks": "" if cluster.disks else "needs root, mkfs.ext4 and loop devices",
         "compiler": "" if cluster.compiler else "needs a C compiler",
     }
     possible = [kind for kind in wanted if not reasons.get(kind.needs)]
-    return possible, [f"{kind.name}: {reasons[kind.needs]}" for kind in wanted if kind not in possible]
+    return possible, [
+        f"{kind.name}: {reasons[kind.needs]}" for kind in wanted if kind not in possible
+    ]
 
 
 def deck(rng: Random, kinds: Sequence[Kind]) -> Iterator[Kind]:
-    """Yields each kind ``times`` times in random order, and repeats that forever with a new order."""
+    """Yields each kind ``times`` times in random order, and repeats that forever with a new
+    order."""
     cards = [kind for kind in kinds for _ in range(kind.times)]
     while True:
         yield from rng.sample(cards, len(cards))
 
 
 async def strike(
-    group: str, kinds: Sequence[Kind], cluster: FaultyCluster, seed: int, until: float, tally: Tally, say: Callable[[str], None]
+    group: str,
+    kinds: Sequence[Kind],
+    cluster: FaultyCluster,
+    seed: int,
+    until: float,
+    tally: Tally,
+    say: Callable[[str], None],
 ) -> None:
-    """Injects and repairs one fault at a time until the ``time.monotonic`` deadline. Then spends some extra time retrying
-    the kinds of fault that have not taken effect yet."""
+    """Injects and repairs one fault at a time until the ``time.monotonic`` deadline. Then spends
+    some extra time retrying the kinds of fault that have not taken effect yet."""
     mine = [kind for kind in kinds if kind.group == group]
     if not mine:
         return
@@ -86,15 +111,21 @@ async def strike(
         if time.monotonic() >= until:
             if not tally.silent(mine) or time.monotonic() >= give_up_at:
                 return
-            if tally.fired[kind.name] and group != "members":  # a removal needs a drain, and may need an addition
+            # A removal needs a drain, and may need an addition.
+            if tally.fired[kind.name] and group != "members":
                 continue
         await asyncio.sleep(rng.uniform(*(MEMBERS_PAUSE_S if group == "members" else PAUSE_S)))
         began = time.monotonic()
         tally.tried[kind.name] += 1
         try:
             async with cluster.fault_groups[group]:
-                effect = await _act(kind, Scene(cluster, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")), tally)
-        except RuntimeError as error:  # the cluster did not recover; the history so far is still checked
+                effect = await _act(
+                    kind,
+                    Scene(cluster, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")),
+                    tally,
+                )
+        except RuntimeError as error:
+            # The cluster did not recover; the history so far is still checked.
             tally.broken.append(f"{kind.name}: {error}")
             say(tally.broken[-1])
             return
@@ -104,7 +135,8 @@ async def strike(
 
 
 async def record_stalls(tally: Tally) -> None:
-    """Records an outage of all links whenever this event loop runs late, as it does on an overloaded machine."""
+    """Records an outage of all links whenever this event loop runs late, as it does on an
+    overloaded machine."""
     while True:
         began = tally.now()
         await asyncio.sleep(STALL_S / 3)
@@ -114,7 +146,8 @@ async def record_stalls(tally: Tally) -> None:
 
 
 async def _act(kind: Kind, scene: Scene, tally: Tally) -> int:
-    """Runs one fault, and records its outage. That of a fault from which the cluster did not recover has no end."""
+    """Runs one fault, and records its outage.
+    That of a fault from which the cluster did not recover has no end."""
     start = tally.now()
     end = inf
     try:

@@ -1,9 +1,11 @@
-"""A faulty network between the nodes and to the broker, with one TCP proxy for each client and server pair.
+"""A faulty network between the nodes and to the broker, with one TCP proxy for each client and
+server pair.
 
-Each node reaches each peer, and the broker, through a separate port: ``node-1→node-2`` carries node 1's requests to node 2 and
-their responses. A link can delay bytes, reset its connections, or simulate a cut by holding bytes back in either direction. As
-with TCP, held bytes arrive after the repair. ``held``, ``late`` and ``reset`` count the affected traffic. Clients bypass these
-links. Traffic between regions also passes through the product's own relay, which adds the latency.
+Each node reaches each peer, and the broker, through a separate port: ``node-1→node-2`` carries node
+1's requests to node 2 and their responses. A link can delay bytes, reset its connections, or
+simulate a cut by holding bytes back in either direction. As with TCP, held bytes arrive after the
+repair. ``held``, ``late`` and ``reset`` count the affected traffic. Clients bypass these links.
+Traffic between regions also passes through the product's own relay, which adds the latency.
 """
 
 import asyncio
@@ -19,7 +21,8 @@ from node.command.local.relay import Direction, Relay
 CHUNK_BYTES = 64 * 1024
 CONNECT_TIMEOUT_S = 5.0
 LAST_S = 0.1
-"""A short wait at the end of shutdown, so that asyncio can finish closing recently accepted connections."""
+"""A short wait at the end of shutdown, so that asyncio can finish closing recently accepted
+connections."""
 
 
 class Way(Enum):
@@ -42,7 +45,8 @@ class Link:
         self._open = {way: asyncio.Event() for way in Way}
         self._delay_s = dict.fromkeys(Way, 0.0)
         self._place = socket.socket()
-        """Reserves the port while the proxy is not listening, so that no other process can bind it."""
+        """Reserves the port while the proxy is not listening, so that no other process can bind
+        it."""
         self._server: asyncio.Server | None = None
         self._writers: set[asyncio.StreamWriter] = set()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -97,7 +101,9 @@ class Link:
             self._place.bind(("127.0.0.1", 0))
             self.port = self._place.getsockname()[1]
         if self._server is None:
-            self._server = await asyncio.start_server(self._serve, "127.0.0.1", self.port, reuse_port=True)
+            self._server = await asyncio.start_server(
+                self._serve, "127.0.0.1", self.port, reuse_port=True
+            )
 
     async def close(self) -> None:
         self._closed = True
@@ -123,7 +129,8 @@ class Link:
             self._writers.add(other)
             await self._both(reader, writer, back, other)
         except (OSError, TimeoutError, asyncio.CancelledError):
-            writer.transport.abort()  # the server is down or the run is ending: the client sees a reset
+            # The server is down or the run is ending: the client sees a reset.
+            writer.transport.abort()
         finally:
             self._tasks.discard(task)
             for each in (writer, *([other] if other else [])):
@@ -166,8 +173,9 @@ class Link:
 
 
 async def _stop_accepting(server: asyncio.Server) -> None:
-    """Waits one loop iteration, so that accepted connections get their transports. If the server closed first, the transports
-    could not attach to it, and their sockets would stay open until garbage collection (python/cpython#109564)."""
+    """Waits one loop iteration, so that accepted connections get their transports. If the server
+    closed first, the transports could not attach to it, and their sockets would stay open until
+    garbage collection (python/cpython#109564)."""
     loop = asyncio.get_running_loop()
     for listening in server.sockets:
         loop.remove_reader(listening)
@@ -196,8 +204,12 @@ class Network:
                     await self._connect(asker, asked, partial(target, asked))
 
     async def add(self, name: str, target: Callable[[str], int]) -> None:
-        """Adds a node and its links. Peers that discover the node through the node list share the node's link to itself."""
-        pairs = [*((name, asked) for asked in (*self.nodes, name, BROKER)), *((asker, name) for asker in self.nodes)]
+        """Adds a node and its links.
+        Peers that discover the node through the node list share the node's link to itself."""
+        pairs = [
+            *((name, asked) for asked in (*self.nodes, name, BROKER)),
+            *((asker, name) for asker in self.nodes),
+        ]
         self.nodes = (*self.nodes, name)
         for asker, asked in pairs:
             await self._connect(asker, asked, partial(target, asked))
@@ -206,7 +218,9 @@ class Network:
         relayed = 0
         if self.crosses(asker, asked):
             one_way_s = REGION_ROUND_TRIP_S / 2
-            self._relays.append(Relay(lambda: ("127.0.0.1", port()), Direction(one_way_s), Direction(one_way_s)))
+            self._relays.append(
+                Relay(lambda: ("127.0.0.1", port()), Direction(one_way_s), Direction(one_way_s))
+            )
             relayed = await self._relays[-1].listen()
         link = Link(asker, asked, lambda: relayed or port())
         await link.listen()
@@ -241,7 +255,8 @@ class Network:
         return sum(link.counts[what] for link in self.links)
 
     async def gone(self, name: str) -> None:
-        """Simulates the death of a node: refuses connections to the node, and resets connections from it."""
+        """Simulates the death of a node: refuses connections to the node, and resets connections
+        from it."""
         for link in self.links:
             if link.asked == name:
                 await link.refuse()

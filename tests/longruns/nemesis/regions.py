@@ -4,7 +4,8 @@ from tests.longruns.nemesis.faults import Kind, Scene
 from tests.longruns.nemesis.proxy import Way
 
 CUT_S = (2.0, 20.0)
-"""The shortest and longest partition. A disconnected outpost starts to accept pushes after 10 s, which lies in this range."""
+"""The shortest and longest partition.
+A disconnected outpost starts to accept pushes after 10 s, which lies in this range."""
 
 
 async def cut_region(scene: Scene) -> int:
@@ -30,13 +31,16 @@ async def kill_region(scene: Scene) -> int:
 
 
 async def _cut(scene: Scene, *, to_home: bool, from_home: bool) -> int:
-    """Cuts the inter-region link, and returns how much data was held back. Half of the time, also resets the connections."""
+    """Cuts the inter-region link, and returns how much data was held back.
+    Half of the time, also resets the connections."""
     network = scene.cluster.network
     links = [link for link in network.links if network.crosses(link.asker, link.asked)]
     before = network.count("held")
     try:
         for link in links:
-            homeward, outward = (Way.THERE, Way.BACK) if link.asker in network.far else (Way.BACK, Way.THERE)
+            homeward, outward = (
+                (Way.THERE, Way.BACK) if link.asker in network.far else (Way.BACK, Way.THERE)
+            )
             link.cut(*[homeward] * to_home, *[outward] * from_home)
         await scene.hold(*CUT_S)
         if scene.rng.random() < 0.5:

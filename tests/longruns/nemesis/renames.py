@@ -1,9 +1,10 @@
 """The rename workload: clients push and read while names move from one repository to another.
 
-A *family* is two repositories that share three names, so renames keep reusing the former names of both repositories.
-Each push either creates a new ref with a root commit, or deletes such a ref. This makes errors visible. Creating the ref works
-in either repository, so a misrouted push is acknowledged rather than rejected. Likewise, a duplicated push would create the ref
-again after its deletion. ``checks/names.py`` checks the operations.
+A *family* is two repositories that share three names, so renames keep reusing the former names of
+both repositories. Each push either creates a new ref with a root commit, or deletes such a ref.
+This makes errors visible. Creating the ref works in either repository, so a misrouted push is
+acknowledged rather than rejected. Likewise, a duplicated push would create the ref again after its
+deletion. ``checks/names.py`` checks the operations.
 """
 
 import asyncio
@@ -15,7 +16,12 @@ from typing import Any
 
 from tests.longruns.nemesis import faults
 from tests.longruns.nemesis.clients import Client, Recorder
-from tests.longruns.nemesis.faulty_cluster import PATIENCE_S, RENAMED_OWNERS, FaultyCluster, number_of
+from tests.longruns.nemesis.faulty_cluster import (
+    PATIENCE_S,
+    RENAMED_OWNERS,
+    FaultyCluster,
+    number_of,
+)
 from tests.longruns.nemesis.git_client import GitClient
 from tests.longruns.nemesis.history import ZERO, Operation, Outcome, Update
 from tests.longruns.nemesis.workload import PAUSE_S, REFUSED_PAUSE_S, blob_sizes
@@ -23,12 +29,15 @@ from tests.support.regions.commits import SHA256_SUFFIX, Commits, format_of
 
 RENAMERS = 2
 PUSHES_MAX = 600
-"""A pair of repositories is retired after this many pushes, so that each repository's refs fit on one page."""
+"""A pair of repositories is retired after this many pushes, so that each repository's refs fit on
+one page."""
 UNKNOWN_RENAMES_MAX = 6
-"""A pair of repositories is also retired after this many renames with unknown outcomes, as each doubles the checker's work."""
+"""A pair of repositories is also retired after this many renames with unknown outcomes, as each
+doubles the checker's work."""
 CROWD_PAUSE_S = (1.0, 2.5)
 CROWD_ROUNDS, CROWD_ROUNDS_MAX = 2, 10
-"""The number of refs that each client creates and deletes in a burst. The maximum applies while a node kill is pending."""
+"""The number of refs that each client creates and deletes in a burst.
+The maximum applies while a node kill is pending."""
 GIT_PAUSE_S = (0.2, 0.8)
 
 
@@ -40,7 +49,8 @@ class Family:
     spare: str
     """The name that is initially unused."""
     used: list[str] = field(init=False)
-    """The names that certainly resolve to a repository. The target of the latest acknowledged rename is last."""
+    """The names that certainly resolve to a repository.
+    The target of the latest acknowledged rename is last."""
     held: dict[str, str] = field(init=False)
     """The current name of each ID."""
     pushes: int = 0
@@ -88,7 +98,8 @@ class Renames:
                     group.create_task(self._crowds(family, until, pace))
 
     async def _found(self, client: Client, until: asyncio.Event) -> Family | None:
-        """Creates a pair of repositories, each with a permanent ref. That ref shows which repository served a read."""
+        """Creates a pair of repositories, each with a permanent ref.
+        That ref shows which repository served a read."""
         owner, other_owner = RENAMED_OWNERS
         suffix = SHA256_SUFFIX * (len(self.families) % 2)
         ids: list[str] = []
@@ -100,10 +111,15 @@ class Renames:
                         break
                     await asyncio.sleep(REFUSED_PAUSE_S)
                 ids.append(name)
-        return None if until.is_set() else Family(tuple(ids), f"{other_owner}/r{next(self._numbers)}{suffix}")
+        return (
+            None
+            if until.is_set()
+            else Family(tuple(ids), f"{other_owner}/r{next(self._numbers)}{suffix}")
+        )
 
     async def _create(self, client: Client, name: str, until: asyncio.Event) -> bool:
-        """Does not retry after an unknown outcome: a delayed request could arrive after a rename and create a duplicate."""
+        """Does not retry after an unknown outcome: a delayed request could arrive after a rename
+        and create a duplicate."""
         while not until.is_set():
             outcome = (await client.create(self._node(), name)).outcome
             if outcome is Outcome.COMMITTED:
@@ -113,7 +129,9 @@ class Renames:
                 break
         return False
 
-    async def _renamer(self, client_name: str, family: Family, until: asyncio.Event, pace: float) -> None:
+    async def _renamer(
+        self, client_name: str, family: Family, until: asyncio.Event, pace: float
+    ) -> None:
         async with self._client(client_name) as client:
             while not (until.is_set() or family.retired):
                 if self._rng.random() < 0.25:
@@ -123,15 +141,19 @@ class Renames:
                 await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S))
 
     async def _pass_names(self, client: Client, family: Family) -> None:
-        """Performs one or two quick renames. Then uses the new name on every node, because any node may have missed them."""
+        """Performs one or two quick renames.
+        Then uses the new name on every node, because any node may have missed them."""
         for _ in range(self._rng.choice((1, 2, 2))):
             free = [name for name in family.names if name not in family.held.values()]
-            to = self._rng.choice(free if self._rng.random() < 0.85 else family.names)  # the clients' view may be wrong
+            # The clients' view may be wrong.
+            to = self._rng.choice(free if self._rng.random() < 0.85 else family.names)
             done = await client.rename(self._node(), self._rng.choice(family.used), to)
             family.learn(done)
             if done.outcome is not Outcome.COMMITTED:
                 return
-        await asyncio.gather(*(self._use(client, node, family, to) for node in self._cluster.members))
+        await asyncio.gather(
+            *(self._use(client, node, family, to) for node in self._cluster.members)
+        )
 
     async def _use(self, client: Client, node: int, family: Family, name: str) -> None:
         if self._rng.random() < 0.4:
@@ -139,7 +161,9 @@ class Renames:
         elif node in self._cluster.members:
             await client.read(node, name, raw=self._rng.random() < 0.5)
 
-    async def _git_user(self, clients: list[GitClient], family: Family, until: asyncio.Event, pace: float) -> None:
+    async def _git_user(
+        self, clients: list[GitClient], family: Family, until: asyncio.Event, pace: float
+    ) -> None:
         while clients and not (until.is_set() or family.retired):
             family.pushes += 1
             await self._rng.choice(clients).push(self._node(), self._name(family), self._new_ref())
@@ -154,7 +178,8 @@ class Renames:
             await asyncio.sleep(0.2)
 
     async def _crowd(self, family: Family, name: str, rounds: int, enough: asyncio.Event) -> None:
-        """Pushes to one repository through all nodes at once, so that nodes delegate pushes to the current coordinator."""
+        """Pushes to one repository through all nodes at once, so that nodes delegate pushes to the
+        current coordinator."""
 
         async def push_through(node: int) -> None:
             async with self._client(f"crowd-{node}") as client:
@@ -187,15 +212,24 @@ class Renames:
         return 1
 
     async def _owner(self, name: str) -> int:
-        """Returns the node whose ballot decided the repository's latest change, or 0 if that is unknown."""
+        """Returns the node whose ballot decided the repository's latest change, or 0 if that is
+        unknown."""
         node = self._node()
         status, shown = await self._cluster.get(node, f"/repos/{name}/voters")
         if status == 200:
-            status, shown = await self._cluster.get(node, f"/repos/{name}/history?since={shown['version'] - 1}")
-        ballots = [each["certificate"]["ballot"] for each in shown["changes"] if each["certificate"]] if status == 200 else []
+            status, shown = await self._cluster.get(
+                node, f"/repos/{name}/history?since={shown['version'] - 1}"
+            )
+        ballots = (
+            [each["certificate"]["ballot"] for each in shown["changes"] if each["certificate"]]
+            if status == 200
+            else []
+        )
         return number_of(ballots[-1].split(".")[1]) if ballots else 0
 
-    async def _push_and_delete(self, client: Client, node: int, family: Family, name: str, *, delete: bool) -> None:
+    async def _push_and_delete(
+        self, client: Client, node: int, family: Family, name: str, *, delete: bool
+    ) -> None:
         if node not in self._cluster.members:
             return
         family.pushes += 1
@@ -203,12 +237,18 @@ class Renames:
         if delete and pushed.may_have_effect:
             family.pushes += 1
             (update,) = pushed.updates
-            through = node if pushed.outcome is Outcome.COMMITTED and node in self._cluster.members else self._node()
+            through = (
+                node
+                if pushed.outcome is Outcome.COMMITTED and node in self._cluster.members
+                else self._node()
+            )
             await client.push(through, name, (Update(update.ref, update.new, ZERO),), b"")
 
     async def _push(self, client: Client, node: int, name: str) -> Operation:
         (commit,) = self._commits.on([ZERO], next(self._sizes), format_of(name))
-        return await client.push(node, name, (Update(self._new_ref(), ZERO, commit.oid),), commit.pack)
+        return await client.push(
+            node, name, (Update(self._new_ref(), ZERO, commit.oid),), commit.pack
+        )
 
     def _client(self, name: str) -> Client:
         return Client(name, self._cluster.urls, self._recorder)
@@ -226,32 +266,44 @@ class Renames:
     # ------------------------------------------------------------ after the faults
 
     async def settle(self) -> tuple[dict[str, str], list[str]]:
-        """Returns each repository's final name, keyed by ID. Also returns any disagreements between the nodes about names."""
+        """Returns each repository's final name, keyed by ID. Also returns any disagreements between
+        the nodes about names."""
         final: dict[str, str] = {}
         problems = []
         give_up_at = time.monotonic() + PATIENCE_S
         async with self._client("last") as client:
             for family in self.families:
-                while (problem := await self._unsettled(client, family)) and time.monotonic() < give_up_at:  # noqa: ASYNC110
+                while (
+                    problem := await self._unsettled(client, family)
+                ) and time.monotonic() < give_up_at:  # noqa: ASYNC110
                     await asyncio.sleep(1.0)
                 problems += [problem] if problem else []
                 final |= family.held
                 for name in family.used:
-                    await asyncio.gather(*(client.read(node, name) for node in self._cluster.members))
+                    await asyncio.gather(
+                        *(client.read(node, name) for node in self._cluster.members)
+                    )
         return final, problems
 
     async def _unsettled(self, client: Client, family: Family) -> str:
-        """Checks that all nodes agree on every name. Then renames each repository to its current name, which flushes any
-        pending label change. Otherwise that change could be written while the histories are being compared."""
+        """Checks that all nodes agree on every name. Then renames each repository to its current
+        name, which flushes any pending label change. Otherwise that change could be written while
+        the histories are being compared."""
         members = self._cluster.members
         views = await asyncio.gather(*(self._view(node, family) for node in members))
         held = dict(each for each in views[0].values() if isinstance(each, tuple))
-        complete = held.keys() == set(family.ids) and all(views[0].get(name) == (id_, name) for id_, name in held.items())
+        complete = held.keys() == set(family.ids) and all(
+            views[0].get(name) == (id_, name) for id_, name in held.items()
+        )
         known = all(
-            isinstance(answer, tuple) or (answer == 404 and name not in family.used) for name, answer in views[0].items()
+            isinstance(answer, tuple) or (answer == 404 and name not in family.used)
+            for name, answer in views[0].items()
         )
         if not (complete and known) or any(view != views[0] for view in views):
-            return f"the nodes do not resolve the names alike: {dict(zip(members, views, strict=True))}"
+            return (
+                "the nodes do not resolve the names alike: "
+                f"{dict(zip(members, views, strict=True))}"
+            )
         for id_, name in held.items():
             done = await client.rename(self._node(), name, name)
             family.learn(done)
@@ -260,8 +312,12 @@ class Renames:
         return ""
 
     async def _view(self, node: int, family: Family) -> dict[str, tuple[str, str] | int]:
-        """Looks up each name on this node. The result is (repository ID, current name), or the HTTP status after a failure."""
+        """Looks up each name on this node.
+        The result is (repository ID, current name), or the HTTP status after a failure."""
         answers: dict[str, tuple[int, Any]] = {
             name: await self._cluster.get(node, f"/repos/{name}/voters") for name in family.names
         }
-        return {name: (body["id"], body["repo_id"]) if status == 200 else status for name, (status, body) in answers.items()}
+        return {
+            name: (body["id"], body["repo_id"]) if status == 200 else status
+            for name, (status, body) in answers.items()
+        }

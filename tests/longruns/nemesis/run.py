@@ -1,4 +1,5 @@
-"""One run of the nemesis: starts a cluster and clients, injects faults, lets the cluster recover, and checks the results."""
+"""One run of the nemesis: starts a cluster and clients, injects faults, lets the cluster recover,
+and checks the results."""
 
 import asyncio
 import json
@@ -16,7 +17,12 @@ from node.protocol.model.object_format import ObjectFormat
 from tests.longruns.nemesis.balancer import Balancer
 from tests.longruns.nemesis.checks import replicas
 from tests.longruns.nemesis.checks.chains import Fault, Violation, check_chains, check_histories
-from tests.longruns.nemesis.checks.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
+from tests.longruns.nemesis.checks.linearizability import (
+    CONFIGURATIONS_MAX,
+    Finding,
+    Verdict,
+    check,
+)
 from tests.longruns.nemesis.checks.names import FamilyFindings, check_family
 from tests.longruns.nemesis.checks.pushes import check_pushes
 from tests.longruns.nemesis.checks.refusals import Outage, check_refusals
@@ -34,13 +40,27 @@ from tests.longruns.nemesis.plan import STALLED, Tally, chosen, record_stalls, s
 from tests.longruns.nemesis.renames import Family, Renames
 from tests.longruns.nemesis.team import REPOSITORY as TEAM_REPOSITORY
 from tests.longruns.nemesis.team import Team
-from tests.longruns.nemesis.workload import KIB, GitUser, Person, Repositories, sweep, write_branches
+from tests.longruns.nemesis.workload import (
+    KIB,
+    GitUser,
+    Person,
+    Repositories,
+    sweep,
+    write_branches,
+)
 from tests.support.regions.commits import SHA256_SUFFIX, format_of
 from tests.support.regions.ledger import Ledger
 
 PROGRESS_S = 15.0
 OURS = (
-    *('"alarm"', '"machine failed"', '"task failed"', '"internal error"', '"callback failed"', '"scrub failed"'),
+    *(
+        '"alarm"',
+        '"machine failed"',
+        '"task failed"',
+        '"internal error"',
+        '"callback failed"',
+        '"scrub failed"',
+    ),
     '"event": "handler of ',
 )
 """Log events that always indicate a bug in gitquorum. No injected fault can excuse them."""
@@ -52,15 +72,26 @@ MAINTENANCE = {
     "taking a snapshot": 600,
     "old history compressed": 1800,  # this needs a repository with more than 1,000 versions
 }
-"""Maps each maintenance event to a duration in seconds. A run of that length, at the normal pace, must log the event."""
+"""Maps each maintenance event to a duration in seconds.
+A run of that length, at the normal pace, must log the event."""
 WRITES_PER_S = 4.0
-"""The usual rate of acknowledged writes. A run on an overloaded machine has fewer, and counts as that much shorter."""
+"""The usual rate of acknowledged writes.
+A run on an overloaded machine has fewer, and counts as that much shorter."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "700"}
-"""Settings for slow-paced runs. Without them, nearly every push would rebuild a bitmap on every replica."""
-OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), f"outposts/cut-off{SHA256_SUFFIX}": ("cut-off", "keep-both")}
-SIZES = {"64 to 512 KiB": (64 * KIB, 512 * KIB), "512 KiB to 1 MiB": (512 * KIB, 1024 * KIB), "over 1 MiB": (1024 * KIB, inf)}
+"""Settings for slow-paced runs.
+Without them, nearly every push would rebuild a bitmap on every replica."""
+OUTPOSTS = {
+    "outposts/always": ("always", "last-writer-wins"),
+    f"outposts/cut-off{SHA256_SUFFIX}": ("cut-off", "keep-both"),
+}
+SIZES = {
+    "64 to 512 KiB": (64 * KIB, 512 * KIB),
+    "512 KiB to 1 MiB": (512 * KIB, 1024 * KIB),
+    "over 1 MiB": (1024 * KIB, inf),
+}
 ALL_SIZES_WRITES = 2000
-"""A run with at least this many acknowledged writes must include a push of every size in ``SIZES``."""
+"""A run with at least this many acknowledged writes must include a push of every size in
+``SIZES``."""
 Say = Callable[[str], None]
 
 
@@ -90,7 +121,8 @@ class Summary:
     read_replicas: int = 0
     """The number of copies in the second region that were compared with the voters at the end."""
     outposts: dict[str, dict[str, int]] = field(default_factory=dict)
-    """Counts pushes by repository, then by outcome. It covers only repositories that have an outpost."""
+    """Counts pushes by repository, then by outcome.
+    It covers only repositories that have an outpost."""
     repositories: int = 0
     handovers: int = 0
     renames: dict[str, int] = field(default_factory=dict)
@@ -104,7 +136,8 @@ class Summary:
     answers_dropped: int = 0
     """The number of pushes whose first answer the load balancer kept from git."""
     posts_repeated: int = 0
-    """The number of pushes that curl sent again, whether after such a drop or after a node's death."""
+    """The number of pushes that curl sent again, whether after such a drop or after a node's
+    death."""
     posts_repeated_to_another_node: int = 0
     repeats: dict[str, int] = field(default_factory=dict)
     """The number of repeated pushes by the outcome that git reported."""
@@ -113,11 +146,13 @@ class Summary:
     team_violations: int = 0
     list_indexes_built: int = 0
     grants: dict[str, int] = field(default_factory=dict)
-    """The number of grants and revocations by outcome, and of the reads that were checked against them."""
+    """The number of grants and revocations by outcome, and of the reads that were checked against
+    them."""
     revocation_s: float = 0.0
     """The longest time after a revocation at which a node still allowed a read."""
     write_availability: float = 0.0
-    """Acknowledged writes as a fraction of attempted writes. Unsent and rejected writes are not counted."""
+    """Acknowledged writes as a fraction of attempted writes.
+    Unsent and rejected writes are not counted."""
     read_availability: float = 0.0
     faults: dict[str, dict[str, int]] = field(default_factory=dict)
     faults_not_possible: list[str] = field(default_factory=list)
@@ -164,7 +199,8 @@ class RunOptions:
     git_users: int = 1
     configurations_max: int = CONFIGURATIONS_MAX
     ssh_users: int = 0
-    """The number of SSH clients. With them, or with faults of the load balancer, the cluster requires tokens."""
+    """The number of SSH clients.
+    With them, or with faults of the load balancer, the cluster requires tokens."""
     teammates: int = 2
     """The number of users of stock git who share a token and return to earlier values."""
     placement: bool = False
@@ -181,8 +217,12 @@ class RunOptions:
 
 async def run(options: RunOptions, say: Say) -> Summary:
     """Performs a run. All child processes are stopped before this function returns or raises."""
-    settings = (FEWER_BITMAPS if options.pace > 1 else {}) | (GRANT_SETTINGS if options.grants else {})
-    cluster = FaultyCluster(options.folder, placed=options.placement, regions=options.regions, settings=settings)
+    settings = (FEWER_BITMAPS if options.pace > 1 else {}) | (
+        GRANT_SETTINGS if options.grants else {}
+    )
+    cluster = FaultyCluster(
+        options.folder, placed=options.placement, regions=options.regions, settings=settings
+    )
     recorder = Recorder(History(options.folder / "history.jsonl"))
     renames = Renames(cluster, recorder, options.seed)
     balancer = Balancer(cluster.urls, options.seed)
@@ -194,14 +234,19 @@ async def run(options: RunOptions, say: Say) -> Summary:
         more.append(lag_kind(team))
     kinds, impossible = chosen(options.faults, cluster, more)
     grants = Grants(cluster, recorder, options.seed) if options.grants else None
-    cluster.closed = options.grants or bool(options.ssh_users) or any(kind.group == "clients" for kind in kinds)
+    cluster.closed = (
+        options.grants or bool(options.ssh_users) or any(kind.group == "clients" for kind in kinds)
+    )
     summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
         say(f"not possible here: {each}")
     tally = Tally(now=recorder.now)
     repositories = Repositories()
     try:
-        say(f"seed {options.seed}, {options.seconds:g} s, {len(kinds)} kinds of faults, data in {options.folder}")
+        say(
+            f"seed {options.seed}, {options.seconds:g} s, {len(kinds)} kinds of faults, "
+            f"data in {options.folder}"
+        )
         await cluster.open()
         recorder.authorization = cluster.authorization
         say(f"{len(cluster.members)} nodes and a broker run")
@@ -217,7 +262,20 @@ async def run(options: RunOptions, say: Say) -> Summary:
             await cluster.insist("POST", "/repos", {"repo_id": TEAM_REPOSITORY}, (201, 409))
             await team.open(cluster.token)
         began = time.monotonic()
-        await _storm(options, cluster, balancer, kinds, repositories, renames, team, grants, ledgers, recorder, tally, say)
+        await _storm(
+            options,
+            cluster,
+            balancer,
+            kinds,
+            repositories,
+            renames,
+            team,
+            grants,
+            ledgers,
+            recorder,
+            tally,
+            say,
+        )
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
         await _log_tail(cluster, repositories, recorder)
@@ -243,7 +301,9 @@ async def run(options: RunOptions, say: Say) -> Summary:
                 summary.bad.append(f"node-{number} ended with {code} after SIGTERM")
         families = [_check_family(each, recorder, seen) for each in renames.families]
         histories = recorder.history.by_repository()
-        histories |= {final_names[id_]: own for each in families for id_, own in each.operations.items()}
+        histories |= {
+            final_names[id_]: own for each in families for id_, own in each.operations.items()
+        }
         needed = {
             name: replicas.acknowledged(histories.get(name, []), next(iter(each.values())).changes)
             for name, each in seen.replicas.items()
@@ -288,8 +348,8 @@ async def run(options: RunOptions, say: Say) -> Summary:
 
 
 def _is_ours(line: str) -> bool:
-    """Whether a log line indicates a bug that no injected fault can excuse (docs/reference/log.md). An alarm about a
-    damaged replica is not a bug, because the faults flip bits."""
+    """Whether a log line indicates a bug that no injected fault can excuse (docs/reference/log.md).
+    An alarm about a damaged replica is not a bug, because the faults flip bits."""
     if '"alarm"' in line and '"damaged' in line:
         return False
     uncaught = '"logger": "asyncio"' in line
@@ -298,8 +358,12 @@ def _is_ours(line: str) -> bool:
 
 async def _make_outposts(cluster: FaultyCluster) -> list[Ledger]:
     for name, (writes, policy) in OUTPOSTS.items():
-        await cluster.insist("POST", "/repos", {"repo_id": name, "object_format": format_of(name).value}, (201, 409))
-        await cluster.insist("PUT", f"/repos/{name}/outposts/{FAR}", {"writes": writes, "policy": policy})
+        await cluster.insist(
+            "POST", "/repos", {"repo_id": name, "object_format": format_of(name).value}, (201, 409)
+        )
+        await cluster.insist(
+            "PUT", f"/repos/{name}/outposts/{FAR}", {"writes": writes, "policy": policy}
+        )
     return [Ledger(name, cluster.authorization) for name in OUTPOSTS]
 
 
@@ -317,17 +381,31 @@ async def _storm(
     tally: Tally,
     say: Say,
 ) -> None:
-    """Runs clients and faults concurrently. Afterwards no request is in flight, and all faults are repaired."""
+    """Runs clients and faults concurrently.
+    Afterwards no request is in flight, and all faults are repaired."""
     urls = cluster.urls
     over_ssh = cluster.ssh_urls
-    persons = [Person(number, options.seed, urls, repositories, recorder) for number in range(options.persons + 1)]
+    persons = [
+        Person(number, options.seed, urls, repositories, recorder)
+        for number in range(options.persons + 1)
+    ]
     users = [
-        GitUser(GitClient(f"git-{n}", remotes, recorder, options.folder / f"git-{n}.git"), options.seed, urls, repositories)
-        for n, remotes in enumerate([balancer] * options.git_users + [over_ssh] * options.ssh_users, start=1)
+        GitUser(
+            GitClient(f"git-{n}", remotes, recorder, options.folder / f"git-{n}.git"),
+            options.seed,
+            urls,
+            repositories,
+        )
+        for n, remotes in enumerate(
+            [balancer] * options.git_users + [over_ssh] * options.ssh_users, start=1
+        )
     ]
     renamers_git = [
         GitClient(f"git-{via}", remotes, recorder, options.folder / f"git-{via}.git")
-        for via, remotes, wanted in (("http", balancer, options.git_users), ("ssh", over_ssh, options.ssh_users))
+        for via, remotes, wanted in (
+            ("http", balancer, options.git_users),
+            ("ssh", over_ssh, options.ssh_users),
+        )
         if wanted and options.placement
     ]
     git_clients = [*(user.client for user in users), *renamers_git]
@@ -349,12 +427,17 @@ async def _storm(
                 group.create_task(renames.live(enough, options.pace, renamers_git))
             if grants:
                 group.create_task(grants.live(enough, options.pace))
-            writers = [group.create_task(write_branches(cluster, each, options.seed, enough, options.pace)) for each in ledgers]
+            writers = [
+                group.create_task(write_branches(cluster, each, options.seed, enough, options.pace))
+                for each in ledgers
+            ]
             group.create_task(sweep(cluster, repositories, options.seed, enough, options.pace))
             progress = group.create_task(_progress(recorder, tally, say))
             async with asyncio.TaskGroup() as fault_groups:
                 for name in cluster.fault_groups:
-                    fault_groups.create_task(strike(name, kinds, cluster, options.seed, until, tally, say))
+                    fault_groups.create_task(
+                        strike(name, kinds, cluster, options.seed, until, tally, say)
+                    )
                 fault_groups.create_task(asyncio.sleep(options.seconds))
             await _mend(cluster)
             await asyncio.sleep(3)  # allow some writes without faults
@@ -368,7 +451,8 @@ async def _storm(
 
 
 async def _mend(cluster: FaultyCluster) -> None:
-    """Repairs anything that is still broken. This is only a safeguard, because each fault cleans up after itself."""
+    """Repairs anything that is still broken.
+    This is only a safeguard, because each fault cleans up after itself."""
     cluster.network.mend()
     if cluster.rabbit.endpoints() is None:
         await cluster.broker_start()
@@ -383,14 +467,22 @@ async def _mend(cluster: FaultyCluster) -> None:
 async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
     while True:
         await asyncio.sleep(PROGRESS_S)
-        outcomes = Counter(each.outcome.value for each in recorder.history.operations if each.writes)
-        reads = sum(each.kind in (Kind.READ, Kind.LOCAL_READ) for each in recorder.history.operations)
+        outcomes = Counter(
+            each.outcome.value for each in recorder.history.operations if each.writes
+        )
+        reads = sum(
+            each.kind in (Kind.READ, Kind.LOCAL_READ) for each in recorder.history.operations
+        )
         told = ", ".join(f"{number} {outcome}" for outcome, number in sorted(outcomes.items()))
-        say(f"{recorder.now():.0f} s: {reads} reads; writes: {told}; {sum(tally.fired.values())} faults")
+        say(
+            f"{recorder.now():.0f} s: {reads} reads; writes: {told}; "
+            f"{sum(tally.fired.values())} faults"
+        )
 
 
 async def _log_tail(cluster: FaultyCluster, repositories: Repositories, recorder: Recorder) -> None:
-    """Reads each repository once more on every node. A deleted repository is recreated first, to make its history readable."""
+    """Reads each repository once more on every node.
+    A deleted repository is recreated first, to make its history readable."""
     client = Client("last", cluster.urls, recorder)
     try:
         for count, repository in enumerate(repositories.all):
@@ -418,13 +510,27 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
     writes = Counter(each.outcome for each in operations if each.writes)
     summary.attempts = sum(writes.values())
     summary.acknowledged = writes[Outcome.COMMITTED]
-    summary.acknowledged_over_ssh = sum(o.writes and o.via == "ssh" and o.outcome is Outcome.COMMITTED for o in operations)
-    pushed = Counter(format_of(each.repository) for each in operations if each.updates and each.outcome is Outcome.COMMITTED)
+    summary.acknowledged_over_ssh = sum(
+        o.writes and o.via == "ssh" and o.outcome is Outcome.COMMITTED for o in operations
+    )
+    pushed = Counter(
+        format_of(each.repository)
+        for each in operations
+        if each.updates and each.outcome is Outcome.COMMITTED
+    )
     summary.pushes_by_format = {each.value: pushed[each] for each in ObjectFormat}
-    sizes = [each.sent_bytes for each in operations if each.updates and each.outcome is Outcome.COMMITTED]
-    summary.pushes_by_size = {name: sum(low < size <= high for size in sizes) for name, (low, high) in SIZES.items()}
+    sizes = [
+        each.sent_bytes for each in operations if each.updates and each.outcome is Outcome.COMMITTED
+    ]
+    summary.pushes_by_size = {
+        name: sum(low < size <= high for size in sizes) for name, (low, high) in SIZES.items()
+    }
     if summary.acknowledged >= ALL_SIZES_WRITES:
-        summary.bad += [f"no push of {name} was acknowledged" for name, number in summary.pushes_by_size.items() if not number]
+        summary.bad += [
+            f"no push of {name} was acknowledged"
+            for name, number in summary.pushes_by_size.items()
+            if not number
+        ]
     summary.aborted = writes[Outcome.ABORTED]
     summary.rejected = writes[Outcome.REJECTED]
     summary.unknown = writes[Outcome.UNKNOWN]
@@ -432,13 +538,19 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
     strong = [each for each in operations if each.kind is Kind.READ]
     summary.reads = sum(each.outcome is Outcome.COMMITTED for each in strong)
     summary.reads_failed = len(strong) - summary.reads
-    summary.local_reads = sum(each.kind is Kind.LOCAL_READ and each.outcome is Outcome.COMMITTED for each in operations)
+    summary.local_reads = sum(
+        each.kind is Kind.LOCAL_READ and each.outcome is Outcome.COMMITTED for each in operations
+    )
     tried = summary.attempts - summary.rejected - summary.unsent
     summary.write_availability = round(summary.acknowledged / tried, 4) if tried else 0.0
     asked = sum(each.outcome is not Outcome.UNSENT for each in strong)
     summary.read_availability = round(summary.reads / asked, 4) if asked else 0.0
     summary.faults = {
-        kind.name: {"tried": tally.tried[kind.name], "fired": tally.fired[kind.name], "effect": tally.effect[kind.name]}
+        kind.name: {
+            "tried": tally.tried[kind.name],
+            "fired": tally.fired[kind.name],
+            "effect": tally.effect[kind.name],
+        }
         for kind in kinds
     }
     summary.bad += tally.broken
@@ -452,7 +564,9 @@ def _count_repeats(summary: Summary, recorder: Recorder) -> None:
     repeated = [each for each in posted if len(each.posts) > 1]
     summary.answers_dropped = sum(bool(each.posts[0].dropped) for each in posted)
     summary.posts_repeated = len(repeated)
-    summary.posts_repeated_to_another_node = sum(each.posts[0].node != each.posts[-1].node for each in repeated)
+    summary.posts_repeated_to_another_node = sum(
+        each.posts[0].node != each.posts[-1].node for each in repeated
+    )
     summary.repeats = dict(Counter(each.outcome.value for each in repeated))
 
 
@@ -464,13 +578,23 @@ def _judge(
     unsettled: Sequence[str],
     families: Sequence[FamilyFindings],
 ) -> None:
-    by_repository = {name: each for name, each in recorder.history.by_repository().items() if not is_renamed(name)}
+    by_repository = {
+        name: each
+        for name, each in recorder.history.by_repository().items()
+        if not is_renamed(name)
+    }
     summary.repositories = len(by_repository) + sum(len(each.operations) for each in families)
     violations: list[Violation] = [violation for each in families for violation in each.violations]
-    findings: dict[str, Finding[Any]] = {name: finding for each in families for name, finding in each.names.items()}
+    findings: dict[str, Finding[Any]] = {
+        name: finding for each in families for name, finding in each.names.items()
+    }
     for name, operations in by_repository.items():
         histories = {number: each.changes for number, each in seen.replicas.get(name, {}).items()}
-        violations += check_chains(operations, histories) if options.has_one_history(name) else check_histories(histories)
+        violations += (
+            check_chains(operations, histories)
+            if options.has_one_history(name)
+            else check_histories(histories)
+        )
         findings[name] = check(RepositoryModel(), calls_of(operations), options.configurations_max)
     for name, finding in findings.items():
         summary.configurations_most = max(summary.configurations_most, finding.configurations)
@@ -488,45 +612,73 @@ def _judge(
     summary.unsettled = len(unsettled)
     summary.certificates = seen.certificates
     summary.certificates_missing = seen.certificates_missing
-    summary.handovers = sum(max((len(each.handovers) for each in held.values()), default=0) for held in seen.replicas.values())
+    summary.handovers = sum(
+        max((len(each.handovers) for each in held.values()), default=0)
+        for held in seen.replicas.values()
+    )
     if "drain" in summary.faults and not summary.handovers:
         summary.bad.append("no repository was handed over")
     summary.objects_read = seen.objects
-    summary.bad += [*map(str, pushes), *map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
-    if not summary.acknowledged or not summary.reads or (options.ssh_users and not summary.acknowledged_over_ssh):
+    summary.bad += [
+        *map(str, pushes),
+        *map(str, violations),
+        *seen.unequal,
+        *seen.corrupt,
+        *unsettled,
+    ]
+    if (
+        not summary.acknowledged
+        or not summary.reads
+        or (options.ssh_users and not summary.acknowledged_over_ssh)
+    ):
         summary.bad.append("nothing was acknowledged, or nothing read: this run shows nothing")
 
 
-def _judge_refusals(summary: Summary, recorder: Recorder, outages: Sequence[Outage], file: Path) -> None:
+def _judge_refusals(
+    summary: Summary, recorder: Recorder, outages: Sequence[Outage], file: Path
+) -> None:
     file.write_text("".join(json.dumps(asdict(each)) + "\n" for each in outages))
     found = check_refusals(recorder.history.operations, outages)
     summary.had_to_succeed = found.had_to_succeed
     summary.refusals_unjustified = len(found.unjustified)
-    summary.links_stalled_s = round(sum(each.end - each.start for each in outages if each.fault == STALLED), 1)
+    summary.links_stalled_s = round(
+        sum(each.end - each.start for each in outages if each.fault == STALLED), 1
+    )
     summary.refusals_justified = found.justified
     summary.refusals_at_limit = found.at_limit
-    summary.bad += [f"unjustified refusal: {each}: {each.reason}" for each in found.unjustified[:20]]
+    summary.bad += [
+        f"unjustified refusal: {each}: {each.reason}" for each in found.unjustified[:20]
+    ]
     if "slow-disks-alone" in summary.faults and not found.had_to_succeed:
         summary.bad.append("every request had an excuse: this run shows nothing about refusals")
 
 
 def _check_family(family: Family, recorder: Recorder, seen: replicas.FinalChecks) -> FamilyFindings:
     held = {id_: seen.replicas.get(family.held[id_], {}) for id_ in family.ids}
-    histories = {id_: {number: replica.changes for number, replica in each.items()} for id_, each in held.items()}
-    return check_family([each for each in recorder.history.operations if each.repository in family.names], histories)
+    histories = {
+        id_: {number: replica.changes for number, replica in each.items()}
+        for id_, each in held.items()
+    }
+    return check_family(
+        [each for each in recorder.history.operations if each.repository in family.names], histories
+    )
 
 
 def _judge_renames(summary: Summary, cluster: FaultyCluster, recorder: Recorder) -> None:
-    """Counts renames and delegated pushes. The run fails unless a name moved between repositories and a push was delegated."""
+    """Counts renames and delegated pushes.
+    The run fails unless a name moved between repositories and a push was delegated."""
     operations = recorder.history.operations
-    renames = [each for each in operations if each.kind is Kind.RENAME and each.to != each.repository]
+    renames = [
+        each for each in operations if each.kind is Kind.RENAME and each.to != each.repository
+    ]
     summary.renames = dict(Counter(each.outcome.value for each in renames))
     holders = {each.repository: each.repository for each in operations if each.kind is Kind.CREATE}
     for each in (each for each in renames if each.outcome is Outcome.COMMITTED):
         summary.names_passed += holders.get(each.to, each.renamed) != each.renamed
         holders[each.to] = each.renamed
     summary.pushes_to_renamed = sum(
-        each.kind is Kind.PUSH and each.outcome is Outcome.COMMITTED and is_renamed(each.repository) for each in operations
+        each.kind is Kind.PUSH and each.outcome is Outcome.COMMITTED and is_renamed(each.repository)
+        for each in operations
     )
     summary.delegated = sum(cluster.delegated.values())
     if not summary.names_passed:
@@ -535,20 +687,29 @@ def _judge_renames(summary: Summary, cluster: FaultyCluster, recorder: Recorder)
         summary.bad.append("no push was delegated to another node")
 
 
-def _judge_regions(summary: Summary, cluster: FaultyCluster, recorder: Recorder, seen: replicas.FinalChecks) -> None:
+def _judge_regions(
+    summary: Summary, cluster: FaultyCluster, recorder: Recorder, seen: replicas.FinalChecks
+) -> None:
     operations = recorder.history.operations
     summary.far_reads = sum(
-        o.kind is Kind.READ and o.outcome is Outcome.COMMITTED and o.node in cluster.far for o in operations
+        o.kind is Kind.READ and o.outcome is Outcome.COMMITTED and o.node in cluster.far
+        for o in operations
     )
     summary.read_replicas = seen.read_replicas
     if not summary.far_reads or not summary.read_replicas:
-        summary.bad.append("the second region has served no read, or has no copy: this run shows nothing about it")
+        summary.bad.append(
+            "the second region has served no read, or has no copy: this run shows nothing about it"
+        )
 
 
 async def _judge_outpost(summary: Summary, cluster: FaultyCluster, ledger: Ledger) -> None:
-    summary.bad += await ledger.unmet(cluster.urls[cluster.at_home[0]], cluster.urls[cluster.far[0]])
+    summary.bad += await ledger.unmet(
+        cluster.urls[cluster.at_home[0]], cluster.urls[cluster.far[0]]
+    )
     summary.outposts[ledger.repository] = dict(ledger.counts)
-    if not ledger.counts["outpost"] and (OUTPOSTS[ledger.repository][0] == "always" or summary.seconds >= 900):
+    if not ledger.counts["outpost"] and (
+        OUTPOSTS[ledger.repository][0] == "always" or summary.seconds >= 900
+    ):
         summary.bad.append(f"the outpost of {ledger.repository} has taken no push")
 
 
@@ -564,7 +725,11 @@ def explained(finding: Finding[Any]) -> str:
 
 def _git_commit() -> str:
     done = subprocess.run(
-        ["git", "rev-parse", "--short", "HEAD"], cwd=Path(__file__).parent, capture_output=True, text=True, check=False
+        ["git", "rev-parse", "--short", "HEAD"],
+        cwd=Path(__file__).parent,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     return done.stdout.strip() or "unknown"
 
@@ -575,8 +740,13 @@ def new_folder() -> Path:
 
 
 def _write_chains(seen: replicas.FinalChecks, file: Path) -> None:
-    """Saves each repository's final history, so that a violation can be studied without starting the nodes."""
-    changes = ({"repository": name} | asdict(change) for name, chain in seen.chains.items() for change in chain)
+    """Saves each repository's final history, so that a violation can be studied without starting
+    the nodes."""
+    changes = (
+        {"repository": name} | asdict(change)
+        for name, chain in seen.chains.items()
+        for change in chain
+    )
     file.write_text("".join(json.dumps(change) + "\n" for change in changes))
 
 

@@ -1,4 +1,5 @@
-"""Faults that delay every sync of some nodes. A slow node is still working, so they excuse no refusal."""
+"""Faults that delay every sync of some nodes.
+A slow node is still working, so they excuse no refusal."""
 
 import time
 from contextlib import AsyncExitStack
@@ -10,18 +11,21 @@ DELAYS_S = (0.1, 0.1, 0.17, 0.17, 0.3, 0.3, 0.7, 1.5, 3.0)
 STEP_S = (3.0, 8.0)
 """How long the nodes keep one delay."""
 SLOW_S, ALONE_S = (5.0, 15.0), (30.0, 40.0)
-"""How long the disks are slow. Without other faults, this includes the time in which earlier ones still excuse a refusal."""
+"""How long the disks are slow.
+Without other faults, this includes the time in which earlier ones still excuse a refusal."""
 
 
 async def slow_disks(scene: Scene) -> int:
-    """Slows the disks of one, two or all nodes, beside any other fault. Returns the number of delayed syncs."""
+    """Slows the disks of one, two or all nodes, beside any other fault.
+    Returns the number of delayed syncs."""
     return await _slowed(scene, SLOW_S)
 
 
 async def slow_disks_alone(scene: Scene) -> int:
     """Slows disks while nodes and links have no other fault, so that no request may fail."""
     async with AsyncExitStack() as stack:
-        for group in ("members", "nodes", "wires"):  # a change of members takes the first two in this order
+        # A change of members takes the first two in this order.
+        for group in ("members", "nodes", "wires"):
             await stack.enter_async_context(scene.cluster.fault_groups[group])
         return await _slowed(scene, ALONE_S)
 
@@ -29,7 +33,10 @@ async def slow_disks_alone(scene: Scene) -> int:
 async def _slowed(scene: Scene, span_s: tuple[float, float]) -> int:
     rng = scene.rng
     members = scene.cluster.members
-    folders = [scene.cluster.nodes[number].place.folder for number in rng.sample(members, rng.choice((1, 2, len(members))))]
+    folders = [
+        scene.cluster.nodes[number].place.folder
+        for number in rng.sample(members, rng.choice((1, 2, len(members))))
+    ]
     before = slow_syncs.delayed(folders)
     until = time.monotonic() + rng.uniform(*span_s)
     with slow_syncs.slowed(folders, 0):

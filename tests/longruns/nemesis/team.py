@@ -16,7 +16,13 @@ from random import Random
 from tests.longruns.nemesis.balancer import Balancer
 from tests.longruns.nemesis.checks.chains import Change
 from tests.longruns.nemesis.checks.refusals import Outage
-from tests.longruns.nemesis.checks.reports import Report, Told, check_reports, told_about, written_values
+from tests.longruns.nemesis.checks.reports import (
+    Report,
+    Told,
+    check_reports,
+    told_about,
+    written_values,
+)
 from tests.longruns.nemesis.clients import Recorder
 from tests.longruns.nemesis.git_client import GitClient
 from tests.longruns.nemesis.history import ZERO
@@ -25,14 +31,17 @@ from tests.support.cluster.harness import refs_of
 REPOSITORY = "team/app"
 COMMITS = 3
 REPORTS_PER_BRANCH = 40
-"""The team then takes new branches, because each unknown outcome can double the search for a ref."""
+"""The team then takes new branches, because each unknown outcome can double the search for a
+ref."""
 PAUSE_S = (0.05, 0.6)
 
 
 class Team:
     """The users, and what git has reported to them."""
 
-    def __init__(self, balancer: Balancer, recorder: Recorder, folder: Path, seed: int, size: int) -> None:
+    def __init__(
+        self, balancer: Balancer, recorder: Recorder, folder: Path, seed: int, size: int
+    ) -> None:
         self.reports: list[Report] = []
         self._urls = balancer.urls
         self._now = recorder.now
@@ -43,7 +52,8 @@ class Team:
         clone = folder / "team.git"
         self.users = [GitClient(f"teammate-{n}", balancer, recorder, clone) for n in range(size)]
         self._maintainer = GitClient("maintainer", Balancer(balancer.urls, seed), recorder, clone)
-        """This user loses no answers, because a repeat could wait for the node that it has paused."""
+        """This user loses no answers, because a repeat could wait for the node that it has
+        paused."""
 
     async def open(self, token: str) -> None:
         """Makes the commits, and the default branch of ``REPOSITORY``, which must exist."""
@@ -78,8 +88,11 @@ class Team:
         for _ in range(rng.choice((1, 1, 1, 2))):
             await self._push(user, self._any_node(), wanted, options)
 
-    async def roll_back(self, node: int, lagging: Callable[[], AbstractAsyncContextManager[None]]) -> bool:
-        """Moves a new branch twice while ``node`` is ``lagging``, then moves it back through that node.
+    async def roll_back(
+        self, node: int, lagging: Callable[[], AbstractAsyncContextManager[None]]
+    ) -> bool:
+        """Moves a new branch twice while ``node`` is ``lagging``, then moves it back through that
+        node.
 
         To that node, the rollback looks like the first move, or every second time like no change.
         Returns whether the branch has moved as planned before the rollback.
@@ -110,8 +123,16 @@ class Team:
             violations.append("the team has written nothing: this run shows nothing about it")
         return violations
 
-    async def _push(self, user: GitClient, node: int, wanted: Mapping[str, str], options: Sequence[str] = ("--force",)) -> bool:
-        refspecs = [f":{ref}" if value == ZERO else f"{value}:{ref}" for ref, value in wanted.items()]
+    async def _push(
+        self,
+        user: GitClient,
+        node: int,
+        wanted: Mapping[str, str],
+        options: Sequence[str] = ("--force",),
+    ) -> bool:
+        refspecs = [
+            f":{ref}" if value == ZERO else f"{value}:{ref}" for ref, value in wanted.items()
+        ]
         url = await user.url(node, REPOSITORY)
         start = self._now()
         code, out, err = await user.git(REPOSITORY, "push", "--porcelain", *options, url, *refspecs)

@@ -1,4 +1,5 @@
-"""Stock git pushes through the load balancer, and each lost answer is classified by what git reports."""
+"""Stock git pushes through the load balancer, and each lost answer is classified by what git
+reports."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -34,7 +35,9 @@ def forgetful_node() -> web.Application:
         return web.Response(body=body, content_type="application/x-git-receive-pack-result")
 
     app = web.Application()
-    app.add_routes([web.get("/o/r.git/info/refs", advertise), web.post("/o/r.git/git-receive-pack", receive)])
+    app.add_routes(
+        [web.get("/o/r.git/info/refs", advertise), web.post("/o/r.git/git-receive-pack", receive)]
+    )
     return app
 
 
@@ -46,7 +49,9 @@ async def balancer() -> AsyncIterator[Balancer]:
 
 @pytest.fixture
 async def client(balancer: Balancer, tmp_path: Path) -> AsyncIterator[GitClient]:
-    client = GitClient("git", balancer, Recorder(History(tmp_path / "history.jsonl")), tmp_path / "git")
+    client = GitClient(
+        "git", balancer, Recorder(History(tmp_path / "history.jsonl")), tmp_path / "git"
+    )
     await asyncio.to_thread(client.open)
     yield client
     await client.close()
@@ -73,21 +78,36 @@ async def test_only_a_refusal_counts_as_failed(balancer, client, tmp_path, drop,
 
 async def test_curl_repeats_a_post_that_is_in_flight(balancer, client):
     balancer.drop = Drop.IN_FLIGHT
-    assert [post.dropped for post in (await client.push(1, "o/r", REF)).posts] == ["drop-in-flight", ""]
+    assert [post.dropped for post in (await client.push(1, "o/r", REF)).posts] == [
+        "drop-in-flight",
+        "",
+    ]
 
 
 @pytest.mark.parametrize(
     ("out", "err", "outcome"),
     [
         ("", "fatal: unable to access 'http://h/': Failed to connect to h port 1", Outcome.UNSENT),
-        ("", "fatal: unable to access 'http://h/': The requested URL returned error: 503", Outcome.UNSENT),
+        (
+            "",
+            "fatal: unable to access 'http://h/': The requested URL returned error: 503",
+            Outcome.UNSENT,
+        ),
         ("", "ssh: connect to host h port 1: Connection refused", Outcome.UNSENT),
         ("", "error: RPC failed; curl 7 Failed to connect to h port 1", Outcome.UNKNOWN),
         ("", "error: RPC failed; HTTP 503 curl 22", Outcome.UNKNOWN),
         ("", "fatal: the remote end hung up unexpectedly", Outcome.UNKNOWN),
         (f"!\ta:{REF}\t[remote failure] (remote failed to report status)", "", Outcome.UNKNOWN),
-        (f"!\ta:{REF}\t[remote rejected] (outcome unknown, transaction t; see x)", "", Outcome.UNKNOWN),
-        (f"!\ta:{REF}\t[remote rejected] (busy)", "remote: gitquorum: outcome unknown: quorum not reached", Outcome.UNKNOWN),
+        (
+            f"!\ta:{REF}\t[remote rejected] (outcome unknown, transaction t; see x)",
+            "",
+            Outcome.UNKNOWN,
+        ),
+        (
+            f"!\ta:{REF}\t[remote rejected] (busy)",
+            "remote: gitquorum: outcome unknown: quorum not reached",
+            Outcome.UNKNOWN,
+        ),
         (f"!\ta:{REF}\t[rejected] (stale info)", "", Outcome.REJECTED),
     ],
 )

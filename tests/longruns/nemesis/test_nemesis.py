@@ -1,4 +1,5 @@
-"""A short nemesis run with a few faults on real processes. ``make test-nemesis`` is the full version."""
+"""A short nemesis run with a few faults on real processes.
+``make test-nemesis`` is the full version."""
 
 import json
 import shutil
@@ -11,7 +12,16 @@ from tests.longruns.nemesis.run import RunOptions, new_folder, run
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
 FAULTS = (
-    *("kill", "pause", "die-before-commit-sent", "disk-watermark", "one-way", "cut-broker", "broker-pause", "reset"),
+    *(
+        "kill",
+        "pause",
+        "die-before-commit-sent",
+        "disk-watermark",
+        "one-way",
+        "cut-broker",
+        "broker-pause",
+        "reset",
+    ),
     "drop-answer",
 )
 SECONDS = 25.0

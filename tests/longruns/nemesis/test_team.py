@@ -31,7 +31,8 @@ LATE_S = 1.2
 
 @asynccontextmanager
 async def lagging(network, node):
-    """The node is cut off until it asks about the repository after the block. The answers are late."""
+    """The node is cut off until it asks about the repository after the block.
+    The answers are late."""
     loop = asyncio.get_running_loop()
 
     def missing(sender, to, message):
@@ -60,7 +61,8 @@ async def act_together(team):
 
 
 async def work(team, balancer):
-    """Lets the users work alone, then together, then until each way to lose an answer has struck."""
+    """Lets the users work alone, then together, then until each way to lose an answer has
+    struck."""
     for _ in range(15):
         await team.act(team.users[0])
     for _ in range(4):
@@ -90,7 +92,9 @@ async def test_git_reports_the_truth_to_users_who_share_a_token(tmp_path):
         finally:
             await team.close()
         path = f"/repos/{REPOSITORY}/history?limit=200"
-        answer = await ask(site.apps[A], "GET", path, headers={"Authorization": f"Bearer {owner.token}"})
+        answer = await ask(
+            site.apps[A], "GET", path, headers={"Authorization": f"Bearer {owner.token}"}
+        )
     chain = [Change.of_json(each) for each in json.loads(answer.body)["changes"]]
     violations = team.judge(chain, [outage])
     assert not violations, "\n".join([f"seed {SEED}", *violations])

@@ -1,7 +1,8 @@
-"""Starts each proxy, either with the settings that the manual prints or with no more than it needs to run.
+"""Starts each proxy, either with the settings that the manual prints or with no more than it needs
+to run.
 
-The manual's text is changed only in its addresses and file names. The proxies with defaults take plain HTTP from clients,
-so that ``link.py`` can recognize the answer to a push.
+The manual's text is changed only in its addresses and file names. The proxies with defaults take
+plain HTTP from clients, so that ``link.py`` can recognize the answer to a push.
 """
 
 import json
@@ -24,7 +25,8 @@ DEPLOY = ROOT / "docs/run/deploy.md"
 
 @dataclass(frozen=True)
 class Site:
-    """The ports on 127.0.0.1, and the folder of a node, whose certificate for ``localhost`` the proxies use too."""
+    """The ports on 127.0.0.1, and the folder of a node, whose certificate for ``localhost`` the
+    proxies use too."""
 
     port: int
     ssh_port: int
@@ -44,21 +46,33 @@ def localized(text: str, site: Site) -> str:
             text = text.replace(f"git{number}.example.org:{public}", f"127.0.0.1:{port}")
     for name, file in (("ca.pem", "ca.pem"), ("git.pem", "cert.pem"), ("git.key", "tls.pem")):
         text = re.sub(rf"/etc/\w+/{name}", str(site.keys / file), text)
-    text = text.replace(" :443", f" 127.0.0.1:{site.port}").replace(" :3021", f" 127.0.0.1:{site.ssh_port}")
-    return text.replace("listen 443", f"listen 127.0.0.1:{site.port}").replace("git.example.org", "localhost")
+    text = text.replace(" :443", f" 127.0.0.1:{site.port}").replace(
+        " :3021", f" 127.0.0.1:{site.ssh_port}"
+    )
+    return text.replace("listen 443", f"listen 127.0.0.1:{site.port}").replace(
+        "git.example.org", "localhost"
+    )
 
 
 def nginx(site: Site, folder: Path, *, manual: bool) -> list[str]:
     if manual:
-        config = localized(printed(SCALING, "upstream gitquorum"), site).replace("/var/cache", str(folder))
+        config = localized(printed(SCALING, "upstream gitquorum"), site).replace(
+            "/var/cache", str(folder)
+        )
     else:  # nginx sends the upstream's name as the Host header
         servers = "".join(f"server 127.0.0.1:{port}; " for port in site.nodes)
         location = "location / { proxy_pass https://localhost; }"
-        config = f"upstream localhost {{ {servers}}} server {{ listen 127.0.0.1:{site.port}; {location} }}"
-    temporary = "".join(f"{kind}_temp_path tmp; " for kind in ("client_body", "fastcgi", "proxy", "scgi", "uwsgi"))
+        config = (
+            f"upstream localhost {{ {servers}}} server {{ listen 127.0.0.1:{site.port}; "
+            f"{location} }}"
+        )
+    temporary = "".join(
+        f"{kind}_temp_path tmp; " for kind in ("client_body", "fastcgi", "proxy", "scgi", "uwsgi")
+    )
     user = "user root;" if os.geteuid() == 0 else ""
     (folder / "nginx.conf").write_text(
-        f"{user} daemon off; pid nginx.pid; error_log log; events {{}} http {{ access_log off; {temporary}\n{config}\n}}"
+        f"{user} daemon off; pid nginx.pid; error_log log; events {{}} http {{ access_log off; "
+        f"{temporary}\n{config}\n}}"
     )
     return ["-p", str(folder), "-c", "nginx.conf", "-e", "log"]
 
@@ -67,7 +81,10 @@ def haproxy(site: Site, folder: Path, *, manual: bool) -> list[str]:
     if manual:
         config = localized(printed(SCALING, "listen https"), site)
     else:
-        servers = "".join(f"  server {port} 127.0.0.1:{port} ssl ca-file {site.keys}/ca.pem\n" for port in site.nodes)
+        servers = "".join(
+            f"  server {port} 127.0.0.1:{port} ssl ca-file {site.keys}/ca.pem\n"
+            for port in site.nodes
+        )
         config = f"listen http\n  mode http\n  bind 127.0.0.1:{site.port}\n{servers}"
     (folder / "haproxy.cfg").write_text(config)
     return ["-db", "-q", "-f", str(folder / "haproxy.cfg")]
@@ -77,13 +94,19 @@ def traefik(site: Site, folder: Path, *, manual: bool) -> list[str]:
     entry: dict = {"address": f"127.0.0.1:{site.port}"}
     balancer: dict = {"servers": [{"url": f"https://localhost:{port}"} for port in site.nodes]}
     router: dict = {"rule": "PathPrefix(`/`)", "service": "gitquorum"}
-    routes: dict = {"http": {"routers": {"git": router}, "services": {"gitquorum": {"loadBalancer": balancer}}}}
+    routes: dict = {
+        "http": {"routers": {"git": router}, "services": {"gitquorum": {"loadBalancer": balancer}}}
+    }
     if manual:
         (sentence,) = re.findall(r"Traefik needs .*?\.\s", DEPLOY.read_text(), re.DOTALL)
         of_service, of_entry = map(tomllib.loads, re.findall("`(.*?)`", sentence))
         balancer |= of_service
         entry["transport"], router["tls"] = of_entry, {}
-        routes["tls"] = {"certificates": [{"certFile": f"{site.keys}/cert.pem", "keyFile": f"{site.keys}/tls.pem"}]}
+        routes["tls"] = {
+            "certificates": [
+                {"certFile": f"{site.keys}/cert.pem", "keyFile": f"{site.keys}/tls.pem"}
+            ]
+        }
     static = {
         "global": {"checkNewVersion": False, "sendAnonymousUsage": False},
         "log": {"filePath": str(folder / "log")},

@@ -9,7 +9,8 @@ from threading import Thread
 
 
 class Link(ThreadingTCPServer):
-    """Carries plain HTTP to the port ``to``. If ``armed``, it closes the connection instead of passing on the next report."""
+    """Carries plain HTTP to the port ``to``.
+    If ``armed``, it closes the connection instead of passing on the next report."""
 
     daemon_threads = True
 

@@ -1,4 +1,5 @@
-"""``python -m tests.longruns.regions [PART…]``: checks a cluster in two regions, with a link of 80 ms and 100 Mbit/s.
+"""``python -m tests.longruns.regions [PART…]``: checks a cluster in two regions, with a link of 80
+ms and 100 Mbit/s.
 
 Exit code 0: no violation found, and every fault fired.
 """
@@ -19,7 +20,13 @@ PARTS = {
     "bounded": lambda cluster, given: bounded(cluster, given.bound, given.cut_seconds, given.reads),
     "recovery": lambda cluster, given: recovery(cluster, given.load_seconds),
     "outposts": lambda cluster, given: outposts(
-        cluster, given.writes, given.branches, given.cuts, given.cut_seconds, given.up_seconds, given.pushes
+        cluster,
+        given.writes,
+        given.branches,
+        given.cuts,
+        given.cut_seconds,
+        given.up_seconds,
+        given.pushes,
     ),
 }
 
@@ -35,7 +42,9 @@ def main() -> int:
             sys.stdout.flush()
         failed = cluster.keep = any(each.bad for each in results.values())
     if options.json:
-        sys.stdout.write(json.dumps({name: vars(each) for name, each in results.items()}, indent=2) + "\n")
+        sys.stdout.write(
+            json.dumps({name: vars(each) for name, each in results.items()}, indent=2) + "\n"
+        )
     return int(failed)
 
 
@@ -43,7 +52,12 @@ def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.longruns.regions", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)} (all)")
     parser.add_argument("--broker", default="local", choices=("local", "direct"))
-    parser.add_argument("--writes", default="cut-off", choices=("cut-off", "always"), help="outposts: their mode (cut-off)")
+    parser.add_argument(
+        "--writes",
+        default="cut-off",
+        choices=("cut-off", "always"),
+        help="outposts: their mode (cut-off)",
+    )
     sizes = {
         "pairs": (10_000, "pairs: how many"),
         "clients": (32, "pairs: how many at once"),
@@ -57,7 +71,13 @@ def _options() -> argparse.Namespace:
         "pushes": (1.0, "outposts: pushes a second, at each end of each repository"),
     }
     for name, (default, meaning) in sizes.items():
-        parser.add_argument(f"--{name}", type=type(default), default=default, metavar="N", help=f"{meaning} ({default:g})")
+        parser.add_argument(
+            f"--{name}",
+            type=type(default),
+            default=default,
+            metavar="N",
+            help=f"{meaning} ({default:g})",
+        )
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     unknown = set(options.parts) - set(PARTS)

@@ -1,6 +1,8 @@
-"""Tests bounded reads in Europe during partitions and clock jumps. A read's true age must not exceed its bound or reported age.
+"""Tests bounded reads in Europe during partitions and clock jumps. A read's true age must not
+exceed its bound or reported age.
 
-The true age runs from the moment when the oldest missing push was acknowledged until the moment when the read began.
+The true age runs from the moment when the oldest missing push was acknowledged until the moment
+when the read began.
 """
 
 import asyncio
@@ -23,7 +25,8 @@ from tests.support.waiting import wait
 HOUR_S = 3600
 PUSH_PAUSE_S = 0.1
 READ_TIMEOUT_S = 8.0
-"""Longer than the node's own timeout. Multiplied by the request rate, it limits the number of requests in flight."""
+"""Longer than the node's own timeout.
+Multiplied by the request rate, it limits the number of requests in flight."""
 ROUNDING_S = 0.1
 """The rounding error of ``X-Gitquorum-Age``."""
 
@@ -35,13 +38,21 @@ class Answer:
     age_s: float | None
 
 
-def bounded(cluster: Deployment, bound_s: int = 10, cut_s: float = 60.0, rate: int = 100, jump_s: float = 2.0) -> Result:
+def bounded(
+    cluster: Deployment,
+    bound_s: int = 10,
+    cut_s: float = 60.0,
+    rate: int = 100,
+    jump_s: float = 2.0,
+) -> Result:
     """Runs the check. Before the link is cut, each clock jump lasts ``jump_s`` seconds."""
     return asyncio.run(_Run(cluster, bound_s, cut_s, rate, jump_s).run())
 
 
 class _Run:
-    def __init__(self, cluster: Deployment, bound_s: int, cut_s: float, rate: int, jump_s: float) -> None:
+    def __init__(
+        self, cluster: Deployment, bound_s: int, cut_s: float, rate: int, jump_s: float
+    ) -> None:
         self.cluster = cluster
         self.bound_s = bound_s
         self.cut_s = cut_s
@@ -56,7 +67,10 @@ class _Run:
         self.done = False
 
     async def run(self) -> Result:
-        async with GitSession(self.cluster.headers, READ_TIMEOUT_S) as session, asyncio.TaskGroup() as group:
+        async with (
+            GitSession(self.cluster.headers, READ_TIMEOUT_S) as session,
+            asyncio.TaskGroup() as group,
+        ):
             group.create_task(self._push(session))
             group.create_task(self._read_at_rate(session, group))
             await asyncio.to_thread(self._faults)
@@ -86,7 +100,13 @@ class _Run:
             self.refused_at.append(asked_at)
             return
         age = listing.headers.get("X-Gitquorum-Age")
-        self.answers.append(Answer(asked_at, listing.refs.get(self.chain.ref, ZERO), None if age is None else float(age)))
+        self.answers.append(
+            Answer(
+                asked_at,
+                listing.refs.get(self.chain.ref, ZERO),
+                None if age is None else float(age),
+            )
+        )
 
     def _faults(self) -> None:
         nodes = self.cluster.nodes
@@ -96,9 +116,14 @@ class _Run:
         self._wait_for_an_answer("before the cut")
         with self.cluster.cut():
             self.cut_at = time.monotonic()
-            # Set the clock back before the bound expires. An age based only on the wall clock would never reach the bound.
+            # Set the clock back before the bound expires. An age based only on the wall clock would
+            # never reach the bound.
             for offset_s in (0, -HOUR_S, 0, HOUR_S):
-                self._jump(nodes, offset_s, min(self.bound_s, self.cut_s) / 4 if offset_s == 0 else self.cut_s / 4)
+                self._jump(
+                    nodes,
+                    offset_s,
+                    min(self.bound_s, self.cut_s) / 4 if offset_s == 0 else self.cut_s / 4,
+                )
             time.sleep(max(0.0, self.cut_at + self.cut_s - time.monotonic()))
             self.restored_at = time.monotonic()
         self._wait_for_an_answer("after the cut")
@@ -106,9 +131,15 @@ class _Run:
 
     def _wait_for_an_answer(self, when: str) -> None:
         since = time.monotonic()
-        wait(lambda: self.answers and self.answers[-1].asked_at > since, PATIENCE_S, f"a bounded read is answered {when}")
+        wait(
+            lambda: self.answers and self.answers[-1].asked_at > since,
+            PATIENCE_S,
+            f"a bounded read is answered {when}",
+        )
 
-    def _jump(self, nodes: list[ClusterNode] | tuple[ClusterNode, ...], offset_s: int, hold_s: float) -> None:
+    def _jump(
+        self, nodes: list[ClusterNode] | tuple[ClusterNode, ...], offset_s: int, hold_s: float
+    ) -> None:
         for node in nodes:
             self.cluster.set_clock(node, offset_s)
         try:
@@ -121,7 +152,9 @@ class _Run:
 
     def _shown_offset_s(self, node: ClusterNode) -> float:
         with suppress(NodeSilent, KeyError):
-            shown = request(node.url, "GET", "/health", headers=self.cluster.headers).body["timestamp"]
+            shown = request(node.url, "GET", "/health", headers=self.cluster.headers).body[
+                "timestamp"
+            ]
             return (datetime.fromisoformat(shown) - datetime.now(UTC)).total_seconds()
         return 0.0
 
@@ -131,7 +164,11 @@ class _Run:
         understated = sum(said is None or true > said + ROUNDING_S for true, said in ages)
         answered, refused, pushed = (
             sum(self.cut_at < at < self.restored_at for at in moments)
-            for moments in ([each.asked_at for each in self.answers], self.refused_at, self.chain.acknowledged_at)
+            for moments in (
+                [each.asked_at for each in self.answers],
+                self.refused_at,
+                self.chain.acknowledged_at,
+            )
         )
         result = Result(
             {
@@ -145,7 +182,15 @@ class _Run:
             }
         )
         result.require(not too_old, f"{too_old} answers were older than {self.bound_s} s")
-        result.require(not understated, f"{understated} answers were older than X-Gitquorum-Age said, or lacked it")
-        result.require(refused and pushed, "the cut refused no read, or home took no push meanwhile")
-        result.require(len(self.jumps) == 2 * len(self.cluster.nodes), f"only these clocks jumped: {sorted(self.jumps)}")
+        result.require(
+            not understated,
+            f"{understated} answers were older than X-Gitquorum-Age said, or lacked it",
+        )
+        result.require(
+            refused and pushed, "the cut refused no read, or home took no push meanwhile"
+        )
+        result.require(
+            len(self.jumps) == 2 * len(self.cluster.nodes),
+            f"only these clocks jumped: {sorted(self.jumps)}",
+        )
         return result

@@ -19,7 +19,8 @@ class Chain:
         self.versions = [1]
         """The version reported for each push, or 0 if its response was lost."""
         self.pending: Commit | None = None
-        """A commit that was sent but not acknowledged. It is resent until the branch contains it."""
+        """A commit that was sent but not acknowledged.
+        It is resent until the branch contains it."""
         self._commits = Commits(f"{repository} {branch}", Random(branch))
 
     def __str__(self) -> str:

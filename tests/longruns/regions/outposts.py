@@ -1,7 +1,8 @@
-"""Pushes to the same branches from both regions while the link is cut repeatedly. Each policy has its own repository.
+"""Pushes to the same branches from both regions while the link is cut repeatedly. Each policy has
+its own repository.
 
-Afterwards the two regions must agree, and every acknowledged commit must be in a branch or a conflict ref at home. With
-``manual``, a person merges the conflicts before each cut and at the end.
+Afterwards the two regions must agree, and every acknowledged commit must be in a branch or a
+conflict ref at home. With ``manual``, a person merges the conflicts before each cut and at the end.
 """
 
 import asyncio
@@ -41,14 +42,20 @@ class _Run:
         self.cluster = cluster
         self.branches = branches
         self.rate = rate
-        self.ledgers = {policy: Ledger(cluster.outpost(policy, writes, policy), cluster.headers) for policy in POLICIES}
+        self.ledgers = {
+            policy: Ledger(cluster.outpost(policy, writes, policy), cluster.headers)
+            for policy in POLICIES
+        }
         self.home_url = cluster.at_home[0].url
         self.far_url = cluster.far[0].url
         self.merged = 0
         self.done = False
 
     async def run(self, cuts: int, cut_s: float, up_s: float) -> Result:
-        async with GitSession(self.cluster.headers, PUSH_TIMEOUT_S) as session, asyncio.TaskGroup() as group:
+        async with (
+            GitSession(self.cluster.headers, PUSH_TIMEOUT_S) as session,
+            asyncio.TaskGroup() as group,
+        ):
             for ledger in self.ledgers.values():
                 for nodes in (self.cluster.at_home, self.cluster.far):
                     group.create_task(self._push(session, group, ledger, nodes))
@@ -56,13 +63,28 @@ class _Run:
             self.done = True
         result = Result({}, session.internal_errors[:5])
         for policy, ledger in self.ledgers.items():
-            result.bad += await (self._unmet_after_merging(ledger) if policy == "manual" else self._unmet(ledger))
-            conflicts = self.merged + len(self._conflicts(ledger)) if policy == "manual" else len(self._conflicts(ledger))
+            result.bad += await (
+                self._unmet_after_merging(ledger) if policy == "manual" else self._unmet(ledger)
+            )
+            conflicts = (
+                self.merged + len(self._conflicts(ledger))
+                if policy == "manual"
+                else len(self._conflicts(ledger))
+            )
             result.figures[policy] = {**ledger.counts, "conflicts": conflicts}
-            result.require(ledger.counts["outpost"] and conflicts, f"{policy}: no push to the outpost, or no conflict")
+            result.require(
+                ledger.counts["outpost"] and conflicts,
+                f"{policy}: no push to the outpost, or no conflict",
+            )
         return result
 
-    async def _push(self, session: GitSession, group: asyncio.TaskGroup, ledger: Ledger, nodes: list[ClusterNode]) -> None:
+    async def _push(
+        self,
+        session: GitSession,
+        group: asyncio.TaskGroup,
+        ledger: Ledger,
+        nodes: list[ClusterNode],
+    ) -> None:
         while not self.done:
             ref = f"refs/heads/b{random.randrange(self.branches):04}"
             group.create_task(ledger.extend(session, random.choice(nodes).url, ref))
@@ -91,7 +113,9 @@ class _Run:
         found = []
         query = ""
         while query is not None:
-            page = get(self.home_url, f"/repos/{ledger.repository}/conflicts?limit=1000{query}").body
+            page = get(
+                self.home_url, f"/repos/{ledger.repository}/conflicts?limit=1000{query}"
+            ).body
             found += page["conflicts"]
             query = page["next"] and f"&cursor={page['next']}"
         return found
@@ -108,8 +132,18 @@ class _Run:
             for each in conflicts:
                 ref = each["ref"]
                 parents = ("-p", each["ref"], "-p", each["oid"])
-                merge = git("commit-tree", *parents, "-m", "merge", f"{ref}^{{tree}}", cwd=folder).out.strip()
-                if not git("push", "--atomic", url, f"{merge}:{ref}", f":{each['name']}", cwd=folder, ok=False).code:
+                merge = git(
+                    "commit-tree", *parents, "-m", "merge", f"{ref}^{{tree}}", cwd=folder
+                ).out.strip()
+                if not git(
+                    "push",
+                    "--atomic",
+                    url,
+                    f"{merge}:{ref}",
+                    f":{each['name']}",
+                    cwd=folder,
+                    ok=False,
+                ).code:
                     git("update-ref", ref, merge, cwd=folder)
                     ledger.acknowledged.add(merge)
                     self.merged += 1

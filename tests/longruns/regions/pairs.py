@@ -1,4 +1,5 @@
-"""Pushes in the home region and immediately reads in Europe. Every read must see the preceding push."""
+"""Pushes in the home region and immediately reads in Europe.
+Every read must see the preceding push."""
 
 import asyncio
 import random
@@ -18,7 +19,9 @@ def pairs(cluster: Deployment, count: int = 10_000, clients: int = 32) -> Result
         cluster.read_replica(name)
     chains = [Chain(names[number % len(names)], f"b{number}-") for number in range(clients)]
     counts = asyncio.run(_run(cluster, chains, count))
-    result = Result({name: counts[name] for name in ("pairs", "missed", "pushes failed", "reads failed")})
+    result = Result(
+        {name: counts[name] for name in ("pairs", "missed", "pushes failed", "reads failed")}
+    )
     result.require(not counts["missed"], f"{counts['missed']} reads missed their push")
     result.require(counts["pairs"] >= count, "too many requests failed")
     return result
@@ -28,7 +31,10 @@ async def _run(cluster: Deployment, chains: list[Chain], count: int) -> Counter[
     counts: Counter[str] = Counter()
 
     async def client(session: GitSession, chain: Chain) -> None:
-        while counts["pairs"] < count and counts["pushes failed"] + counts["reads failed"] < len(chains) + count / 100:
+        while (
+            counts["pairs"] < count
+            and counts["pushes failed"] + counts["reads failed"] < len(chains) + count / 100
+        ):
             if not await chain.push(session, random.choice(cluster.at_home).url):
                 counts["pushes failed"] += 1
                 continue

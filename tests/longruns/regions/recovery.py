@@ -1,7 +1,8 @@
 """Kills the home region under load, and recovers the cluster from its read replicas.
 
-``repo recover --all`` reports the recovered version of each repository. The new cluster must contain all acknowledged pushes up
-to that version, and no later ones. Then the old nodes restart and accept a push, which must not appear in the new cluster.
+``repo recover --all`` reports the recovered version of each repository. The new cluster must
+contain all acknowledged pushes up to that version, and no later ones. Then the old nodes restart
+and accept a push, which must not appear in the new cluster.
 """
 
 import asyncio
@@ -28,21 +29,48 @@ def recovery(cluster: Deployment, load_s: float = 10.0, new_nodes: int = 3) -> R
     chains = [Chain(name, f"b{number}") for name in names for number in range(BRANCHES)]
     source = cluster.far[0].id
     backup = cluster.folder / f"backup-{random.randbytes(4).hex()}"
-    recover = ("repo", "recover", "--all", "--from", source, "--node", source, "--into", str(backup), "--accept-loss", "--json")
+    recover = (
+        "repo",
+        "recover",
+        "--all",
+        "--from",
+        source,
+        "--node",
+        source,
+        "--into",
+        str(backup),
+        "--accept-loss",
+        "--json",
+    )
     result = Result({})
-    result.require(cluster.cli(*recover, ok=False).code, "the command did not refuse while home was up")
+    result.require(
+        cluster.cli(*recover, ok=False).code, "the command did not refuse while home was up"
+    )
     try:
         asyncio.run(_kill_under_load(cluster, chains, load_s))
-        kept = {each["repo_id"]: each["version"] for each in cluster.cli(*recover).json()["repositories"]}
+        kept = {
+            each["repo_id"]: each["version"]
+            for each in cluster.cli(*recover).json()["repositories"]
+        }
         with lab("direct", new_nodes, access="tokens") as new:
             cli(new.home, "restore", str(backup))
-            tips = _tips(new, cluster.headers, chains)  # the old token works, because the accounts were recovered too
+            # The old token works, because the accounts were recovered too.
+            tips = _tips(new, cluster.headers, chains)
             _compare(result, chains, kept, tips)
             cluster.start_all()
             for chain, tip in zip(chains, _tips(cluster, cluster.headers, chains), strict=True):
-                result.require(chain.position(tip) >= len(chain.oids) - 1, f"the old nodes have lost a push to {chain}")
-            result.require(asyncio.run(_push_once(cluster, chains[0])), "the old nodes took no push after their return")
-            result.require(_tips(new, cluster.headers, chains) == tips, "the old nodes have changed the new cluster")
+                result.require(
+                    chain.position(tip) >= len(chain.oids) - 1,
+                    f"the old nodes have lost a push to {chain}",
+                )
+            result.require(
+                asyncio.run(_push_once(cluster, chains[0])),
+                "the old nodes took no push after their return",
+            )
+            result.require(
+                _tips(new, cluster.headers, chains) == tips,
+                "the old nodes have changed the new cluster",
+            )
     finally:
         cluster.start_all()
     return result
@@ -71,10 +99,20 @@ def _compare(result: Result, chains: list[Chain], kept: Mapping[str, int], tips:
         present = chain.position(tip)
         missing += max(0, len(chain.oids) - 1 - present)
         for position, version in enumerate(chain.versions):
-            if position and version and (position <= present) != (version <= kept[chain.repository]):
+            if (
+                position
+                and version
+                and (position <= present) != (version <= kept[chain.repository])
+            ):
                 state = "present" if position <= present else "missing"
-                result.bad.append(f"{chain}: the command named version {kept[chain.repository]}, and {version} is {state}")
-    result.figures |= {"acknowledged pushes": sum(len(chain.oids) - 1 for chain in chains), "missing, as named": missing}
+                result.bad.append(
+                    f"{chain}: the command named version {kept[chain.repository]}, "
+                    f"and {version} is {state}"
+                )
+    result.figures |= {
+        "acknowledged pushes": sum(len(chain.oids) - 1 for chain in chains),
+        "missing, as named": missing,
+    }
     result.require(any(tip != ZERO for tip in tips), "no push has reached a read replica")
 
 

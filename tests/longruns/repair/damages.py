@@ -1,17 +1,22 @@
-"""Damages a node's files while sixteen clients use the node. Each fault must be repaired automatically within seconds.
+"""Damages a node's files while sixteen clients use the node. Each fault must be repaired
+automatically within seconds.
 
     python -m tests.longruns.repair.damages --count 200 --seed 1
 
-There are three real nodes. All clients are stock git and use node-1, whose files are damaged in turn: a byte is flipped, a file
-is emptied, removed or made unreadable, or a folder is removed. Clients continuously clone, fetch, list refs and push, and one
-repository has a long history (``tests/support/values/history.py``). For each damage, the run measures the time from the start
-of the first request for that repository to the end of the repair, and records which requests failed:
+There are three real nodes. All clients are stock git and use node-1, whose files are damaged in
+turn: a byte is flipped, a file is emptied, removed or made unreadable, or a folder is removed.
+Clients continuously clone, fetch, list refs and push, and one repository has a long history
+(``tests/support/values/history.py``). For each damage, the run measures the time from the start of
+the first request for that repository to the end of the repair, and records which requests failed:
 
-    begun after the damage     none may fail: nothing has been sent yet, so the request must wait for the repair
-    under way already          may fail, since corrupt bytes may have been sent; failures must not outnumber the damages
+    begun after the damage     none may fail: nothing has been sent yet, so the request must wait
+                               for the repair
+    under way already          may fail, since corrupt bytes may have been sent; failures must not
+                               outnumber the damages
 
-If a push rewrites the damaged file before the node checks it, the damage counts as ``overwritten``. Afterwards a full scrub of
-every node must find nothing, the replicas must be equal, and ``git fsck --strict`` must pass.
+If a push rewrites the damaged file before the node checks it, the damage counts as ``overwritten``.
+Afterwards a full scrub of every node must find nothing, the replicas must be equal, and
+``git fsck --strict`` must pass.
 """
 
 import argparse
@@ -41,13 +46,16 @@ VICTIM = 1
 CLIENTS = 16
 REPAIRED_S = 5.0
 OVERLOADED = "quorum not reach"
-"""A push gets this error if the machine is so busy that the healthy nodes answer too late. These failures count separately."""
+"""A push gets this error if the machine is so busy that the healthy nodes answer too late.
+These failures count separately."""
 
 LOOKED_S = 120.0
-"""The timeout for scrubbing one repository while the clients pause. The scrub is throttled and has a low priority."""
+"""The timeout for scrubbing one repository while the clients pause.
+The scrub is throttled and has a low priority."""
 
 MET_S = 30.0
-"""How long to wait for a client to request the damaged repository. A busy machine can delay that request considerably."""
+"""How long to wait for a client to request the damaged repository.
+A busy machine can delay that request considerably."""
 
 PACKS = "objects/pack/*"
 FILES = {
@@ -61,7 +69,12 @@ FILES = {
 }
 HOW = ("flipped", "emptied", "removed", "unreadable")
 FOLDERS = {"repository": ".", "packs": "objects/pack", "refs": "refs"}
-KINDS = [f"{file} {how}" for file in FILES for how in HOW if (file, how) != ("multi-pack-index", "removed")]
+KINDS = [
+    f"{file} {how}"
+    for file in FILES
+    for how in HOW
+    if (file, how) != ("multi-pack-index", "removed")
+]
 KINDS += [f"folder of {folder} {how}" for folder in FOLDERS for how in ("removed", "unreadable")]
 """git works without a multi-pack index, so removing it does not count as damage."""
 
@@ -112,7 +125,8 @@ class Damages:
         self._reports: list[dict[str, Any]] = []
 
     def prepare(self) -> None:
-        """Creates a long history, and two small repositories with many packs, loose refs and packed refs."""
+        """Creates a long history, and two small repositories with many packs, loose refs and packed
+        refs."""
         self.cluster.up()
         self._add("starlette", Work(long_history(self.folder / "starlette")))
         for label in ("small", "other"):
@@ -124,7 +138,12 @@ class Damages:
             work.git("push", "--quiet", self.cluster.url(2, name), "--tags")
             for number in range(8):
                 work.commit(f"more {number}", 20_000 if number % 4 else LARGE_BYTES)
-                work.git("push", "--quiet", self.cluster.url(1 + number % 3, name), "HEAD:refs/heads/main")
+                work.git(
+                    "push",
+                    "--quiet",
+                    self.cluster.url(1 + number % 3, name),
+                    "HEAD:refs/heads/main",
+                )
         for name in self.names:
             self.cluster.agree(name, timeout_s=60)
 
@@ -137,7 +156,13 @@ class Damages:
 
     def _add(self, label: str, work: Work) -> str:
         name = self.cluster.create(VICTIM, label)
-        work.git("push", "--quiet", self.cluster.url(VICTIM, name), "refs/heads/*:refs/heads/*", "refs/tags/*:refs/tags/*")
+        work.git(
+            "push",
+            "--quiet",
+            self.cluster.url(VICTIM, name),
+            "refs/heads/*:refs/heads/*",
+            "refs/tags/*:refs/tags/*",
+        )
         self.names.append(name)
         self.works[name] = work
         return name
@@ -145,7 +170,8 @@ class Damages:
     # ------------------------------------------------------------ clients
 
     def client(self, number: int) -> None:
-        """Runs one client until the end. One client in four pushes to its own branch, and the others read."""
+        """Runs one client until the end.
+        One client in four pushes to its own branch, and the others read."""
         chance = random.Random(number)
         place = self.folder / f"client-{number}"
         place.mkdir()
@@ -160,11 +186,21 @@ class Damages:
             if work is not None:
                 work.commit(f"client {number}", 2000)
                 self.ask(
-                    name, "push", "push", "--quiet", self.cluster.url(VICTIM, name), f"HEAD:refs/heads/c{number}", cwd=work.path
+                    name,
+                    "push",
+                    "push",
+                    "--quiet",
+                    self.cluster.url(VICTIM, name),
+                    f"HEAD:refs/heads/c{number}",
+                    cwd=work.path,
                 )
                 time.sleep(0.2)
                 continue
-            name = self.names[number % len(self.names)] if chance.random() < 0.7 else chance.choice(self.names)
+            name = (
+                self.names[number % len(self.names)]
+                if chance.random() < 0.7
+                else chance.choice(self.names)
+            )
             url = self.cluster.url(VICTIM, name)
             into = place / "clone"
             what = chance.choice(("clone", "shallow clone", "shallow clone", "ls-remote"))
@@ -172,8 +208,12 @@ class Damages:
                 self.ask(name, what, "ls-remote", url, cwd=place)
             else:
                 # Use a unique depth, because a node reuses its answer for identical requests.
-                depth = [f"--depth={chance.randrange(1, 1_000_000)}"] if what == "shallow clone" else []
-                self.ask(name, what, "clone", "--quiet", "--bare", *depth, url, str(into), cwd=place)
+                depth = (
+                    [f"--depth={chance.randrange(1, 1_000_000)}"] if what == "shallow clone" else []
+                )
+                self.ask(
+                    name, what, "clone", "--quiet", "--bare", *depth, url, str(into), cwd=place
+                )
                 shutil.rmtree(into, ignore_errors=True)
 
     def ask(self, name: str, what: str, *arguments: str, cwd: Path) -> None:
@@ -199,14 +239,18 @@ class Damages:
         self.done.append(damage)
         removed = self.folder / "removed"
         if removed.exists():
-            shutil.rmtree(removed)  # deleting is slow, so the damage was done by renaming the folder
+            # Deleting is slow, so the damage was done by renaming the folder.
+            shutil.rmtree(removed)
         first = wait(lambda: self._first(damage), MET_S, f"somebody asks for {name}", 0.02)
         give_up_at = time.time() + REPAIRED_S + 10
         while time.time() < give_up_at:
-            reports = [each for each in self.reports()[before:] if each["repository"] == name.lower()]
+            reports = [
+                each for each in self.reports()[before:] if each["repository"] == name.lower()
+            ]
             if reports and not reports[-1]["problem"]:
                 damage.outcome, damage.found = "repaired", reports[-1]["found"]
-                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)  # an earlier request may have found the damage
+                # An earlier request may have found the damage.
+                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)
                 damage.repaired_s = round(reports[-1]["ended_at_ms"] / 1000 - met_at, 3)
                 return damage
             time.sleep(0.05)
@@ -219,15 +263,23 @@ class Damages:
         return damage
 
     def _first(self, damage: Damage) -> Asked | None:
-        """Returns the first push or shallow clone since the damage. Other kinds of request may never read the disk."""
-        later = (each for each in self.asked if each.repository == damage.repository and each.began > damage.at)
+        """Returns the first push or shallow clone since the damage.
+        Other kinds of request may never read the disk."""
+        later = (
+            each
+            for each in self.asked
+            if each.repository == damage.repository and each.began > damage.at
+        )
         return next((each for each in later if each.what in ("push", "shallow clone")), None)
 
     def reports(self) -> list[dict[str, Any]]:
-        """Returns all repair reports since the node started. They are collected here, as the node keeps only the last 100."""
+        """Returns all repair reports since the node started.
+        They are collected here, as the node keeps only the last 100."""
         seen = {(each["repository"], each["found_at_ms"]) for each in self._reports}
         new = self.cluster.get(VICTIM, "/scrub").body["reports"]
-        self._reports += [each for each in new if (each["repository"], each["found_at_ms"]) not in seen]
+        self._reports += [
+            each for each in new if (each["repository"], each["found_at_ms"]) not in seen
+        ]
         return self._reports
 
     def _damage(self, kind: str, name: str) -> Path:
@@ -240,7 +292,9 @@ class Damages:
             path.rename(self.folder / "removed")  # atomic, so no client sees a half-removed folder
             return path
         what, how = kind.rsplit(" ", 1)
-        files = sorted(path for path in bare.glob(FILES[what]) if path.is_file() and path.suffix != ".lock")
+        files = sorted(
+            path for path in bare.glob(FILES[what]) if path.is_file() and path.suffix != ".lock"
+        )
         if not files:  # after a repair there are no loose refs until the next push
             return self._damage(f"packed-refs {how}", name)
         path = self.chance.choice(files)
@@ -262,11 +316,16 @@ class Damages:
     # ------------------------------------------------------------ afterwards
 
     def failures(self) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-        """Returns two lists of failed requests: those that began after the damage, and those that were already in flight."""
+        """Returns two lists of failed requests: those that began after the damage, and those that
+        were already in flight."""
         late = list[dict[str, Any]]()
         early = list[dict[str, Any]]()
         for asked in (each for each in self.asked if each.error and OVERLOADED not in each.error):
-            during = [d for d in self.done if d.repository == asked.repository and asked.began < d.at < asked.ended]
+            during = [
+                d
+                for d in self.done
+                if d.repository == asked.repository and asked.began < d.at < asked.ended
+            ]
             shown = {**asdict(asked), "damages": [f"{d.number} {d.kind}" for d in during]}
             (early if during else late).append(shown)
         return late, early
@@ -283,12 +342,20 @@ class Damages:
                 return state if state["run"] >= run and not state["running"] else None
 
             state = wait(looked, 120, f"node-{node} has looked", 0.2)
-            wrong += [f"node-{node}: {report['found']}" for report in state["reports"][before - state["found"] :]] * (
-                state["found"] > before
-            )
+            wrong += [
+                f"node-{node}: {report['found']}"
+                for report in state["reports"][before - state["found"] :]
+            ] * (state["found"] > before)
         for name in self.names:
             self.cluster.agree(name, timeout_s=30)
-            said = git("fsck", "--strict", "--full", "--no-dangling", cwd=self.cluster.folder_of(VICTIM, name), ok=False)
+            said = git(
+                "fsck",
+                "--strict",
+                "--full",
+                "--no-dangling",
+                cwd=self.cluster.folder_of(VICTIM, name),
+                ok=False,
+            )
             if said.code:
                 wrong.append(f"{name}: {said.err[-300:]}")
         return wrong
@@ -303,12 +370,16 @@ class Damages:
             "damages": len(self.done),
             "outcomes": dict(Counter(damage.outcome for damage in self.done)),
             "repaired_s": {"median": times[len(times) // 2], "worst": times[-1]} if times else {},
-            "late": [asdict(d) for d in self.done if d.outcome == "missed" or d.repaired_s > REPAIRED_S],
+            "late": [
+                asdict(d) for d in self.done if d.outcome == "missed" or d.repaired_s > REPAIRED_S
+            ],
             "requests": dict(Counter(asked.what for asked in self.asked)),
             "overloaded": sum(OVERLOADED in asked.error for asked in self.asked),
             "failed_begun_after": late,
             "failed_under_way": early,
-            "most_failed_for_one_damage": max(Counter(each["damages"][-1] for each in early).values(), default=0),
+            "most_failed_for_one_damage": max(
+                Counter(each["damages"][-1] for each in early).values(), default=0
+            ),
             "by_kind": {kind: dict(counts) for kind, counts in sorted(by_kind.items())},
         }
 
@@ -323,7 +394,8 @@ def run(
     only: str = "",
     pushes: int = 0,
 ) -> dict[str, Any]:
-    """Runs the test and returns a summary. Its ``wrong`` entry lists the problems found by the final checks."""
+    """Runs the test and returns a summary.
+    Its ``wrong`` entry lists the problems found by the final checks."""
     began = time.monotonic()
     cluster = Cluster(folder / "cluster", "direct")
     damages = Damages(cluster, folder, seed, only)
@@ -339,12 +411,20 @@ def run(
             damage = damages.round()
             if say:
                 found = "; ".join(damage.found)[:120]
-                say(f"{damage.number:4} {damage.kind:28} {damage.repository:18} {damage.outcome} {damage.repaired_s} s {found}")
+                say(
+                    f"{damage.number:4} {damage.kind:28} {damage.repository:18} {damage.outcome} "
+                    f"{damage.repaired_s} s {found}"
+                )
             time.sleep(damages.chance.random())
         damages.ending.set()
         for thread in threads:
             thread.join()
-        return {"seed": seed, "seconds": round(time.monotonic() - began, 1), **damages.summary(), "wrong": damages.judge()}
+        return {
+            "seed": seed,
+            "seconds": round(time.monotonic() - began, 1),
+            **damages.summary(),
+            "wrong": damages.judge(),
+        }
     finally:
         damages.ending.set()
         damages.going.set()
@@ -360,8 +440,14 @@ def flaws(result: dict[str, Any]) -> list[str]:
     """Returns the reasons why the run failed, if any."""
     return [
         *(f"late: {damage}" for damage in result["late"]),
-        *(f"failed, though begun after the damage: {asked}" for asked in result["failed_begun_after"]),
-        *([f"{len(result['failed_under_way'])} failed under way"] * (len(result["failed_under_way"]) > result["damages"])),
+        *(
+            f"failed, though begun after the damage: {asked}"
+            for asked in result["failed_begun_after"]
+        ),
+        *(
+            [f"{len(result['failed_under_way'])} failed under way"]
+            * (len(result["failed_under_way"]) > result["damages"])
+        ),
         *result["wrong"],
         *(["nothing was damaged"] * (not result["outcomes"].get("repaired"))),
     ]
@@ -372,14 +458,28 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=200)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--clients", type=int, default=CLIENTS)
-    parser.add_argument("--only", default="", help="damages whose kind has these words in it, such as 'folder of'")
-    parser.add_argument("--pushes", type=int, default=0, help="so many pushes into each small repository first")
+    parser.add_argument(
+        "--only", default="", help="damages whose kind has these words in it, such as 'folder of'"
+    )
+    parser.add_argument(
+        "--pushes", type=int, default=0, help="so many pushes into each small repository first"
+    )
     parser.add_argument("--log", type=Path, help="where the log of the damaged node is kept")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # exit cleanly, so that the cleanup code stops the nodes
+    # Exit cleanly, so that the cleanup code stops the nodes.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with tempfile.TemporaryDirectory(prefix="damages-") as folder:
         say = lambda line: print(line, file=sys.stderr, flush=True)  # noqa: T201, E731
-        result = run(given.count, given.seed, Path(folder), say, given.clients, given.log, given.only, given.pushes)
+        result = run(
+            given.count,
+            given.seed,
+            Path(folder),
+            say,
+            given.clients,
+            given.log,
+            given.only,
+            given.pushes,
+        )
     print(json.dumps(result, indent=2))  # noqa: T201
     found = flaws(result)
     print("\n".join(found) or "no flaw", file=sys.stderr)  # noqa: T201

@@ -1,19 +1,25 @@
-"""Flips bytes anywhere in a node's data. The node must find and repair each flip by itself, and never serve corrupt data.
+"""Flips bytes anywhere in a node's data. The node must find and repair each flip by itself, and
+never serve corrupt data.
 
     python -m tests.longruns.repair.flips --count 200 --seed 1 [--json]
 
-There are three real nodes with several repositories. Each round changes one random byte in a random file of one node, scrubs
-that node (``POST /scrub``), and compares refs, HEAD and ``git fsck --strict`` of each replica, and the journal's rows. A
-journal is damaged while its node is stopped. In half of those rounds the node is stopped with SIGKILL, which leaves the last
-writes in the ``-wal`` file. Half of those kills come right after a push, so that the journal holds small packs, and changes
-that are not yet synced or applied. The possible outcomes are:
+There are three real nodes with several repositories. Each round changes one random byte in a random
+file of one node, scrubs that node (``POST /scrub``), and compares refs, HEAD and
+``git fsck --strict`` of each replica, and the journal's rows. A journal is damaged while its node
+is stopped. In half of those rounds the node is stopped with SIGKILL, which leaves the last writes
+in the ``-wal`` file. Half of those kills come right after a push, so that the journal holds small
+packs, and changes that are not yet synced or applied. The possible outcomes are:
 
     repaired     the flip was found, and all data is as before
-    rejoined     an acceptor record or SQLite's own pages were hit: the node treated that as amnesia and rejoined (R4)
-    not started  the node found such damage at startup and refused to start; there is no automatic repair for this yet
-    harmless     nothing was found and *nothing was changed*: every row, ref and object reads as before (free pages, padding,
-                 the old value of a ref that a loose one overrides). Not counted among the flips that matter
-    missed       data changed and the flip was not found, or was found but not fully repaired. This fails the run
+    rejoined     an acceptor record or SQLite's own pages were hit: the node treated that as amnesia
+                 and rejoined (R4)
+    not started  the node found such damage at startup and refused to start; there is no automatic
+                 repair for this yet
+    harmless     nothing was found and *nothing was changed*: every row, ref and object reads as
+                 before (free pages, padding, the old value of a ref that a loose one overrides).
+                 Not counted among the flips that matter
+    missed       data changed and the flip was not found, or was found but not fully repaired. This
+                 fails the run
 
 The rounds continue until ``count`` flips have had an outcome other than ``harmless``.
 """
@@ -38,7 +44,16 @@ from tests.support.values.git import LARGE_BYTES
 from tests.support.waiting import wait
 
 FAST = {"GITQUORUM_SCRUB_BYTES_PER_S": "1000000000"}
-KINDS = {"journal": 5, "pack": 3, "idx": 3, "loose ref": 3, "packed-refs": 3, "HEAD": 1, "config": 1, "multi-pack-index": 1}
+KINDS = {
+    "journal": 5,
+    "pack": 3,
+    "idx": 3,
+    "loose ref": 3,
+    "packed-refs": 3,
+    "HEAD": 1,
+    "config": 1,
+    "multi-pack-index": 1,
+}
 """The relative frequency with which each kind of file is chosen."""
 
 FORGETTABLE = ("transactions", "seen", "level", "followed", "tree", "tree_sums", "tree_leaves")
@@ -60,7 +75,8 @@ class Flip:
     before: int
     after: int
     changed: list[str] = field(default_factory=list)
-    """For a flip in a journal, the rows that the flip changed. They are read before the node restarts."""
+    """For a flip in a journal, the rows that the flip changed.
+    They are read before the node restarts."""
     outcome: str = ""
     found: list[str] = field(default_factory=list)
     seconds: float = 0.0
@@ -81,11 +97,16 @@ class Flips:
     # ------------------------------------------------------------ the cluster
 
     def prepare(self, folder: Path) -> None:
-        """Creates small and large packs, loose and packed refs, annotated tags, a deleted repository."""
+        """Creates small and large packs, loose and packed refs, annotated tags, a deleted
+        repository."""
         cluster = self.cluster
         self.folder = folder
         cluster.up()
-        for label, commits, size, branches in (("small", 6, 300, 3), ("many", 3, 500, 30), ("large", 2, LARGE_BYTES, 2)):
+        for label, commits, size, branches in (
+            ("small", 6, 300, 3),
+            ("many", 3, 500, 30),
+            ("large", 2, LARGE_BYTES, 2),
+        ):
             name = cluster.create(1, label)
             work = Work.init(folder / label)
             work.commit("first", size)
@@ -97,13 +118,16 @@ class Flips:
             work.git("push", "--quiet", cluster.url(2, name), "--tags")
             for number in range(commits):
                 work.commit(f"more {number}", size)
-                work.git("push", "--quiet", cluster.url(1 + number % 3, name), "HEAD:refs/heads/main")
+                work.git(
+                    "push", "--quiet", cluster.url(1 + number % 3, name), "HEAD:refs/heads/main"
+                )
             self.names.append(name)
         gone = cluster.create(2, "gone")
         cluster.cli("repo", "delete", gone, "--yes")
         for name in self.names:
             cluster.agree(name)
-        for node in NODES:  # a node syncs everything when it stops, so that its journal holds no packs
+        # A node syncs everything when it stops, so that its journal holds no packs.
+        for node in NODES:
             self.stop(node, kill=False)
             assert self.start(node)
         cluster.wait_ready()
@@ -144,7 +168,9 @@ class Flips:
             "multi-pack-index": "objects/pack/multi-pack-index",
         }
         bares = [self.cluster.folder_of(node, name) for name in self.names]
-        files = sorted(path for bare in bares for path in bare.glob(patterns.get(kind, kind)) if path.is_file())
+        files = sorted(
+            path for bare in bares for path in bare.glob(patterns.get(kind, kind)) if path.is_file()
+        )
         return (kind, self.chance.choice(files)) if files else None
 
     def round(self) -> Flip | None:
@@ -162,7 +188,8 @@ class Flips:
 
     def _file(self, node: int, kind: str, path: Path) -> Flip:
         """Flips a byte in a file while the node is serving."""
-        before, found = self.view(node), self.found(node)  # count first: the node may detect the flip before our scrub
+        # Count first: the node may detect the flip before our scrub.
+        before, found = self.view(node), self.found(node)
         flip = self.flip(node, kind, path)
         changed = self.view(node) != before
         reports = self.scrub(node, found)
@@ -170,14 +197,19 @@ class Flips:
         return flip
 
     def _journal(self, node: int, path: Path) -> Flip:
-        """Stops a node and flips a byte in its journal. Compares the rows before and after the flip, using SQLite directly."""
+        """Stops a node and flips a byte in its journal.
+        Compares the rows before and after the flip, using SQLite directly."""
         kill = self.chance.random() < 0.5
         if kill and self.chance.random() < 0.5:
             self.push()
             self.unsynced += 1
         self.stop(node, kill=kill)
         wal = path.with_name(path.name + "-wal")
-        target = wal if kill and wal.exists() and wal.stat().st_size and self.chance.random() < 0.5 else path
+        target = (
+            wal
+            if kill and wal.exists() and wal.stat().st_size and self.chance.random() < 0.5
+            else path
+        )
         with tempfile.TemporaryDirectory(prefix="r3-journal-") as kept:
             for each in (path, wal):
                 if each.exists():
@@ -206,13 +238,16 @@ class Flips:
         return flip
 
     def settle(self, flip: Flip, changed: bool, incarnation: int) -> None:
-        """Waits until a node that started with a corrupt journal has repaired the journal or has rejoined."""
+        """Waits until a node that started with a corrupt journal has repaired the journal or has
+        rejoined."""
         node = flip.node
         wait(self.cluster.ready, BACK_S, "ready again")
-        time.sleep(1.0)  # wait for heartbeats, in which the peers report this node's last known state
+        # Wait for heartbeats, in which the peers report this node's last known state.
+        time.sleep(1.0)
         wait(self.cluster.ready, BACK_S, "ready again")
         self.scrub(node)
-        # Read all reports since startup, because a vote or the first scrub may have found the damage before this scrub.
+        # Read all reports since startup, because a vote or the first scrub may have found the
+        # damage before this scrub.
         reports = self.cluster.get(node, "/scrub").body["reports"]
         wait(self.cluster.ready, BACK_S, "ready again")
         self.incarnations[node] = now = int(self.cluster.get(node, "/health").body["incarnation"])
@@ -236,7 +271,11 @@ class Flips:
     def said(self, node: int) -> list[str]:
         """Reads the node's log, and returns the reason why the node rejoined."""
         words = ("journal lost", "acceptor record lost", "rejoin")
-        lines = [line for line in self.cluster.log(node).splitlines() if any(word in line for word in words)]
+        lines = [
+            line
+            for line in self.cluster.log(node).splitlines()
+            if any(word in line for word in words)
+        ]
         return [json.loads(line).get("reason", line)[:200] for line in lines[:1]]
 
     def flip(self, node: int, kind: str, path: Path) -> Flip:
@@ -248,19 +287,26 @@ class Flips:
         with open(path, "r+b", buffering=0) as file:
             file.seek(offset)
             (before,) = file.read(1)
-            after = before ^ (1 << self.chance.randrange(8)) if self.chance.random() < 0.7 else (before + 91) % 256
+            after = (
+                before ^ (1 << self.chance.randrange(8))
+                if self.chance.random() < 0.7
+                else (before + 91) % 256
+            )
             file.seek(offset)
             file.write(bytes([after]))
         path.chmod(mode)
         data = self.cluster.home / f"node-{node}" / "data"
-        return Flip(len(self.flips) + 1, node, kind, str(path.relative_to(data)), offset, before, after)
+        return Flip(
+            len(self.flips) + 1, node, kind, str(path.relative_to(data)), offset, before, after
+        )
 
     def found(self, node: int) -> int:
         """Returns the number of damage findings since the node started."""
         return int(self.cluster.get(node, "/scrub").body["found"])
 
     def scrub(self, node: int, since: int | None = None) -> list[dict[str, Any]]:
-        """Runs a full scrub, and returns the new repair reports. If ``since`` is given, skips that many earlier reports."""
+        """Runs a full scrub, and returns the new repair reports.
+        If ``since`` is given, skips that many earlier reports."""
         before = self.found(node) if since is None else since
         run = self.cluster.post(node, "/scrub", {}).body["run"]
 
@@ -287,11 +333,17 @@ class Flips:
     # ------------------------------------------------------------ inspection
 
     def view(self, node: int) -> dict[str, Any]:
-        """Reads every repository with stock git. Returns the refs, HEAD, and whether the repository is intact."""
+        """Reads every repository with stock git.
+        Returns the refs, HEAD, and whether the repository is intact."""
         seen: dict[str, Any] = {}
         for name in self.names:
             bare = self.cluster.folder_of(node, name)
-            refs = git("for-each-ref", "--format=%(refname) %(objectname) %(*objectname)", cwd=bare, ok=False)
+            refs = git(
+                "for-each-ref",
+                "--format=%(refname) %(objectname) %(*objectname)",
+                cwd=bare,
+                ok=False,
+            )
             fsck = git("fsck", "--strict", "--full", "--no-dangling", cwd=bare, ok=False)
             head = git("symbolic-ref", "HEAD", cwd=bare, ok=False)
             seen[name] = (refs.code, refs.out, head.out, fsck.code, "error" in fsck.err)
@@ -307,7 +359,12 @@ class Flips:
         name = self.chance.choice(self.names)
         work = Work(self.folder / name.split("/")[0])
         work.commit("between", 300)
-        work.git("push", "--quiet", self.cluster.url(self.chance.choice(NODES), name), "HEAD:refs/heads/main")
+        work.git(
+            "push",
+            "--quiet",
+            self.cluster.url(self.chance.choice(NODES), name),
+            "HEAD:refs/heads/main",
+        )
         if settle:
             self.cluster.agree(name)
             time.sleep(1.2)
@@ -323,7 +380,11 @@ class Flips:
             "outcomes": dict(total),
             "unsynced": self.unsynced,
             "by_kind": {kind: dict(counts) for kind, counts in sorted(by_kind.items())},
-            "missed": [asdict(flip) for flip in self.flips if flip.outcome not in ("repaired", "rejoined", "harmless")],
+            "missed": [
+                asdict(flip)
+                for flip in self.flips
+                if flip.outcome not in ("repaired", "rejoined", "harmless")
+            ],
         }
 
 
@@ -332,10 +393,11 @@ NOTES = {"synced", "value_sum", "boot", "nonce", "since_ms"}
 
 
 def rows(path: Path) -> Any:
-    """Reads a copy of the journal. Returns the integrity check's result and all essential rows, or the error if reading fails.
+    """Reads a copy of the journal. Returns the integrity check's result and all essential rows, or
+    the error if reading fails.
 
-    It omits data that may be lost in any crash (marks, transaction records, the peers' journal epochs), and data that is
-    rebuilt (bookmarks, the hash tree).
+    It omits data that may be lost in any crash (marks, transaction records, the peers' journal
+    epochs), and data that is rebuilt (bookmarks, the hash tree).
     """
     with tempfile.TemporaryDirectory(prefix="r3-rows-") as folder:
         for suffix in ("", "-wal"):
@@ -347,19 +409,30 @@ def rows(path: Path) -> Any:
                 db.text_factory = bytes
                 check = db.execute("PRAGMA integrity_check").fetchall()
                 schema = db.execute("SELECT name, sql FROM sqlite_schema ORDER BY name").fetchall()
-                tables = [name.decode() for name, sql in schema if sql and sql.startswith(b"CREATE TABLE")]
-                return check, schema, {name: _table(db, name) for name in tables if name not in FORGETTABLE}
+                tables = [
+                    name.decode() for name, sql in schema if sql and sql.startswith(b"CREATE TABLE")
+                ]
+                return (
+                    check,
+                    schema,
+                    {name: _table(db, name) for name in tables if name not in FORGETTABLE},
+                )
         except (sqlite3.Error, UnicodeDecodeError) as error:
             return str(error)
 
 
 def _changed(before: Any, now: Any) -> bool:
-    """Whether any data that must survive a crash has changed. Dropped packs may reappear, because a crash may undo the drop
-    that follows a repository sync. The node then syncs that repository again when it starts."""
+    """Whether any data that must survive a crash has changed. Dropped packs may reappear, because a
+    crash may undo the drop that follows a repository sync. The node then syncs that repository
+    again when it starts."""
     if isinstance(now, str) or isinstance(before, str):
         return bool(now != before)
     lost = any(set(old) - set(now[2].get(name, ())) for name, old in before[2].items())
-    new = any(set(each) - set(before[2].get(name, ())) for name, each in now[2].items() if name not in DROPPED_BY_MARKS)
+    new = any(
+        set(each) - set(before[2].get(name, ()))
+        for name, each in now[2].items()
+        if name not in DROPPED_BY_MARKS
+    )
     return lost or new or before[:2] != now[:2]
 
 
@@ -371,17 +444,23 @@ def _differences(before: Any, now: Any) -> list[str]:
     for name, old in before[2].items():
         gone = sorted(set(old) - set(now[2].get(name, ())))
         new = sorted(set(now[2].get(name, ())) - set(old))
-        words += [f"{name} lost: {row[:400]}" for row in gone[:3]] + [f"{name} reads: {row[:400]}" for row in new[:3]]
+        words += [f"{name} lost: {row[:400]}" for row in gone[:3]] + [
+            f"{name} reads: {row[:400]}" for row in new[:3]
+        ]
     return words
 
 
 def _table(db: sqlite3.Connection, name: str) -> list[str]:
     columns = [column[1].decode() for column in db.execute(f"PRAGMA table_info('{name}')")]
-    kept = [column for column in columns if column not in NOTES and (name, column) != ("life", "sum")]
+    kept = [
+        column for column in columns if column not in NOTES and (name, column) != ("life", "sum")
+    ]
     return sorted(map(repr, db.execute(f"SELECT {', '.join(kept)} FROM '{name}'")))
 
 
-def run(count: int, seed: int, folder: Path, say: Any = None, rounds_max: int = 100_000) -> dict[str, Any]:
+def run(
+    count: int, seed: int, folder: Path, say: Any = None, rounds_max: int = 100_000
+) -> dict[str, Any]:
     """Flips bytes until ``count`` flips have had an outcome other than ``harmless``."""
     began = time.monotonic()
     cluster = Cluster(folder / "cluster", "direct")
@@ -396,9 +475,14 @@ def run(count: int, seed: int, folder: Path, say: Any = None, rounds_max: int = 
         for number in range(rounds_max):
             flip = flips.round()
             if flip is not None and say:
-                where = f"{flip.kind:16} {flip.file} @{flip.offset} {flip.before:02x}→{flip.after:02x}"
+                where = (
+                    f"{flip.kind:16} {flip.file} @{flip.offset} {flip.before:02x}→{flip.after:02x}"
+                )
                 said = "; ".join(flip.found)[:150]
-                say(f"{flip.number:4} node-{flip.node} {where} {flip.outcome} {flip.seconds} s {said}")
+                say(
+                    f"{flip.number:4} node-{flip.node} {where} {flip.outcome} "
+                    f"{flip.seconds} s {said}"
+                )
             if number % 20 == 19:
                 flips.push(settle=True)
             if sum(flip.outcome != "harmless" for flip in flips.flips) >= count:
@@ -413,10 +497,20 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=200, help="how many flips that matter")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--json", action="store_true")
-    parser.add_argument("--directory", type=Path, default=None, help="where the cluster is made (a temporary folder)")
+    parser.add_argument(
+        "--directory",
+        type=Path,
+        default=None,
+        help="where the cluster is made (a temporary folder)",
+    )
     given = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="r3-flips-", dir=given.directory) as folder:
-        result = run(given.count, given.seed, Path(folder), lambda line: print(line, file=sys.stderr, flush=True))  # noqa: T201
+        result = run(
+            given.count,
+            given.seed,
+            Path(folder),
+            lambda line: print(line, file=sys.stderr, flush=True),
+        )  # noqa: T201
     print(json.dumps(result, indent=2))  # noqa: T201
     return 1 if result["missed"] else 0
 

@@ -1,11 +1,13 @@
-"""Sends bad requests that cause the same errors as disk damage. The node must not keep searching for damage because of them.
+"""Sends bad requests that cause the same errors as disk damage. The node must not keep searching
+for damage because of them.
 
     python -m tests.longruns.repair.hostile --count 10000
 
-Eight clients send one node a mix of requests: a fetch of an object that never existed, a push whose pack is truncated or
-depends on such objects, and a fetch that disconnects after the first bytes. The node's log shows how often it checked the whole
-repository (``looking for damage``), and what it repaired, which must be nothing. Then a pack is really damaged, without
-changing its modification time, and the damage must be found as soon as git reports it.
+Eight clients send one node a mix of requests: a fetch of an object that never existed, a push whose
+pack is truncated or depends on such objects, and a fetch that disconnects after the first bytes.
+The node's log shows how often it checked the whole repository (``looking for damage``), and what it
+repaired, which must be nothing. Then a pack is really damaged, without changing its modification
+time, and the damage must be found as soon as git reports it.
 """
 
 import argparse
@@ -29,7 +31,8 @@ from tests.support.waiting import wait
 from tests.support.wire import ZERO, call, push
 
 LOOKS_MAX = 8
-"""The most full checks that a run may trigger. The node checks at once, again after a minute, and then doubles the interval."""
+"""The most full checks that a run may trigger.
+The node checks at once, again after a minute, and then doubles the interval."""
 
 CLIENTS = 8
 V2 = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
@@ -51,14 +54,24 @@ class Hostile:
     def client(self, seed: int, count: int) -> None:
         chance = random.Random(seed)
         for _ in range(count):
-            kind = chance.choice((self.absent, self.broken, self.standing_on_nothing, self.hanging_up))
-            struck = kind(chance)  # a separate statement, because other threads update the counter meanwhile
+            kind = chance.choice(
+                (self.absent, self.broken, self.standing_on_nothing, self.hanging_up)
+            )
+            # A separate statement, because other threads update the counter meanwhile.
+            struck = kind(chance)
             self.struck[kind.__name__] += struck
 
     def absent(self, chance: random.Random) -> bool:
         try:
-            data = call(self.url, "POST", f"/{self.name}.git/git-upload-pack", _fetch(chance.randbytes(20).hex()), V2).data
-        except http.client.IncompleteRead as cut:  # git sent its error, but then took over a second to exit
+            data = call(
+                self.url,
+                "POST",
+                f"/{self.name}.git/git-upload-pack",
+                _fetch(chance.randbytes(20).hex()),
+                V2,
+            ).data
+        except http.client.IncompleteRead as cut:
+            # git sent its error, but then took over a second to exit.
             data = cut.partial
         return b"not our ref" in data
 
@@ -81,7 +94,9 @@ class Hostile:
 
 
 def _fetch(oid: str) -> bytes:
-    return pkt(b"command=fetch") + b"0001" + pkt(f"want {oid}\n".encode()) + pkt(b"done\n") + b"0000"
+    return (
+        pkt(b"command=fetch") + b"0001" + pkt(f"want {oid}\n".encode()) + pkt(b"done\n") + b"0000"
+    )
 
 
 def _events(cluster: Cluster, event: str) -> list[dict[str, Any]]:
@@ -120,18 +135,24 @@ def run(count: int, folder: Path) -> dict[str, Any]:
 
 
 def _found(cluster: Cluster, name: str, folder: Path) -> float:
-    """Silently corrupts a pack, and then clones repeatedly until the node repairs it. Returns the elapsed seconds."""
-    pack = max(cluster.bare(1, name).glob("objects/pack/*.pack"), key=lambda path: path.stat().st_size)
+    """Silently corrupts a pack, and then clones repeatedly until the node repairs it.
+    Returns the elapsed seconds."""
+    pack = max(
+        cluster.bare(1, name).glob("objects/pack/*.pack"), key=lambda path: path.stat().st_size
+    )
     kept = pack.stat()
     content = bytearray(pack.read_bytes())
-    content[12:14] = b"\x9f\x9f"  # corrupt the first entry's type and size, so that git cannot parse the pack
+    # Corrupt the first entry's type and size, so that git cannot parse the pack.
+    content[12:14] = b"\x9f\x9f"
     with pack.open("r+b") as file:
         file.write(content)
     os.utime(pack, ns=(kept.st_atime_ns, kept.st_mtime_ns))
     began = time.monotonic()
 
     def repaired() -> bool:
-        Work(folder).git("clone", "--quiet", cluster.url(1, name), f"clone-{time.monotonic_ns()}", ok=False)
+        Work(folder).git(
+            "clone", "--quiet", cluster.url(1, name), f"clone-{time.monotonic_ns()}", ok=False
+        )
         return bool(_events(cluster, "repaired"))
 
     wait(repaired, 60, "damage is found after all that")
@@ -153,7 +174,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--count", type=int, default=10_000)
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # exit cleanly, so that the cleanup code stops the nodes
+    # Exit cleanly, so that the cleanup code stops the nodes.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with tempfile.TemporaryDirectory(prefix="hostile-") as folder:
         result = run(given.count, Path(folder))
     print(json.dumps(result, indent=2))  # noqa: T201

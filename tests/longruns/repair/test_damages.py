@@ -1,5 +1,5 @@
-"""Short runs of ``tests.longruns.repair.damages`` and ``tests.longruns.repair.hostile``. Their full runs have hundreds or
-thousands of cases."""
+"""Short runs of ``tests.longruns.repair.damages`` and ``tests.longruns.repair.hostile``. Their full
+runs have hundreds or thousands of cases."""
 
 from pathlib import Path
 

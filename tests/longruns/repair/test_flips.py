@@ -1,4 +1,5 @@
-"""Checks that a few flipped bytes are repaired automatically. ``python -m tests.longruns.repair.flips`` flips hundreds."""
+"""Checks that a few flipped bytes are repaired automatically.
+``python -m tests.longruns.repair.flips`` flips hundreds."""
 
 from pathlib import Path
 
@@ -15,4 +16,6 @@ def test_flipped_bytes_are_found_and_repaired(tmp_path: Path) -> None:
     result = run(count=6, seed=4, folder=tmp_path)
     assert not result["missed"], result
     outcomes = result["outcomes"]
-    assert outcomes.get("repaired", 0) + outcomes.get("rejoined", 0) == result["mattered"] >= 6, "the fault fired"
+    assert outcomes.get("repaired", 0) + outcomes.get("rejoined", 0) == result["mattered"] >= 6, (
+        "the fault fired"
+    )

@@ -1,4 +1,5 @@
-"""``python -m tests.simulation.exhaustive``: explores bounds, replays failures, and runs the bounds against planted bugs."""
+"""``python -m tests.simulation.exhaustive``: explores bounds, replays failures, and runs the bounds
+against planted bugs."""
 
 import argparse
 import json
@@ -23,7 +24,8 @@ MEMORY_MIB = 6000
 
 
 def main(argv: Sequence[str]) -> int:
-    """Returns 0 if no invariant was broken and 1 if one was. argparse exits with 2 for invalid arguments."""
+    """Returns 0 if no invariant was broken and 1 if one was. argparse exits with 2 for invalid
+    arguments."""
     options = _parser().parse_args(argv)
     if options.list:
         for bound in BOUNDS.values():
@@ -35,7 +37,9 @@ def main(argv: Sequence[str]) -> int:
     planted = PLANTS[options.plant].planted() if options.plant else nullcontext()
     if options.replay is not None:
         with planted:
-            for line in format_trace(Space(bounds[0]), [int(turn) for turn in options.replay.split(",") if turn]):
+            for line in format_trace(
+                Space(bounds[0]), [int(turn) for turn in options.replay.split(",") if turn]
+            ):
                 _print(line)
         return 0
     if len(bounds) == 1:
@@ -55,13 +59,33 @@ def main(argv: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog=f"python -m {PROGRAM}",
-        description="Explores every interleaving of the real protocol machines within bounds, breadth first.",
+        description=(
+            "Explores every interleaving of the real protocol machines within bounds, "
+            "breadth first."
+        ),
     )
-    parser.add_argument("--bound", action="append", metavar="NAME", help="a bound, or all or quick; may be repeated (all)")
-    parser.add_argument("--seconds", type=float, default=1800.0, help="time limit for all bounds together (1800)")
-    parser.add_argument("--memory-mib", type=int, default=MEMORY_MIB, help=f"memory limit for each bound ({MEMORY_MIB})")
+    parser.add_argument(
+        "--bound",
+        action="append",
+        metavar="NAME",
+        help="a bound, or all or quick; may be repeated (all)",
+    )
+    parser.add_argument(
+        "--seconds", type=float, default=1800.0, help="time limit for all bounds together (1800)"
+    )
+    parser.add_argument(
+        "--memory-mib",
+        type=int,
+        default=MEMORY_MIB,
+        help=f"memory limit for each bound ({MEMORY_MIB})",
+    )
     parser.add_argument("--workers", type=int, default=2, help="parallel searches (2)")
-    parser.add_argument("--plant", choices=sorted(PLANTS), metavar="NAME", help="break the protocol core first; see --list")
+    parser.add_argument(
+        "--plant",
+        choices=sorted(PLANTS),
+        metavar="NAME",
+        help="break the protocol core first; see --list",
+    )
     parser.add_argument("--replay", metavar="TURNS", help="print one path step by step: 0,3,1,…")
     parser.add_argument("--json", action="store_true", help="print all counts as JSON")
     parser.add_argument("--list", action="store_true", help="list the bounds and the planted bugs")
@@ -78,12 +102,15 @@ def _chosen(names: list[str] | None) -> list[Bound]:
         elif name in BOUNDS:
             chosen.append(BOUNDS[name])
         else:
-            raise SystemExit(f"no bound is called {name!r}; there are {', '.join(BOUNDS)}, all and quick")
+            raise SystemExit(
+                f"no bound is called {name!r}; there are {', '.join(BOUNDS)}, all and quick"
+            )
     return chosen
 
 
 def _in_parallel(bounds: list[Bound], options: argparse.Namespace) -> list[Found]:
-    """Runs each bound in its own process. When a process starts, it is allotted a share of the remaining time."""
+    """Runs each bound in its own process.
+    When a process starts, it is allotted a share of the remaining time."""
     until = time.monotonic() + options.seconds
     left, lock = len(bounds), Lock()
 
@@ -93,8 +120,19 @@ def _in_parallel(bounds: list[Bound], options: argparse.Namespace) -> list[Found
             time_left = until - time.monotonic()
             seconds = max(1.0, min(time_left, time_left * options.workers / left))
             left -= 1
-        command = [sys.executable, "-m", PROGRAM, "--bound", bound.name, "--json", f"--seconds={seconds:.1f}"]
-        command += [f"--memory-mib={options.memory_mib}", *([f"--plant={options.plant}"] if options.plant else [])]
+        command = [
+            sys.executable,
+            "-m",
+            PROGRAM,
+            "--bound",
+            bound.name,
+            "--json",
+            f"--seconds={seconds:.1f}",
+        ]
+        command += [
+            f"--memory-mib={options.memory_mib}",
+            *([f"--plant={options.plant}"] if options.plant else []),
+        ]
         done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
         if done.returncode not in (0, 1) or not done.stdout:
             raise SystemExit(f"the search of {bound.name} ended with {done.returncode}")
@@ -106,20 +144,29 @@ def _in_parallel(bounds: list[Bound], options: argparse.Namespace) -> list[Found
 
 def _progress(found: Found) -> None:
     sys.stderr.write(
-        f"{found.bound}: {found.states:,} states, {found.transitions:,} transitions, every path of {found.depth_complete} steps"
-        f" explored, {found.seconds:.0f} s, {found.memory_mib} MiB\n"
+        f"{found.bound}: {found.states:,} states, {found.transitions:,} transitions, "
+        f"every path of {found.depth_complete} steps explored, {found.seconds:.0f} s, "
+        f"{found.memory_mib} MiB\n"
     )
     sys.stderr.flush()
 
 
 def _table(found: list[Found]) -> None:
-    _print("| bound | explored | states | transitions | depth | at rest | settled | seconds | MiB |")
+    _print(
+        "| bound | explored | states | transitions | depth | at rest | settled | seconds | MiB |"
+    )
     _print("|---|---|---|---|---|---|---|---|---|")
     for one in found:
-        how = "BROKEN" if one.broken else "complete" if one.complete else f"incomplete: to depth {one.depth_complete}"
+        how = (
+            "BROKEN"
+            if one.broken
+            else "complete"
+            if one.complete
+            else f"incomplete: to depth {one.depth_complete}"
+        )
         _print(
-            f"| {one.bound} | {how} | {one.states:,} | {one.transitions:,} | {one.depth} | {one.at_rest:,} |"
-            f" {one.settlings:,} | {one.seconds:.0f} | {one.memory_mib} |"
+            f"| {one.bound} | {how} | {one.states:,} | {one.transitions:,} | {one.depth} | "
+            f"{one.at_rest:,} | {one.settlings:,} | {one.seconds:.0f} | {one.memory_mib} |"
         )
 
 
@@ -128,13 +175,19 @@ def _explain(found: Found, plant: str | None) -> None:
         turns = ",".join(map(str, found.path))
         with_plant = f" --plant {plant}" if plant else ""
         lines = [
-            f"\n{found.bound}: BROKEN after {found.states:,} states, by {len(found.path)} steps: {found.broken}",
+            (
+                f"\n{found.bound}: BROKEN after {found.states:,} states, "
+                f"by {len(found.path)} steps: {found.broken}"
+            ),
             *found.trace,
             f"replay: python -m {PROGRAM} --bound {found.bound}{with_plant} --replay {turns}\n",
         ]
         sys.stderr.write("\n".join(lines))
     if found.surprises and not plant:
-        sys.stderr.write(f"{found.bound}: {found.surprises} messages seemed obsolete but had an effect, and were kept\n")
+        sys.stderr.write(
+            f"{found.bound}: {found.surprises} messages seemed obsolete but had an effect, "
+            "and were kept\n"
+        )
 
 
 def _print(line: str) -> None:

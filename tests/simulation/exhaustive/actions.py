@@ -1,4 +1,5 @@
-"""The events that can happen at one node, and their results. They are plain values, so that states can share them."""
+"""The events that can happen at one node, and their results.
+They are plain values, so that states can share them."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -36,7 +37,16 @@ class Cost(Enum):
     LEAVE = "leaves"
 
 
-TaggedMessage = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage | Delegate | Returned
+TaggedMessage = (
+    TransportRequest
+    | TransportReply
+    | Enrol
+    | AcceptorRecords
+    | Enrolment
+    | AcceptorPage
+    | Delegate
+    | Returned
+)
 """The inter-node messages covered by the search."""
 
 
@@ -60,7 +70,8 @@ class Submit:
 
 @dataclass(frozen=True, slots=True)
 class WriteDone:
-    """The oldest running write ends, and the state machines are notified. ``refused`` is true if the disk was full."""
+    """The oldest running write ends, and the state machines are notified.
+    ``refused`` is true if the disk was full."""
 
     refused: bool = False
 
@@ -82,7 +93,8 @@ class Timer:
 
 @dataclass(frozen=True, slots=True)
 class Learn:
-    """The node writes commits fetched from a peer (R2). ``known_committed`` is the position reported in the peer's summary."""
+    """The node writes commits fetched from a peer (R2).
+    ``known_committed`` is the position reported in the peer's summary."""
 
     entries: tuple[HistoryEntry, ...]
     deleted_at_version: int
@@ -91,7 +103,8 @@ class Learn:
 
 @dataclass(frozen=True, slots=True)
 class Skip:
-    """The node installs a peer's snapshot (K9). No state machine reads the ``skipped`` history, so it is stored immediately."""
+    """The node installs a peer's snapshot (K9).
+    No state machine reads the ``skipped`` history, so it is stored immediately."""
 
     page: SnapshotPage
     position: Position
@@ -100,7 +113,8 @@ class Skip:
 
 @dataclass(frozen=True, slots=True)
 class Crash:
-    """The node loses its volatile state. ``durable`` is the number of running writes that have reached the disk."""
+    """The node loses its volatile state.
+    ``durable`` is the number of running writes that have reached the disk."""
 
     durable: int
 
@@ -115,12 +129,14 @@ class Wipe:
     """The whole disk is lost. The node restarts at once and knows that it must rejoin (R4)."""
 
     by_repository: bool = False
-    """If true, the node starts a new incarnation without telling its peers, and must then restore the repository (P14)."""
+    """If true, the node starts a new incarnation without telling its peers, and must then restore
+    the repository (P14)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A peer has stored this node's new incarnation, and replies with its own acceptor record (P14)."""
+    """A peer has stored this node's new incarnation, and replies with its own acceptor record
+    (P14)."""
 
     sender: NodeId
     page: AcceptorPage
@@ -141,13 +157,29 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """A rejoining node restores its state from its peers' acceptor records and one peer's history (R4.3)."""
+    """A rejoining node restores its state from its peers' acceptor records and one peer's history
+    (R4.3)."""
 
     entries: tuple[HistoryEntry, ...]
     deleted_at_version: int
 
 
-Action = Packet | Submit | WriteDone | Staged | Timer | Learn | Skip | Crash | Start | Wipe | Restored | Page | Confirm | Leave
+Action = (
+    Packet
+    | Submit
+    | WriteDone
+    | Staged
+    | Timer
+    | Learn
+    | Skip
+    | Crash
+    | Start
+    | Wipe
+    | Restored
+    | Page
+    | Confirm
+    | Leave
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,12 +227,14 @@ class Outstanding:
 
 @dataclass(frozen=True, slots=True)
 class LookedUp:
-    """A client asks for the outcome of all attempts delegated so far (C12). Each search has at most one such lookup."""
+    """A client asks for the outcome of all attempts delegated so far (C12).
+    Each search has at most one such lookup."""
 
 
 @dataclass(frozen=True, slots=True)
 class RoundsEnded:
-    """The result of a lookup. Any attempt that was not committed at or before ``version`` is reported as aborted."""
+    """The result of a lookup.
+    Any attempt that was not committed at or before ``version`` is reported as aborted."""
 
     version: int
 
@@ -218,7 +252,8 @@ class Result:
     facts: tuple[Fact, ...]
     costs: tuple[Cost, ...]
     cut: str = ""
-    """The point in the step where the node crashed. Empty unless the node crashed before performing all effects."""
+    """The point in the step where the node crashed.
+    Empty unless the node crashed before performing all effects."""
     broken: str = ""
     """The invariant broken by this result, regardless of the other nodes' state."""
 

@@ -1,4 +1,5 @@
-"""The bounds that can be explored, by name. Every number is an upper limit on how often something may happen in one run."""
+"""The bounds that can be explored, by name.
+Every number is an upper limit on how often something may happen in one run."""
 
 from dataclasses import dataclass, fields
 
@@ -7,12 +8,14 @@ from tests.simulation.exhaustive.actions import Cost
 
 @dataclass(frozen=True, slots=True)
 class Budget:
-    """How many more times each kind of event may happen. Every state includes a budget. The field order matches ``Cost``."""
+    """How many more times each kind of event may happen. Every state includes a budget.
+    The field order matches ``Cost``."""
 
     crashes: int = 0
     losses: int = 0
     duplicates: int = 0
-    """Losses and duplicates are counted only when the search's reductions are being tested; see ``Bound.copies``."""
+    """Losses and duplicates are counted only when the search's reductions are being tested; see
+    ``Bound.copies``."""
     timers: int = 0
     claims: int = 1
     refusals: int = 0
@@ -22,7 +25,8 @@ class Budget:
     leaves: int = 0
 
     def less(self, costs: tuple[Cost, ...]) -> "Budget | None":
-        """Returns the budget that remains after ``costs``, or ``None`` if the costs exceed the budget."""
+        """Returns the budget that remains after ``costs``, or ``None`` if the costs exceed the
+        budget."""
         if not costs:
             return self
         left = {field.name: getattr(self, field.name) for field in fields(self)}
@@ -39,33 +43,39 @@ class Bound:
     what: str
     voters: int
     pushes: tuple[tuple[int, str], ...]
-    """Pairs of (node number, transaction name). Each push may arrive at any time. The name encodes the request. Suffix "p"
-    adds a pack. Prefix "c" creates the repository. "h124" is a handover to nodes 1, 2 and 4. With suffix "s", the push arrives
-    while its node is in doubt, and may be delegated (C9). "lookup" asks for the outcome of delegated pushes (C12).
-    "announce" asks for the refs, which starts an early claim (C13)."""
+    """Pairs of (node number, transaction name). Each push may arrive at any time. The name encodes
+    the request. Suffix "p" adds a pack. Prefix "c" creates the repository. "h124" is a handover to
+    nodes 1, 2 and 4. With suffix "s", the push arrives while its node is in doubt, and may be
+    delegated (C9). "lookup" asks for the outcome of delegated pushes (C12). "announce" asks for the
+    refs, which starts an early claim (C13)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
-    """The nodes that may crash, at any point. If ``restarts`` is set, each may restart at any time."""
+    """The nodes that may crash, at any point.
+    If ``restarts`` is set, each may restart at any time."""
     wipers: tuple[int, ...] = ()
     """The nodes whose disk may be lost, at any point."""
     apart: tuple[int, ...] = ()
-    """Nodes that cannot reach each other. They are reconnected only for the check in ``settling.py``."""
+    """Nodes that cannot reach each other.
+    They are reconnected only for the check in ``settling.py``."""
     restarts: bool = True
     settlers: tuple[int, ...] = ()
-    """The nodes whose timers may fire. The other nodes never start a claim. If the tuple is empty, all timers may fire."""
+    """The nodes whose timers may fire. The other nodes never start a claim.
+    If the tuple is empty, all timers may fire."""
     unsettled: tuple[str, ...] = ()
     """Timers that never fire in this search."""
     copies: bool = True
-    """If true, a message may be delivered any number of times. If false, the budget limits losses and duplicates."""
+    """If true, a message may be delivered any number of times.
+    If false, the budget limits losses and duplicates."""
     prompt: bool = False
-    """If true, a node handles no other event between starting a write and receiving its result. The node may still crash,
-    either before the write is durable or before the result arrives."""
+    """If true, a node handles no other event between starting a write and receiving its result. The
+    node may still crash, either before the write is durable or before the result arrives."""
     quick: bool = False
     """Whether the search completes within seconds, so that ``make test`` runs it."""
     reduced: bool = True
     """Whether messages that can no longer have an effect are removed at once (``space.py``)."""
     first: int = 0
-    """The number of initial voters, for handover searches. If set, a wiped node restores repositories one by one (P14)."""
+    """The number of initial voters, for handover searches.
+    If set, a wiped node restores repositories one by one (P14)."""
     spare: int = 1
     """With handovers, the number of nodes that may be permanently down while the others settle."""
     created: bool = True
@@ -86,7 +96,8 @@ _TABLE = (
     ),
     Bound(
         "crash",
-        "a push; anybody crashes once, at any point, and may start again; any losses and copies; one timer of 1 or 2",
+        "a push; anybody crashes once, at any point, and may start again; any losses and copies; "
+        "one timer of 1 or 2",
         3,
         ((1, "t1"),),
         Budget(crashes=1, timers=1, claims=2),
@@ -97,7 +108,8 @@ _TABLE = (
     ),
     Bound(
         "objects",
-        "a push with a pack; one staging or one write of anybody fails; any losses and copies; one timer of 1 or 2",
+        "a push with a pack; one staging or one write of anybody fails; any losses and copies; "
+        "one timer of 1 or 2",
         3,
         ((1, "t1p"),),
         Budget(refusals=1, timers=1, claims=2),
@@ -107,7 +119,8 @@ _TABLE = (
     ),
     Bound(
         "files",
-        "an upload; one staging or one write of anybody fails; any losses and copies; one timer of 1 or 2",
+        "an upload; one staging or one write of anybody fails; any losses and copies; "
+        "one timer of 1 or 2",
         3,
         ((1, "t1f"),),
         Budget(refusals=1, timers=1, claims=2),
@@ -116,7 +129,8 @@ _TABLE = (
     ),
     Bound(
         "wipe",
-        "a push; the disk of 2 is lost at any point, and it rejoins; any losses and copies; no timer",
+        "a push; the disk of 2 is lost at any point, and it rejoins; any losses and copies; "
+        "no timer",
         3,
         ((1, "t1"),),
         Budget(wipes=1),
@@ -126,7 +140,8 @@ _TABLE = (
     ),
     Bound(
         "rejoin",
-        "a push; the disk of 2 or 3 is lost at any point, and it rejoins; any losses and copies; one timer of 1 or 2",
+        "a push; the disk of 2 or 3 is lost at any point, and it rejoins; any losses and copies; "
+        "one timer of 1 or 2",
         3,
         ((1, "t1"),),
         Budget(timers=1, claims=2, wipes=1),
@@ -136,7 +151,8 @@ _TABLE = (
     ),
     Bound(
         "takeover",
-        "a push; its coordinator crashes at any point and may start again; 2 takes over; any losses and copies; two timers",
+        "a push; its coordinator crashes at any point and may start again; 2 takes over; "
+        "any losses and copies; two timers",
         3,
         ((1, "t1"),),
         Budget(crashes=1, timers=2, claims=2),
@@ -164,7 +180,8 @@ _TABLE = (
     ),
     Bound(
         "slow-journals",
-        "a push; anything may reach a node between a write and its result; any losses and copies; one timer of 1 or 2",
+        "a push; anything may reach a node between a write and its result; any losses and copies; "
+        "one timer of 1 or 2",
         3,
         ((1, "t1"),),
         Budget(timers=1, claims=2),
@@ -180,7 +197,8 @@ _TABLE = (
     ),
     Bound(
         "reclaim",
-        "two pushes at 1, which crashes at any point, also between sending and writing, and claims again; 3 is cut off from it",
+        "two pushes at 1, which crashes at any point, also between sending and writing, "
+        "and claims again; 3 is cut off from it",
         3,
         ((1, "t1"), (1, "t2")),
         Budget(crashes=1, claims=2),
@@ -188,12 +206,21 @@ _TABLE = (
     ),
     Bound(
         "overtaken",
-        "a push at 1; 2's early claim may reach 1 while it writes beside its peers; 1 may claim again; 2 and 3 are apart",
+        "a push at 1; 2's early claim may reach 1 while it writes beside its peers; "
+        "1 may claim again; 2 and 3 are apart",
         3,
         ((1, "t1"), (2, "announce")),
         Budget(timers=1, claims=3),
         settlers=(1,),
-        unsettled=("settle", "too late", "claim over", "claim again", "deadline", "send again", "give up"),
+        unsettled=(
+            "settle",
+            "too late",
+            "claim over",
+            "claim again",
+            "deadline",
+            "send again",
+            "give up",
+        ),
         apart=(2, 3),
     ),
     Bound(
@@ -242,7 +269,8 @@ _TABLE = (
     ),
     Bound(
         "snapshot",
-        "as duel, and anybody who is two versions behind may take a snapshot, also with a push in doubt",
+        "as duel, and anybody who is two versions behind may take a snapshot, "
+        "also with a push in doubt",
         3,
         ((1, "t1"), (2, "t2")),
         Budget(claims=2, snapshots=1),
@@ -260,7 +288,8 @@ _TABLE = (
     ),
     Bound(
         "snapshot-crash",
-        "as snapshot-apart; anything may reach a node between a write and its result; 1 crashes at any point",
+        "as snapshot-apart; anything may reach a node between a write and its result; "
+        "1 crashes at any point",
         3,
         ((1, "t1"), (2, "t2")),
         Budget(crashes=1, claims=2, snapshots=1),
@@ -268,7 +297,8 @@ _TABLE = (
     ),
     Bound(
         "four",
-        "four voters (quorum 3, blocking set 2): a push; its coordinator crashes at any point; 2 takes over; two timers",
+        "four voters (quorum 3, blocking set 2): a push; its coordinator crashes at any point; "
+        "2 takes over; two timers",
         4,
         ((1, "t1"),),
         Budget(crashes=1, timers=2, claims=2),
@@ -294,7 +324,8 @@ _TABLE = (
     ),
     Bound(
         "delegation",
-        "1 pushes; 2 hands it a push, and may recall that by a takeover; any losses and copies, none between 1 and 3",
+        "1 pushes; 2 hands it a push, and may recall that by a takeover; any losses and copies, "
+        "none between 1 and 3",
         3,
         ((1, "t1"), (2, "t2s")),
         Budget(claims=2),
@@ -313,7 +344,8 @@ _TABLE = (
     ),
     Bound(
         "lookup-owner",
-        "1 pushes; 2 hands it a push; 1 is asked about that push; any losses and copies, none between 1 and 3; one timer of 1",
+        "1 pushes; 2 hands it a push; 1 is asked about that push; any losses and copies, "
+        "none between 1 and 3; one timer of 1",
         3,
         ((1, "t1"), (2, "t2s"), (1, "lookup")),
         Budget(timers=1, claims=2),
@@ -323,7 +355,8 @@ _TABLE = (
     ),
     Bound(
         "lookup",
-        "1 pushes; 2 hands it a push; 3 is asked about that push; any losses and copies, none between 2 and 3",
+        "1 pushes; 2 hands it a push; 3 is asked about that push; any losses and copies, "
+        "none between 2 and 3",
         3,
         ((1, "t1"), (2, "t2s"), (3, "lookup")),
         Budget(claims=2),
@@ -332,7 +365,8 @@ _TABLE = (
     ),
     Bound(
         "early-claim",
-        "1 is told of a push, before or after it arrives; 1 crashes at any point; any losses and copies; one timer of 1",
+        "1 is told of a push, before or after it arrives; 1 crashes at any point; "
+        "any losses and copies; one timer of 1",
         3,
         ((1, "announce"), (1, "t1")),
         Budget(crashes=1, timers=1, claims=2),
@@ -349,7 +383,8 @@ _TABLE = (
     ),
     Bound(
         "early-claim-delegation",
-        "1 pushes; 2 hands it a push; 3 is told of a push that never comes; any losses and copies, none between 2 and 3",
+        "1 pushes; 2 hands it a push; 3 is told of a push that never comes; "
+        "any losses and copies, none between 2 and 3",
         3,
         ((1, "t1"), (2, "t2s"), (3, "announce")),
         Budget(claims=2),
@@ -417,7 +452,8 @@ _TABLE = (
     ),
     Bound(
         "lost-disk",
-        "three of four nodes vote; a push; the disk of 2 is lost at any point, and it restores the repository",
+        "three of four nodes vote; a push; the disk of 2 is lost at any point, "
+        "and it restores the repository",
         4,
         ((1, "t1"),),
         Budget(wipes=1),
@@ -428,7 +464,8 @@ _TABLE = (
     ),
     Bound(
         "rejoin-in-handover",
-        "1 replaces 3 by 4, which pushes; the disk of 1 is lost at any point, and it restores the repository",
+        "1 replaces 3 by 4, which pushes; the disk of 1 is lost at any point, "
+        "and it restores the repository",
         4,
         ((1, "h124"), (4, "t1")),
         Budget(claims=2, wipes=1),
@@ -448,7 +485,8 @@ _TABLE = (
     ),
     Bound(
         "rejoin-replaced",
-        "1 replaces 3 by 4; the disk of 3 is lost at any point, and it restores the repository or its tombstone",
+        "1 replaces 3 by 4; the disk of 3 is lost at any point, "
+        "and it restores the repository or its tombstone",
         4,
         ((1, "h124"),),
         Budget(wipes=1),
@@ -458,7 +496,8 @@ _TABLE = (
     ),
     Bound(
         "snapshot-over-handover",
-        "1 pushes and replaces 3 by 4, which pushes; anybody who is two versions behind may take a snapshot",
+        "1 pushes and replaces 3 by 4, which pushes; "
+        "anybody who is two versions behind may take a snapshot",
         4,
         ((1, "t1"), (1, "h124"), (4, "t2")),
         Budget(claims=2, snapshots=1),

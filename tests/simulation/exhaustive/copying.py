@@ -1,13 +1,16 @@
 """Copies state machines, and computes keys that identify equal state machines.
 
-The machines are ordinary objects. A copy shares all frozen values (messages, changes, records) and duplicates the rest. It
-preserves aliasing: a coordinator's ``Doubt`` refers to the same ``Proposal`` object whose votes are being counted. A key is a
-nested tuple of the same values. It records aliases, sorts unordered collections, and omits human-readable text. Machines with
-equal keys always behave alike. Keys are compared in full, not by hash, so different states are never confused.
+The machines are ordinary objects. A copy shares all frozen values (messages, changes, records) and
+duplicates the rest. It preserves aliasing: a coordinator's ``Doubt`` refers to the same
+``Proposal`` object whose votes are being counted. A key is a nested tuple of the same values. It
+records aliases, sorts unordered collections, and omits human-readable text. Machines with equal
+keys always behave alike. Keys are compared in full, not by hash, so different states are never
+confused.
 
-**Time.** Every step runs at ``NOW``, and afterwards every deadline is set to ``FAR``. To fire a timer, only its deadline is set
-to the past (``timers.py``). So keys contain no time, and timers may fire at any moment and in any order, whatever their real
-durations are. This covers at least every order that a real clock allows.
+**Time.** Every step runs at ``NOW``, and afterwards every deadline is set to ``FAR``. To fire a
+timer, only its deadline is set to the past (``timers.py``). So keys contain no time, and timers may
+fire at any moment and in any order, whatever their real durations are. This covers at least every
+order that a real clock allows.
 """
 
 from collections.abc import Hashable
@@ -32,22 +35,30 @@ _REASONS = {"noes", "others"}
 """Dictionaries whose values are human-readable text."""
 _TIMES = {"held_until", "_until"}
 """The deadlines whose names do not follow the convention of ending in ``_at``."""
-_EARLY_CLAIMS = {"_owner_busy_until": PAST, "_contended_until": PAST, "_suspended_until": PAST, "_unused_round": 0}
+_EARLY_CLAIMS = {
+    "_owner_busy_until": PAST,
+    "_contended_until": PAST,
+    "_suspended_until": PAST,
+    "_unused_round": 0,
+}
 """The limits on early claims (C13), which the search lifts."""
 _KEEPALIVES = {"_rival_at": PAST, "answer_s": 0.0}
-"""The search sends no keepalives (C14). They only postpone timers, which may fire at any time anyway."""
+"""The search sends no keepalives (C14).
+They only postpone timers, which may fire at any time anyway."""
 _TIMING_ONLY = {"losses": 0, "_accepted_at": PAST, **_EARLY_CLAIMS, **_KEEPALIVES}
 """Attributes that affect only waiting times, mapped to their normalized values."""
 
 
 class Keys:
-    """Computes the keys that identify state machines in one search. Equal machines share a key; equal values share a number."""
+    """Computes the keys that identify state machines in one search.
+    Equal machines share a key; equal values share a number."""
 
     def __init__(self) -> None:
         self._number_of: dict[Hashable, int] = {}
         self._by_id: dict[int, int] = {}
         self._kept: list[object] = []
-        """Keeps a reference to every value, so that its ``id()`` is never reused for another object."""
+        """Keeps a reference to every value, so that its ``id()`` is never reused for another
+        object."""
 
     def of_value(self, value: Any) -> int:
         """Returns the number that identifies a frozen value."""
@@ -59,7 +70,8 @@ class Keys:
         return number
 
     def settle(self, machine: object) -> Hashable:
-        """Moves all deadlines in ``machine`` to ``FAR``, and returns the key of the modified machine."""
+        """Moves all deadlines in ``machine`` to ``FAR``, and returns the key of the modified
+        machine."""
         return self._key(machine, {})
 
     def _key(self, thing: Any, seen: dict[int, int]) -> Hashable:
@@ -84,7 +96,8 @@ class Keys:
         found: list[Hashable] = [cls.__name__]
         for name in _attributes(thing):
             if name == "_attempts":
-                setattr(thing, name, min(getattr(thing, name), 1))  # the count affects only the length of the next pause
+                # The count affects only the length of the next pause.
+                setattr(thing, name, min(getattr(thing, name), 1))
                 found.append(getattr(thing, name))
             elif name in _TIMING_ONLY:
                 setattr(thing, name, _TIMING_ONLY[name])
@@ -121,13 +134,18 @@ def _attributes(thing: object) -> tuple[str, ...]:
     if names is None:
         if not cls.__module__.startswith("node.protocol"):
             raise TypeError(f"a machine holds a {cls.__name__}, which nobody said how to copy")
-        names = tuple(field.name for field in fields(cls)) if is_dataclass(cls) else tuple(sorted(vars(thing)))
+        names = (
+            tuple(field.name for field in fields(cls))
+            if is_dataclass(cls)
+            else tuple(sorted(vars(thing)))
+        )
         _NAMES[cls] = names
     return names
 
 
 def copied(thing: Any, seen: dict[int, Any]) -> Any:
-    """Returns a copy of ``thing``. ``seen`` maps the objects copied so far to their copies, which preserves aliasing."""
+    """Returns a copy of ``thing``.
+    ``seen`` maps the objects copied so far to their copies, which preserves aliasing."""
     cls = type(thing)
     shared = _SHARED.get(cls)
     if shared is None:
@@ -158,14 +176,16 @@ def copied(thing: Any, seen: dict[int, Any]) -> Any:
 
 
 def _ordered(of: dict[Any, Any]) -> list[tuple[Any, Any]]:
-    """Returns the items sorted by key. Sessions (integer keys) stay in arrival order, because they are processed that way."""
+    """Returns the items sorted by key.
+    Sessions (integer keys) stay in arrival order, because they are processed that way."""
     if len(of) < 2 or isinstance(next(iter(of)), int):
         return list(of.items())
     return sorted(of.items(), key=lambda item: str(item[0]))
 
 
 def _plain_key(value: Any) -> Hashable:
-    """Identifies a change or a register by its chained digest. This suffices because all histories in a search start alike."""
+    """Identifies a change or a register by its chained digest.
+    This suffices because all histories in a search start alike."""
     if isinstance(value, Register | Change):
         return (type(value).__name__, value.position)
     return (type(value).__name__, value.change.position if isinstance(value, SnapshotOp) else value)

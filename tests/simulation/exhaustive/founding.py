@@ -1,11 +1,13 @@
-"""Explores every interleaving of cluster founding, rejoins, and operator mistakes with data directories (I1–I5).
+"""Explores every interleaving of cluster founding, rejoins, and operator mistakes with data
+directories (I1–I5).
 
     python -m tests.simulation.exhaustive.founding [BOUND…]
 
-The search runs the product's own code: ``recall``, ``ClusterIdentity``, ``founding``, ``has_been_member`` and the comparison of
-epochs. A push, a cluster growth or a rejoin is a single step here, because other searches explore their details. A heartbeat
-may arrive at any time or never, and a node may act on an outdated heartbeat. To keep the state space small, only the nodes that
-vote on a push observe its writes.
+The search runs the product's own code: ``recall``, ``ClusterIdentity``, ``founding``,
+``has_been_member`` and the comparison of epochs. A push, a cluster growth or a rejoin is a single
+step here, because other searches explore their details. A heartbeat may arrive at any time or
+never, and a node may act on an outdated heartbeat. To keep the state space small, only the nodes
+that vote on a push observe its writes.
 """
 
 import sys
@@ -24,20 +26,30 @@ from node.membership import recall
 from node.peers.identity import ClusterIdentity
 from node.ports.identity import FoundingRecord
 from node.protocol.recovery import founding as rules
-from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState, merge_epochs, outdated
+from node.protocol.recovery.epochs import (
+    JournalEpoch,
+    MemberRecord,
+    MemberState,
+    merge_epochs,
+    outdated,
+)
 
 NODES = ("node-1", "node-2", "node-3")
 NEW = MemberState.NEW
 MEMBER = MemberState.MEMBER
 REJOINING = MemberState.REJOINING
-RECORDS = {node: NodeRecord(f"http://127.0.0.1:{3001 + at}", ("A" * 43 + "=",)) for at, node in enumerate(NODES)}
+RECORDS = {
+    node: NodeRecord(f"http://127.0.0.1:{3001 + at}", ("A" * 43 + "=",))
+    for at, node in enumerate(NODES)
+}
 GROWN = NodeList(2, RECORDS, NODES[:1])
 
 
 class Bound(NamedTuple):
     what: str
     founders: int = 3
-    """The number of founders. If there is only one, the other two nodes join later, when the cluster grows."""
+    """The number of founders.
+    If there is only one, the other two nodes join later, when the cluster grows."""
     founded: bool = True
     writable: bool = True
     """Whether a node can write to the folder that contains its key."""
@@ -49,12 +61,26 @@ class Bound(NamedTuple):
 
 
 BOUNDS = {
-    "late-volumes": Bound("all three nodes may start on empty directories, and get their own back", emptied=3, returned=3),
-    "read-only-keys": Bound("the same with read-only keys", writable=False, emptied=3, returned=3, pushes=1),
-    "first-start": Bound("a directory is lost during the founding", founded=False, writable=False, emptied=1),
-    "first-start-writable": Bound("two are, and the keys are writable", founded=False, emptied=2, pushes=1),
+    "late-volumes": Bound(
+        "all three nodes may start on empty directories, and get their own back",
+        emptied=3,
+        returned=3,
+    ),
+    "read-only-keys": Bound(
+        "the same with read-only keys", writable=False, emptied=3, returned=3, pushes=1
+    ),
+    "first-start": Bound(
+        "a directory is lost during the founding", founded=False, writable=False, emptied=1
+    ),
+    "first-start-writable": Bound(
+        "two are, and the keys are writable", founded=False, emptied=2, pushes=1
+    ),
     "growth": Bound(
-        "one node grows to three; directories are emptied or restored", founders=1, emptied=2, returned=2, pushes=3
+        "one node grows to three; directories are emptied or restored",
+        founders=1,
+        emptied=2,
+        returned=2,
+        pushes=3,
     ),
 }
 
@@ -71,8 +97,8 @@ class Disk(NamedTuple):
     pushes: tuple = ()
     files: Files = Files()
     outdated: bool = False
-    """Whether this directory is stale, because the node has since made progress in the same cluster with another directory.
-    Only the invariant checks read this field."""
+    """Whether this directory is stale, because the node has since made progress in the same cluster
+    with another directory. Only the invariant checks read this field."""
 
 
 class Node(NamedTuple):
@@ -82,7 +108,8 @@ class Node(NamedTuple):
     """An earlier data directory that an operator may put back."""
     heard: tuple = (None, None, None)
     confirming: tuple | None = None
-    """The node's tentative verdict, and the answers received in the second round, which must confirm that verdict."""
+    """The node's tentative verdict, and the answers received in the second round, which must
+    confirm that verdict."""
 
 
 class State(NamedTuple):
@@ -111,7 +138,9 @@ class _Journal:
 
     async def add_founders(self, founders):
         record = self.member_record
-        self.member_record = MemberRecord(record.state, rules.merge_founders(record.founders, founders))
+        self.member_record = MemberRecord(
+            record.state, rules.merge_founders(record.founders, founders)
+        )
 
 
 class _Folder:
@@ -144,14 +173,22 @@ def _run(coroutine):
 @cache
 def _config(at, founders):
     names = NODES[:founders] if at < founders else NODES
-    members = tuple(Member(id=name, url=RECORDS[name].url, public_keys=RECORDS[name].public_keys) for name in names)
+    members = tuple(
+        Member(id=name, url=RECORDS[name].url, public_keys=RECORDS[name].public_keys)
+        for name in names
+    )
     return Config.model_construct(
-        node_id=NODES[at], members=members, data_dir=Path(), private_key=Path(), existing_cluster=at >= founders
+        node_id=NODES[at],
+        members=members,
+        data_dir=Path(),
+        private_key=Path(),
+        existing_cluster=at >= founders,
     )
 
 
 class Explorer:
-    """Searches one bound breadth first. With ``confirms=False``, founding skips its second round."""
+    """Searches one bound breadth first.
+    With ``confirms=False``, founding skips its second round."""
 
     def __init__(self, bound, *, confirms=True):
         self.bound = bound
@@ -172,7 +209,9 @@ class Explorer:
                     try:
                         after = step()
                     except Broken as error:
-                        raise Broken("\n".join((*_path_to(state, parents), label, str(error)))) from None
+                        raise Broken(
+                            "\n".join((*_path_to(state, parents), label, str(error)))
+                        ) from None
                     if after not in parents:
                         parents[after] = state, label
                         queue.append(after)
@@ -182,11 +221,16 @@ class Explorer:
         nodes = [Node(Disk(JournalEpoch(1, name, 1, "", 0))) for name in NODES]
         founders = tuple(node.disk.epoch.journal for node in nodes[: self.bound.founders])
         for at in range(self.bound.founders * self.bound.founded):
-            nodes[at] = _with_disk(self._compared(nodes[at], founders)[1], record=MemberRecord(MEMBER, founders))
-        return State(_acquainted(nodes) if self.bound.founded and self.bound.founders > 1 else tuple(nodes))
+            nodes[at] = _with_disk(
+                self._compared(nodes[at], founders)[1], record=MemberRecord(MEMBER, founders)
+            )
+        return State(
+            _acquainted(nodes) if self.bound.founded and self.bound.founders > 1 else tuple(nodes)
+        )
 
     def _others(self, state, at):
-        """Returns the peers known to this node. A sole founder has no peers until the cluster has grown."""
+        """Returns the peers known to this node.
+        A sole founder has no peers until the cluster has grown."""
         if state.nodes[at].disk.files.grown or self.bound.founders > 1:
             return [other for other in range(3) if other != at]
         return []
@@ -198,21 +242,37 @@ class Explorer:
             standing = node.disk.record.state
             for peer in others:
                 if at in self._others(state, peer):
-                    yield f"{name} hears {NODES[peer]}", lambda at=at, peer=peer: self._receive(state, at, peer)
+                    yield (
+                        f"{name} hears {NODES[peer]}",
+                        lambda at=at, peer=peer: self._receive(state, at, peer),
+                    )
             if standing is NEW and at < self.bound.founders and not node.disk.files.grown:
                 yield f"{name} considers founding", lambda at=at: self._consider(state, at)
             if standing is REJOINING and others:
                 yield f"{name} tries to rejoin", lambda at=at: self._rejoin(state, at)
             if standing is MEMBER and not others and not state.nodes[1].disk.files.grown:
-                yield f"{name} is copied", lambda node=node: _with_node(state, 0, node._replace(shelf=node.disk))
+                yield (
+                    f"{name} is copied",
+                    lambda node=node: _with_node(state, 0, node._replace(shelf=node.disk)),
+                )
                 yield f"{name} grows to three nodes", lambda: self._grow(state)
             if standing is MEMBER and len(state.acknowledged) < self.bound.pushes:
                 for voters in combinations(others, len(others) // 2):
-                    yield f"{name} takes a push with {voters}", lambda each=(at, *voters): self._push(state, each)
-            if state.emptied < self.bound.emptied and node.shelf is None and (at < self.bound.founders or others):
+                    yield (
+                        f"{name} takes a push with {voters}",
+                        lambda each=(at, *voters): self._push(state, each),
+                    )
+            if (
+                state.emptied < self.bound.emptied
+                and node.shelf is None
+                and (at < self.bound.founders or others)
+            ):
                 yield f"{name} starts on an empty directory", lambda at=at: self._empty(state, at)
             if state.returned < self.bound.returned and node.shelf is not None:
-                yield f"{name} gets its earlier directory back", lambda at=at: self._put_back(state, at)
+                yield (
+                    f"{name} gets its earlier directory back",
+                    lambda at=at: self._put_back(state, at),
+                )
 
     # ------------------------------------------------------------ operators
 
@@ -220,12 +280,16 @@ class Explorer:
         node = state.nodes[at]
         disk = Disk(JournalEpoch(1, f"{node.disk.epoch.journal}+", 1, "", 0))
         shelf = node.disk if self.bound.returned else None
-        return _with_node(state, at, self._started(at, Node(disk, node.key, shelf)))._replace(emptied=state.emptied + 1)
+        return _with_node(state, at, self._started(at, Node(disk, node.key, shelf)))._replace(
+            emptied=state.emptied + 1
+        )
 
     def _put_back(self, state, at):
         node = state.nodes[at]
         started = self._started(at, Node(node.shelf, node.key))
-        return _with_node(state, at, started)._replace(returned=state.returned + 1, emptied=self.bound.emptied)
+        return _with_node(state, at, started)._replace(
+            returned=state.returned + 1, emptied=self.bound.emptied
+        )
 
     def _start(self, at, node):
         journal = _Journal(node.disk.record)
@@ -233,17 +297,25 @@ class Explorer:
         key = _Folder(node.key, self.bound.writable)
         _, identity = _run(recall.recall(_config(at, self.bound.founders), journal, data, key, 0))
         _run(identity.save())
-        return _with_disk(node, record=journal.member_record, files=data.files)._replace(key=key.files)
+        return _with_disk(node, record=journal.member_record, files=data.files)._replace(
+            key=key.files
+        )
 
     def _grow(self, state):
         founder = state.nodes[0].disk
         nodes = []
         for at, node in enumerate(state.nodes):
             node = self._compared(node, founder.record.founders)[1]
-            epoch = JournalEpoch(2 if at else 1, node.disk.epoch.journal, 1, "", node.disk.epoch.writes + 1)
+            epoch = JournalEpoch(
+                2 if at else 1, node.disk.epoch.journal, 1, "", node.disk.epoch.writes + 1
+            )
             files = node.disk.files._replace(grown=True)
-            node = _with_disk(node, epoch=epoch, record=founder.record, pushes=founder.pushes, files=files)
-            nodes.append(node._replace(key=files, shelf=node.shelf and node.shelf._replace(outdated=True)))
+            node = _with_disk(
+                node, epoch=epoch, record=founder.record, pushes=founder.pushes, files=files
+            )
+            nodes.append(
+                node._replace(key=files, shelf=node.shelf and node.shelf._replace(outdated=True))
+            )
         return state._replace(nodes=_acquainted(nodes))
 
     # ------------------------------------------------------------ nodes
@@ -252,9 +324,13 @@ class Explorer:
         journal = _Journal(node.disk.record)
         data = _Folder(node.disk.files)
         key = _Folder(node.key)
-        identity = ClusterIdentity(journal, [(each, each.record) for each in (data, key)[: 1 + self.bound.writable]])
+        identity = ClusterIdentity(
+            journal, [(each, each.record) for each in (data, key)[: 1 + self.bound.writable]]
+        )
         same = _run(identity.compare("a peer", founders, 0.0))
-        return same, _with_disk(node, record=journal.member_record, files=data.files)._replace(key=key.files)
+        return same, _with_disk(node, record=journal.member_record, files=data.files)._replace(
+            key=key.files
+        )
 
     def _receive(self, state, at, peer):
         theirs = state.nodes[peer].disk
@@ -266,7 +342,11 @@ class Explorer:
             self.steps["conflict"] += 1
             return state
         disk = node.disk
-        if disk.record.state is MEMBER and theirs.seen[at] and (reason := disk.epoch.behind(theirs.seen[at])):
+        if (
+            disk.record.state is MEMBER
+            and theirs.seen[at]
+            and (reason := disk.epoch.behind(theirs.seen[at]))
+        ):
             if not disk.outdated:
                 raise Broken(f"an intact directory is fenced: {reason}")
             self.steps["fence"] += 1
@@ -275,7 +355,10 @@ class Explorer:
             node = _with_disk(node, seen=_with(disk.seen, peer, replace(theirs.epoch, writes=0)))
         if disk.record.state is NEW:
             answer = theirs.epoch.journal, theirs.record
-            confirming = node.confirming and (node.confirming[0], _with(node.confirming[1], peer, answer))
+            confirming = node.confirming and (
+                node.confirming[0],
+                _with(node.confirming[1], peer, answer),
+            )
             node = node._replace(heard=_with(node.heard, peer, answer), confirming=confirming)
         return _with_node(state, at, node)
 
@@ -305,8 +388,14 @@ class Explorer:
         """Whether the receiver treats the sender as a member and accepts its messages."""
         mine = state.nodes[receiver].disk
         theirs = state.nodes[sender].disk
-        known = mine.record.founders and not rules.foreign(mine.record.founders, theirs.record.founders)
-        return known and theirs.record.state is MEMBER and merge_epochs(mine.seen[sender], theirs.epoch)[0]
+        known = mine.record.founders and not rules.foreign(
+            mine.record.founders, theirs.record.founders
+        )
+        return (
+            known
+            and theirs.record.state is MEMBER
+            and merge_epochs(mine.seen[sender], theirs.epoch)[0]
+        )
 
     def _rejoin(self, state, at):
         others = self._others(state, at)
@@ -316,13 +405,22 @@ class Explorer:
         disk = nodes[at].disk
         sources = [nodes[other].disk for other in others]
         answered = {other: nodes[other].disk.epoch for other in others}
-        if outdated(answered, [(other, seen) for source in sources for other, seen in enumerate(source.seen) if seen]):
+        if outdated(
+            answered,
+            [(other, seen) for source in sources for other, seen in enumerate(source.seen) if seen],
+        ):
             return state
-        known = max(each.incarnation for each in (disk.epoch, *(source.seen[at] for source in sources)) if each)
+        known = max(
+            each.incarnation
+            for each in (disk.epoch, *(source.seen[at] for source in sources))
+            if each
+        )
         epoch = JournalEpoch(known + 1, disk.epoch.journal, 1, "", disk.epoch.writes)
         seen = tuple(None if each == at else nodes[each].disk.epoch for each in range(3))
         pushes = max((source.pushes for source in sources), key=len)
-        nodes[at] = _outdating(_with_disk(nodes[at], epoch=epoch, seen=seen, pushes=pushes, outdated=False))
+        nodes[at] = _outdating(
+            _with_disk(nodes[at], epoch=epoch, seen=seen, pushes=pushes, outdated=False)
+        )
         nodes[at] = _left_new(nodes[at], MEMBER)
         for other in others:
             nodes[other] = _with_disk(nodes[other], seen=_with(nodes[other].disk.seen, at, epoch))
@@ -330,25 +428,35 @@ class Explorer:
         return state._replace(nodes=tuple(nodes))
 
     def _push(self, state, voters):
-        if not all(self._accept(state, one, other) for one in voters for other in voters if one != other):
+        if not all(
+            self._accept(state, one, other) for one in voters for other in voters if one != other
+        ):
             return state
         nodes = list(state.nodes)
         founders = state.nodes[voters[0]].disk.record.founders
         pushes = (*max((nodes[at].disk.pushes for at in voters), key=len), len(state.acknowledged))
         if any(set(founders).isdisjoint(nodes[at].disk.record.founders) for at in voters):
             raise Broken("nodes of two clusters vote together")
-        if any(not set(each).isdisjoint(founders) and pushes[: len(past)] != past for each, past in state.acknowledged):
+        if any(
+            not set(each).isdisjoint(founders) and pushes[: len(past)] != past
+            for each, past in state.acknowledged
+        ):
             raise Broken("one cluster has acknowledged two histories")
         for at in voters:
             epoch = nodes[at].disk.epoch
             epoch = JournalEpoch(epoch.incarnation, epoch.journal, 1, "", epoch.writes + 1)
             nodes[at] = _with_disk(nodes[at], epoch=epoch, pushes=pushes)
-            if len(voters) == 1:  # restoring a single-node cluster from a copy is a deliberate rollback
+            # Restoring a single-node cluster from a copy is a deliberate rollback.
+            if len(voters) == 1:
                 nodes[at] = nodes[at]._replace(shelf=None)
         for one, other in ((one, other) for one in voters for other in voters if one != other):
-            nodes[one] = _with_disk(nodes[one], seen=_with(nodes[one].disk.seen, other, nodes[other].disk.epoch))
+            nodes[one] = _with_disk(
+                nodes[one], seen=_with(nodes[one].disk.seen, other, nodes[other].disk.epoch)
+            )
         self.steps["push"] += 1
-        return state._replace(nodes=tuple(nodes), acknowledged=(*state.acknowledged, (founders, pushes)))
+        return state._replace(
+            nodes=tuple(nodes), acknowledged=(*state.acknowledged, (founders, pushes))
+        )
 
 
 def _acquainted(nodes):

@@ -1,17 +1,21 @@
-"""The state of one node (its "part" of a cluster state). It includes the disk, the two state machines, and any running work.
+"""The state of one node (its "part" of a cluster state). It includes the disk, the two state
+machines, and any running work.
 
-``Step`` feeds one event at a time to the machine of ``protocol/replica.py``, and collects the node's output: messages, answers
-to clients, and facts for the invariants. It works on a copy and leaves the original unchanged. Each half of the machine (voter
-or coordinator) is copied only when it receives an event.
+``Step`` feeds one event at a time to the machine of ``protocol/replica.py``, and collects the
+node's output: messages, answers to clients, and facts for the invariants. It works on a copy and
+leaves the original unchanged. Each half of the machine (voter or coordinator) is copied only when
+it receives an event.
 
-**The journal.** A write is *under way* from its request until the machines receive its result. Any event may happen meanwhile.
-On a crash, the search tries each possible number of durable writes. Nothing else depends on when a write becomes durable, so
-that moment is not a separate step. A queued commit (J1) has no result: it becomes durable with the next
-write, and may or may not survive a crash. Peers may learn of the commit before it is durable, although J3 forbids that.
+**The journal.** A write is *under way* from its request until the machines receive its result. Any
+event may happen meanwhile. On a crash, the search tries each possible number of durable writes.
+Nothing else depends on when a write becomes durable, so that moment is not a separate step. A
+queued commit (J1) has no result: it becomes durable with the next write, and may or may not survive
+a crash. Peers may learn of the commit before it is durable, although J3 forbids that.
 
-**A crash inside a step** can happen between any two outputs, for example between two messages, or before the answer to the
-client. Each such crash is a separate result. Two cases are omitted as redundant: a crash before the first output equals a crash
-before the step, and a crash after the last output equals a crash after the step.
+**A crash inside a step** can happen between any two outputs, for example between two messages, or
+before the answer to the client. Each such crash is a separate result. Two cases are omitted as
+redundant: a crash before the first output equals a crash before the step, and a crash after the
+last output equals a crash after the step.
 """
 
 from collections.abc import Hashable, Iterable
@@ -100,7 +104,18 @@ from node.protocol.model.register import Register
 from node.protocol.recovery import rejoin_repository
 from node.protocol.recovery.catch_up import HistoryRefused, deciders, steps
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
-from node.protocol.recovery.rejoin import Answered, Ask, Begin, Clear, Keep, Kept, Rejoin, RejoinEvent, Restore, Restored
+from node.protocol.recovery.rejoin import (
+    Answered,
+    Ask,
+    Begin,
+    Clear,
+    Keep,
+    Kept,
+    Rejoin,
+    RejoinEvent,
+    Restore,
+    Restored,
+)
 from node.protocol.recovery.snapshot import proved
 from node.protocol.replica import Replica, machines
 from node.protocol.timing import Timing
@@ -108,10 +123,21 @@ from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.copying import FAR, NOW, Keys, copied
 from tests.simulation.exhaustive.timers import fire, fire_at
 from tests.simulation.scenarios.invariants import Broken
-from tests.simulation.scenarios.values import REPOSITORY, delegate, file, from_peer, genuine, pack, sign, try_of, update
+from tests.simulation.scenarios.values import (
+    REPOSITORY,
+    delegate,
+    file,
+    from_peer,
+    genuine,
+    pack,
+    sign,
+    try_of,
+    update,
+)
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
-"""Zero delays lose no cases: a slow network also delays a claim (C7), and waiting for votes only postpones an answer."""
+"""Zero delays lose no cases: a slow network also delays a claim (C7), and waiting for votes only
+postpones an answer."""
 
 DEADLINE_S = TIMING.prepare_s
 """Every deadline in a message is normalized to this value, since any timer may fire at any time."""
@@ -128,9 +154,16 @@ class RunningWrite:
 
 
 class Local:
-    """One node's state. A node that is ``up`` has a voter and a coordinator; otherwise its volatile state is empty."""
+    """One node's state.
+    A node that is ``up`` has a voter and a coordinator; otherwise its volatile state is empty."""
 
-    def __init__(self, me: NodeId, record: AcceptorRecord, register: Register, history: tuple[HistoryEntry, ...]) -> None:
+    def __init__(
+        self,
+        me: NodeId,
+        record: AcceptorRecord,
+        register: Register,
+        history: tuple[HistoryEntry, ...],
+    ) -> None:
         self.me = me
         self.record = record
         self.durable_register = register
@@ -138,7 +171,8 @@ class Local:
         """All changes that this node has committed. They are durable up to ``durable_register``."""
         self.incarnation = FIRST
         self.enrolled: tuple[tuple[NodeId, int, str], ...] = ()
-        """The newest incarnation requested by each other node, with the ID of that rejoin attempt. Stored durably (R4)."""
+        """The newest incarnation requested by each other node, with the ID of that rejoin attempt.
+        Stored durably (R4)."""
         self.rejoining = False
         """A durable flag, set if the node must rejoin (R4)."""
         self.tried = 0
@@ -169,7 +203,8 @@ class Local:
         self.writes: tuple[RunningWrite, ...] = ()
         self.staging: tuple[Change, ...] = ()
         self.from_peer: tuple[tuple[TxnId, NodeId, TxnId], ...] = ()
-        """The unanswered requests that peers delegated to this node, as (transaction ID, sender, attempt ID)."""
+        """The unanswered requests that peers delegated to this node, as (transaction ID, sender,
+        attempt ID)."""
         self.catch_to = 0
         self.known_committed: tuple[Position, ...] = ()
 
@@ -204,14 +239,23 @@ class Local:
 
     def page(self) -> AcceptorPage:
         """Returns this node's acceptor record, as reported to a restoring peer (P14)."""
-        held = HeldRecord(REPOSITORY, self.register.voters, self.record.promised, self.record.accepted, self.register.position)
+        held = HeldRecord(
+            REPOSITORY,
+            self.register.voters,
+            self.record.promised,
+            self.record.accepted,
+            self.register.position,
+        )
         if self.departure and self.departure.committed.version > held.committed.version:
-            held = HeldRecord(REPOSITORY, self.departure.voters, NO_BALLOT, None, self.departure.committed)
+            held = HeldRecord(
+                REPOSITORY, self.departure.voters, NO_BALLOT, None, self.departure.committed
+            )
         return AcceptorPage(True, (held,), False, self.incarnation, self.incarnations)
 
     def ignores(self, packet: actions.Packet) -> bool:
-        """Whether the node ignores the message. A rejoining node handles only the replies to its rejoin requests, and other
-        nodes ignore such replies. A duplicate of a request that is already waiting here is also ignored."""
+        """Whether the node ignores the message. A rejoining node handles only the replies to its
+        rejoin requests, and other nodes ignore such replies. A duplicate of a request that is
+        already waiting here is also ignored."""
         for_rejoining = isinstance(packet.message, Enrolment | AcceptorPage)
         if self.rejoining != for_rejoining:
             return True
@@ -219,13 +263,15 @@ class Local:
         return any(one.sender == packet.sender and one.message == packet.message for one in waiting)
 
     def twin(self) -> "Local":
-        """Returns a shallow copy. The state machines are shared, so each must be copied before it receives an event."""
+        """Returns a shallow copy.
+        The state machines are shared, so each must be copied before it receives an event."""
         twin = Local.__new__(Local)
         twin.__dict__.update(self.__dict__)
         return twin
 
     def key(self, keys: Keys) -> tuple[Hashable, ...]:
-        """Returns the key that identifies this node's part. It also normalizes the machines in place."""
+        """Returns the key that identifies this node's part.
+        It also normalizes the machines in place."""
         if self.catch_to <= self.register.position.version:
             self.catch_to = 0
             self.known_committed = ()
@@ -240,24 +286,42 @@ class Local:
             self.me,
             self.up,
             keys.of_value(self.record),
-            tuple([(entry.change.position.digest, keys.of_value(entry.certificate)) for entry in self.history]),
+            tuple(
+                [
+                    (entry.change.position.digest, keys.of_value(entry.certificate))
+                    for entry in self.history
+                ]
+            ),
             self.inputs,
             self.register.position.version,
-            tuple([(keys.of_value(under.op), keys.of_value(under.certificate), under.queued) for under in self.writes]),
+            tuple(
+                [
+                    (keys.of_value(under.op), keys.of_value(under.certificate), under.queued)
+                    for under in self.writes
+                ]
+            ),
             tuple([keys.of_value(entry) for under in self.writes for entry in under.skipped]),
             tuple([change.position.digest for change in self.staging]),
             self.catch_to,
             self.known_committed,
             self.voter_key,
             self.coordinator_key,
-            (self.rejoin_key, self.incarnation, self.enrolled, self.rejoining, self.tried, self.restoring),
+            (
+                self.rejoin_key,
+                self.incarnation,
+                self.enrolled,
+                self.rejoining,
+                self.tried,
+                self.restoring,
+            ),
             (self.departure, self.unrestored, self.pages, self.from_peer),
         )
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A snapshot taken in the middle of a step: the node's state, and the amount of output produced so far."""
+    """A snapshot taken in the middle of a step: the node's state, and the amount of output produced
+    so far."""
 
     local: Local
     out: int
@@ -270,10 +334,12 @@ class Step:
 
     local: Local
     prompt: bool
-    """Whether the machines receive each write's result before anything else happens at this node (``Bound.prompt``)."""
+    """Whether the machines receive each write's result before anything else happens at this node
+    (``Bound.prompt``)."""
     out: list[actions.Packet | actions.Fact]
     facts: list[actions.Fact]
-    """Facts that appear in no message, such as a journal's commits and a coordinator's decisions."""
+    """Facts that appear in no message, such as a journal's commits and a coordinator's
+    decisions."""
     moments: list["Moment"]
     """The points at which a crash may happen."""
     costs: list[actions.Cost]
@@ -341,7 +407,11 @@ class Step:
                 self._announce()
             case actions.Timer():
                 self._senders_of_sessions()
-                self.now_due = "voter" if fire(action, self.voter, self.coordinator) is self.voter else "coordinator"
+                self.now_due = (
+                    "voter"
+                    if fire(action, self.voter, self.coordinator) is self.voter
+                    else "coordinator"
+                )
                 self._feed(Tick())
             case actions.Learn(entries, deleted_at_version, known_committed):
                 self._learn(entries, deleted_at_version, known_committed)
@@ -392,10 +462,13 @@ class Step:
         self._feed(Requested(number, sender, message))
 
     def _take_delegation(self, sender: NodeId, message: Delegate) -> None:
-        """Submits the request, unless this node is behind the sender or an earlier attempt is still pending."""
+        """Submits the request, unless this node is behind the sender or an earlier attempt is still
+        pending."""
         local = self.local
         txn = message.request.txn
-        if local.register.position.version < message.committed.version or any(each[0] == txn for each in local.from_peer):
+        if local.register.position.version < message.committed.version or any(
+            each[0] == txn for each in local.from_peer
+        ):
             self._leave(actions.Packet(local.me, sender, Returned(try_of(message), None)))
         else:
             local.from_peer = (*local.from_peer, (txn, sender, try_of(message)))
@@ -406,10 +479,18 @@ class Step:
         local = self.local
         waiter = next((each for each in local.from_peer if each[0] == submitted), None)
         if waiter is None:
-            self._leave(actions.Answered(submitted, outcome.kind, outcome.position, outcome.txn, outcome.quorum))
+            self._leave(
+                actions.Answered(
+                    submitted, outcome.kind, outcome.position, outcome.txn, outcome.quorum
+                )
+            )
             return
         local.from_peer = tuple(each for each in local.from_peer if each != waiter)
-        told = Outcome(outcome.kind, outcome.txn, outcome.quorum, position=outcome.position) if outcome.settled else None
+        told = (
+            Outcome(outcome.kind, outcome.txn, outcome.quorum, position=outcome.position)
+            if outcome.settled
+            else None
+        )
         self._leave(actions.Packet(local.me, waiter[1], Returned(waiter[2], told)))
 
     def _submit(self, txn: TxnId) -> None:
@@ -423,10 +504,20 @@ class Step:
         if txn.startswith("h"):
             old = self.local.register.voters
             handover = Handover(old, old.successor((NodeId(f"node-{n}") for n in txn[1:]), 0))
-            self._feed(Submitted(ChangeKind.HANDOVER, Request(txn, "alice", self.local.me, 0, handover=handover), FAR))
+            self._feed(
+                Submitted(
+                    ChangeKind.HANDOVER,
+                    Request(txn, "alice", self.local.me, 0, handover=handover),
+                    FAR,
+                )
+            )
             return
         if txn.startswith("c"):
-            self._feed(Submitted(ChangeKind.CREATE, Request(txn, "alice", self.local.me, 0), FAR, name=REPOSITORY))
+            self._feed(
+                Submitted(
+                    ChangeKind.CREATE, Request(txn, "alice", self.local.me, 0), FAR, name=REPOSITORY
+                )
+            )
             return
         if txn.endswith("f"):
             upload = Request(txn, "alice", self.local.me, 0, lfs=LfsUpdate(adds=(file(txn),)))
@@ -444,14 +535,23 @@ class Step:
             self._announce()
             return
         if local.rejoining:
-            local.rejoin = Rejoin(local.me, local.register.voters, incarnation=local.incarnation, tried=local.tried)
+            local.rejoin = Rejoin(
+                local.me, local.register.voters, incarnation=local.incarnation, tried=local.tried
+            )
             self._feed_rejoin(Begin())
             return
         number = local.incarnation
         table = local.incarnations
         departed = local.departure.voters.number if local.departure else 0
         local.voter, local.coordinator = machines(
-            local.me, local.record, local.register, TIMING, now=NOW, incarnation=number, incarnations=table, departed=departed
+            local.me,
+            local.record,
+            local.register,
+            TIMING,
+            now=NOW,
+            incarnation=number,
+            incarnations=table,
+            departed=departed,
         )
         self.owns_voter = self.owns_coordinator = True
         self.now_due = "voter"
@@ -466,7 +566,10 @@ class Step:
         local = self.local
         before = self.local.record
         local.record, verdict = under.op.on(before)
-        back = local.record.promised < before.promised or local.record.accepted_ballot < before.accepted_ballot
+        back = (
+            local.record.promised < before.promised
+            or local.record.accepted_ballot < before.accepted_ballot
+        )
         if back or local.record.committed.version < before.committed.version:
             raise Broken(f"a record went back: {before} became {local.record}")
         if verdict is WriteVerdict.DONE and isinstance(under.op, CommitOp):
@@ -475,7 +578,10 @@ class Step:
             self._count(change, under.certificate)
         if isinstance(under.op, SnapshotOp):
             if (local.record.promised, local.record.accepted) != (before.promised, before.accepted):
-                raise Broken(f"a snapshot changed more than the committed version: {before} became {local.record}")
+                raise Broken(
+                    "a snapshot changed more than the committed version: "
+                    f"{before} became {local.record}"
+                )
             if verdict is WriteVerdict.DONE:
                 local.durable_register = under.op.register
                 for entry in under.skipped:
@@ -484,7 +590,10 @@ class Step:
         if under.queued and verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
             raise Broken(f"a commit counts, and the journal says {verdict.value}")
         if isinstance(under.op, AcceptOp) and under.op.base.version > before.committed.version:
-            raise Broken(f"a change is accepted on {under.op.base}, and the commit of that is not in the journal")
+            raise Broken(
+                f"a change is accepted on {under.op.base}, "
+                "and the commit of that is not in the journal"
+            )
         return local.record, verdict
 
     def _count(self, change: Change, certificate: Certificate | None) -> None:
@@ -510,27 +619,45 @@ class Step:
         self._note()
         self._feed(Written(under.op, verdict, record, under.certificate))
 
-    def _learn(self, entries: tuple[HistoryEntry, ...], deleted_at_version: int, known_committed: Position | None) -> None:
+    def _learn(
+        self,
+        entries: tuple[HistoryEntry, ...],
+        deleted_at_version: int,
+        known_committed: Position | None,
+    ) -> None:
         local = self.local
         page = HistoryPage(REPOSITORY, entries, entries[-1].change.position, deleted_at_version)
-        known = (*local.known_committed, known_committed) if known_committed else local.known_committed
+        known = (
+            (*local.known_committed, known_committed) if known_committed else local.known_committed
+        )
         voters = deciders(local.register, entries)
         try:
-            learned = steps(local.register.position, page, lambda change, c: c.flaw(voters[change.base], genuine), known)
+            learned = steps(
+                local.register.position,
+                page,
+                lambda change, c: c.flaw(voters[change.base], genuine),
+                known,
+            )
         except HistoryRefused as error:
             raise Broken(f"{local.me} refuses a peer's history: {error}") from error
         for step in learned:
             self._write(CommitOp(REPOSITORY, step.change), step.certificate)
 
     def _skip(self, skip: actions.Skip) -> None:
-        snapshot = proved(REPOSITORY, (skip.page,), lambda voters, c: c.flaw(voters, genuine), {skip.position})
+        snapshot = proved(
+            REPOSITORY, (skip.page,), lambda voters, c: c.flaw(voters, genuine), {skip.position}
+        )
         op = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register)
-        self.local.writes = (*self.local.writes, RunningWrite(op, snapshot.entry.certificate, skipped=skip.skipped))
+        self.local.writes = (
+            *self.local.writes,
+            RunningWrite(op, snapshot.entry.certificate, skipped=skip.skipped),
+        )
 
     # ------------------------------------------------------------ rejoining (R4)
 
     def _announce(self) -> None:
-        """Asks every other member to store this node's new incarnation (P14). ``Parts.asks`` simulates the replies."""
+        """Asks every other member to store this node's new incarnation (P14).
+        ``Parts.asks`` simulates the replies."""
         local = self.local
         question = AcceptorRecords(local.incarnation, "attempt", repositories=(REPOSITORY,))
         for node in local.members:
@@ -566,7 +693,8 @@ class Step:
             local.rejoin_key = ()
 
     def _feed_rejoin(self, event: RejoinEvent) -> None:
-        """Performs the effects of ``node/protocol/recovery/rejoin.py``. Small durable writes are done at once."""
+        """Performs the effects of ``node/protocol/recovery/rejoin.py``.
+        Small durable writes are done at once."""
         local = self.local
         self._own_rejoin()
         assert local.rejoin is not None
@@ -586,7 +714,8 @@ class Step:
                     pass
 
     def _answer_rejoining(self, sender: NodeId, message: Enrol | AcceptorRecords) -> None:
-        """Stores the sender's new incarnation, and then notifies the state machines. A read-only request changes nothing."""
+        """Stores the sender's new incarnation, and then notifies the state machines.
+        A read-only request changes nothing."""
         local = self.local
         table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         known = table.get(sender, (FIRST, ""))
@@ -601,12 +730,17 @@ class Step:
         if message.repositories:
             return
         record = local.record
-        held = HeldRecord(REPOSITORY, local.register.voters, record.promised, record.accepted, record.committed)
-        page = AcceptorPage(granted, (held,) if granted else (), False, local.incarnation, local.incarnations)
+        held = HeldRecord(
+            REPOSITORY, local.register.voters, record.promised, record.accepted, record.committed
+        )
+        page = AcceptorPage(
+            granted, (held,) if granted else (), False, local.incarnation, local.incarnations
+        )
         self._leave(actions.Packet(local.me, sender, page))
 
     def _restore(self, entries: tuple[HistoryEntry, ...], deleted_at_version: int) -> None:
-        """Adopts the history first, then ``promised`` and ``accepted`` with their ballots (R4.3)."""
+        """Adopts the history first, then ``promised`` and ``accepted`` with their ballots
+        (R4.3)."""
         local = self.local
         wanted, *rest = local.restoring
         local.restoring = tuple(rest)
@@ -614,14 +748,24 @@ class Step:
             page = HistoryPage(REPOSITORY, entries, entries[-1].change.position, deleted_at_version)
             voters = deciders(local.register, entries)
             known = {wanted.committed}
-            for step in steps(local.register.position, page, lambda change, c: c.flaw(voters[change.base], genuine), known):
-                self._make_durable(RunningWrite(CommitOp(REPOSITORY, step.change), step.certificate))
+            for step in steps(
+                local.register.position,
+                page,
+                lambda change, c: c.flaw(voters[change.base], genuine),
+                known,
+            ):
+                self._make_durable(
+                    RunningWrite(CommitOp(REPOSITORY, step.change), step.certificate)
+                )
         local.register = local.durable_register
         self._note()
         record, verdict = RejoinOp(REPOSITORY, wanted.promised, wanted.accepted).on(local.record)
         if verdict is WriteVerdict.DIVERGENT:
             raise Broken(f"{local.me} rejoins, and one ballot or one version has two values")
-        if verdict is WriteVerdict.MOVED or local.register.position.version < wanted.committed.version:
+        if (
+            verdict is WriteVerdict.MOVED
+            or local.register.position.version < wanted.committed.version
+        ):
             self._restored("history is too short")
             return
         local.record = record
@@ -650,7 +794,8 @@ class Step:
 
     def _feed(self, event: Event) -> None:
         later: list[tuple[str, Any]] = []
-        if isinstance(event, Written | Decided | ObjectsStaged | Enrolled):  # the voter may answer waiting requests
+        # The voter may answer waiting requests.
+        if isinstance(event, Written | Decided | ObjectsStaged | Enrolled):
             self._senders_of_sessions()
         for effect in self.replica().handle(event, NOW):
             self._perform(effect, later)
@@ -676,7 +821,14 @@ class Step:
             case Send(to, message):
                 self._leave(actions.Packet(local.me, to, _settled(message), local.incarnations))
             case Reply(number, reply):
-                self._leave(actions.Packet(local.me, self.senders.pop(number), self._finished(reply), local.incarnations))
+                self._leave(
+                    actions.Packet(
+                        local.me,
+                        self.senders.pop(number),
+                        self._finished(reply),
+                        local.incarnations,
+                    )
+                )
             case StageObjects(change, _):
                 if change.packs or change.files:
                     local.staging = (*local.staging, change)
@@ -690,7 +842,11 @@ class Step:
             case CatchUp(version, _, known_committed):
                 local.catch_to = max(local.catch_to, version)
                 if known_committed is not None and known_committed not in local.known_committed:
-                    local.known_committed = tuple(sorted((*local.known_committed, known_committed), key=actions.version_digest))
+                    local.known_committed = tuple(
+                        sorted(
+                            (*local.known_committed, known_committed), key=actions.version_digest
+                        )
+                    )
             case Aborted(change, _):
                 self.facts.append(actions.Aborted(change.position))
             case Answer(submitted, outcome):
@@ -699,7 +855,9 @@ class Step:
                 self.facts.append(actions.RoundsEnded(version))
             case DelegateToOwner(owner):
                 self.facts.append(actions.Outstanding(effect.txn))
-                self._leave(actions.Packet(local.me, owner, delegate(effect, local.register.position)))
+                self._leave(
+                    actions.Packet(local.me, owner, delegate(effect, local.register.position))
+                )
             case Settle():
                 later.append(("settle", None))
             case Alarm() | KeepAside():
@@ -726,12 +884,18 @@ class Step:
         decision = self._signed(StatementKind.DECISION, effect)
         digest = local.register.voters.digest
         position = effect.change.position
-        certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
+        certificate = Certificate(
+            REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision
+        )
         flaw = certificate.flaw(local.register.voters, genuine)
         if flaw:
             raise Broken(f"{local.me} makes an invalid certificate: {flaw}")
         self.facts.append(
-            actions.Decided(position, effect.quorum, handover.new if (handover := effect.change.handover) else None)
+            actions.Decided(
+                position,
+                effect.quorum,
+                handover.new if (handover := effect.change.handover) else None,
+            )
         )
         return Decided(effect.change, certificate)
 
@@ -739,7 +903,9 @@ class Step:
         digest = self.local.register.voters.digest
         position = effect.change.position
         number = self.local.incarnation
-        statement = Statement(kind, REPOSITORY, digest, effect.quorum, position, effect.ballot, number)
+        statement = Statement(
+            kind, REPOSITORY, digest, effect.quorum, position, effect.ballot, number
+        )
         return SignedVote(self.local.me, number, sign(self.local.me, statement.encode()))
 
     def _finished(self, reply: TransportReply) -> TransportReply:
@@ -747,7 +913,11 @@ class Step:
             reply = replace(reply, reason="because" if reply.reason else "")
             if reply.kind is VoteKind.YES:
                 return replace(reply, signature=sign(self.local.me, reply.statement.encode()))
-        if isinstance(reply, Promise) and reply.accepted is not None and reply.accepted.change is not None:
+        if (
+            isinstance(reply, Promise)
+            and reply.accepted is not None
+            and reply.accepted.change is not None
+        ):
             return replace(reply, staged=True)
         return reply
 
@@ -756,7 +926,10 @@ class Step:
         version = certificate.position.version
         entry = local.history[version - 1]
         if entry.change.position != certificate.position:
-            raise Broken(f"version {version} is {entry.change.position} here, {certificate.position} elsewhere")
+            raise Broken(
+                f"version {version} is {entry.change.position} here, "
+                f"{certificate.position} elsewhere"
+            )
         if entry.certificate is None:
             known = replace(entry, certificate=certificate)
             local.history = (*local.history[: version - 1], known, *local.history[version:])
@@ -764,7 +937,8 @@ class Step:
     # ------------------------------------------------------------ results
 
     def cuts(self) -> Iterable[tuple[Local, list[actions.Packet | actions.Fact], str]]:
-        """Yields every way the node can crash in the middle of this step, with each possible number of durable writes."""
+        """Yields every way the node can crash in the middle of this step, with each possible number
+        of durable writes."""
         for moment in self.moments:
             then = moment.local
             last = self.local
@@ -773,8 +947,15 @@ class Step:
             for durable in range(len(moment.local.writes) + 1):
                 crash = Step.on(moment.local)
                 crash._crash(durable)
-                where = f"after {moment.out} of {len(self.out)} effects, {durable} of {len(moment.local.writes)} writes durable"
-                yield crash.local, [*self.facts[: moment.facts], *crash.facts, *self.out[: moment.out]], where
+                where = (
+                    f"after {moment.out} of {len(self.out)} effects, "
+                    f"{durable} of {len(moment.local.writes)} writes durable"
+                )
+                yield (
+                    crash.local,
+                    [*self.facts[: moment.facts], *crash.facts, *self.out[: moment.out]],
+                    where,
+                )
 
 
 class _Half:

@@ -1,8 +1,9 @@
-"""Tables of all distinct node states ("parts") and messages, and a cache of the results of each event on each part.
+"""Tables of all distinct node states ("parts") and messages, and a cache of the results of each
+event on each part.
 
-The result of an event at a node depends on that node's part alone. So the real machines run once for each (part, event), not
-once for each state of the cluster. Parts and messages are identified by numbers, in the order in which they were first seen.
-That order depends only on the bound.
+The result of an event at a node depends on that node's part alone. So the real machines run once
+for each (part, event), not once for each state of the cluster. Parts and messages are identified by
+numbers, in the order in which they were first seen. That order depends only on the bound.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -47,7 +48,8 @@ class Parts:
         self.wants: list[bool] = []
         """For each part, whether the node is catching up and can accept the next page."""
         self.restoring: list[bool] = []
-        """For each node state, whether the node is rejoining and is ready to adopt its peers' records."""
+        """For each node state, whether the node is rejoining and is ready to adopt its peers'
+        records."""
         self.view_of: list[int] = []
         self.views: list[View] = []
         self.packets: list[actions.Packet] = []
@@ -73,7 +75,8 @@ class Parts:
         self._crashers = {n - 1 for n in bound.crashers} if bound.budget.crashes else set()
 
     def first(self) -> list[int]:
-        """Returns each node's state after its first start. The repository exists, unless the search creates it."""
+        """Returns each node's state after its first start.
+        The repository exists, unless the search creates it."""
         change = creation(self.voters)
         certificate = founding_certificate(change, self.voters)
         record, _ = CommitOp(REPOSITORY, change).on(AcceptorRecord())
@@ -99,7 +102,9 @@ class Parts:
         self.locals.append(local)
         self.up.append(local.up)
         self.under_way.append(bool(local.awaited or local.staging))
-        self.wants.append(local.up and local.catch_to > local.register.position.version and not local.learning)
+        self.wants.append(
+            local.up and local.catch_to > local.register.position.version and not local.learning
+        )
         view = view_of(local)
         seen = self._view_number.setdefault(view, len(self.views))
         if seen == len(self.views):
@@ -140,8 +145,11 @@ class Parts:
             found = self._beyond[local, action] = self._step(local, action, None)
         return found
 
-    def _step(self, number: int, action: actions.Action, cost: actions.Cost | None) -> tuple[actions.Result, ...]:
-        """Applies an event to a node state, and returns the possible results. In the first result the node does not crash."""
+    def _step(
+        self, number: int, action: actions.Action, cost: actions.Cost | None
+    ) -> tuple[actions.Result, ...]:
+        """Applies an event to a node state, and returns the possible results.
+        In the first result the node does not crash."""
         self.steps += 1
         local = self.locals[number]
         step = Step.on(local, prompt=self.bound.prompt)
@@ -157,7 +165,11 @@ class Parts:
         return tuple(found)
 
     def _result(
-        self, local: Local, out: Sequence[actions.Packet | actions.Fact], cut: str, costs: tuple[actions.Cost, ...]
+        self,
+        local: Local,
+        out: Sequence[actions.Packet | actions.Fact],
+        cut: str,
+        costs: tuple[actions.Cost, ...],
     ) -> actions.Result:
         packets = [self._keep_packet(one) for one in out if isinstance(one, actions.Packet)]
         facts = tuple(one for one in out if not isinstance(one, actions.Packet))
@@ -186,23 +198,32 @@ class Parts:
         if local.staging:
             yield Transition(actions.Staged(), None)
             if budget.refusals:
-                yield Transition(actions.Staged("nobody in reach has the objects"), actions.Cost.REFUSAL)
+                yield Transition(
+                    actions.Staged("nobody in reach has the objects"), actions.Cost.REFUSAL
+                )
         inputs = local.inputs
-        if self.bound.first:  # submit requests in order, and only to voters, because a non-voter refuses them at once
+        # Submit requests in order, and only to voters, because a non-voter refuses them at once.
+        if self.bound.first:
             inputs = inputs[:1] if local.voter and not local.voter.abstains else ()
         for txn in inputs if not local.rejoining else ():
             if txn == "lookup" and local.record.accepted is None:
                 continue  # before the first proposal, a lookup would merely cause an extra claim
-            if not txn.endswith("s") or local.voter.record.in_doubt:  # other searches cover pushes to a node not in doubt
+            # Other searches cover pushes to a node not in doubt.
+            if not txn.endswith("s") or local.voter.record.in_doubt:
                 yield Transition(actions.Submit(txn), None)
         if n in self._timed and budget.timers:
             yield from (
-                Transition(timer, actions.Cost.TIMER) for timer in self.timers(local) if timer.name not in self.bound.unsettled
+                Transition(timer, actions.Cost.TIMER)
+                for timer in self.timers(local)
+                if timer.name not in self.bound.unsettled
             )
         if n in self._wipers:
             yield Transition(actions.Wipe(self.bound.first > 0), actions.Cost.WIPE)
         if n in self._crashers:
-            yield from (Transition(actions.Crash(durable), actions.Cost.CRASH) for durable in range(len(local.writes) + 1))
+            yield from (
+                Transition(actions.Crash(durable), actions.Cost.CRASH)
+                for durable in range(len(local.writes) + 1)
+            )
 
     @staticmethod
     def timers(local: Local) -> list[actions.Timer]:
@@ -223,20 +244,32 @@ class Parts:
         here = local.register.position.version
         for other in dict.fromkeys(row):
             peer = self.locals[other]
-            if other != number and peer.up and not peer.rejoining and peer.register.position.version > here:
+            if (
+                other != number
+                and peer.up
+                and not peer.rejoining
+                and peer.register.position.version > here
+            ):
                 if wants:
                     yield self._learn(number, other, gossip=False)
                 if gossip:
                     yield self._learn(number, other, gossip=True)
 
     def skips(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
-        """Yields a snapshot installation for each running peer that is at least two versions ahead of this node (K9)."""
+        """Yields a snapshot installation for each running peer that is at least two versions ahead
+        of this node (K9)."""
         local = self.locals[number]
         here = local.register.position.version
         for other in row:
             peer = self.locals[other]
             there = peer.register.position
-            if there.version < here + 2 or not (local.up and peer.up) or local.rejoining or peer.rejoining or local.learning:
+            if (
+                there.version < here + 2
+                or not (local.up and peer.up)
+                or local.rejoining
+                or peer.rejoining
+                or local.learning
+            ):
                 continue
             transition = self._skipping.get((number, other))
             if transition is None:
@@ -246,7 +279,8 @@ class Parts:
             yield transition
 
     def restores(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
-        """Yields a restore event for each running peer that can supply the history this node needs (R4.3)."""
+        """Yields a restore event for each running peer that can supply the history this node needs
+        (R4.3)."""
         local = self.locals[number]
         if not local.restoring:
             return
@@ -254,7 +288,12 @@ class Parts:
         here = local.register.position.version
         for other in dict.fromkeys(row):
             peer = self.locals[other]
-            if other == number or not peer.up or peer.rejoining or peer.register.position.version < wanted:
+            if (
+                other == number
+                or not peer.up
+                or peer.rejoining
+                or peer.register.position.version < wanted
+            ):
                 continue
             transition = self._restores.get((number, other))
             if transition is None:
@@ -265,7 +304,8 @@ class Parts:
             yield transition
 
     def confirmations(self, number: int, row: Sequence[int]) -> Iterator[Transition]:
-        """Yields the direct HTTP replies: peers' acceptor records (P14), and confirmations that new voters are ready (P3)."""
+        """Yields the direct HTTP replies: peers' acceptor records (P14), and confirmations that new
+        voters are ready (P3)."""
         local = self.locals[number]
         if local.up and local.unrestored and not local.restoring:
             yield from filter(None, (self._page(number, other) for other in row))
@@ -287,11 +327,17 @@ class Parts:
             and local.me not in voters.nodes
             and self._having(voters, version, row) == voters.nodes
         ):
-            yield self._answers.setdefault((number, actions.Leave()), Transition(actions.Leave(), actions.Cost.LEAVE))
+            yield self._answers.setdefault(
+                (number, actions.Leave()), Transition(actions.Leave(), actions.Cost.LEAVE)
+            )
 
     def _having(self, voters: VoterSet, version: int, row: Sequence[int]) -> tuple[NodeId, ...]:
         peers = (self.locals[other] for other in row)
-        return tuple(peer.me for peer in peers if peer.me in voters.nodes and peer.voter and len(peer.history) >= version)
+        return tuple(
+            peer.me
+            for peer in peers
+            if peer.me in voters.nodes and peer.voter and len(peer.history) >= version
+        )
 
     def _page(self, number: int, other: int) -> Transition | None:
         if (number, other) not in self._pages:
@@ -300,7 +346,11 @@ class Parts:
             transition = None
             if peer.up and (local.me, local.incarnation) in peer.incarnations:
                 page = actions.Page(peer.me, peer.page())
-                transition = None if page in local.pages else self._answers.setdefault((number, page), Transition(page, None))
+                transition = (
+                    None
+                    if page in local.pages
+                    else self._answers.setdefault((number, page), Transition(page, None))
+                )
             self._pages[number, other] = transition
         return self._pages[number, other]
 
@@ -310,6 +360,10 @@ class Parts:
             here = self.locals[number].register.position.version
             register = self.locals[other].register
             entries = self.locals[other].history[here : register.position.version]
-            learn = actions.Learn(entries, register.deleted_at_version, register.position if gossip else None)
-            transition = self._learning[number, other, gossip] = Transition(learn, actions.Cost.GOSSIP if gossip else None)
+            learn = actions.Learn(
+                entries, register.deleted_at_version, register.position if gossip else None
+            )
+            transition = self._learning[number, other, gossip] = Transition(
+                learn, actions.Cost.GOSSIP if gossip else None
+            )
         return transition

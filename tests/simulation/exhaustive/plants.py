@@ -1,8 +1,8 @@
 """Bugs that are planted in the protocol core to prove that the explorer can find them.
 
-Each removes one rule of ``node/protocol/RULES.md`` for the duration of a ``with`` block. ``tests/simulation/planted`` has the
-whole catalogue. This file has only the bugs for which ``node/protocol/RULES.md`` gives a schedule. The explorer finds them
-within seconds.
+Each removes one rule of ``node/protocol/RULES.md`` for the duration of a ``with`` block.
+``tests/simulation/planted`` has the whole catalogue. This file has only the bugs for which
+``node/protocol/RULES.md`` gives a schedule. The explorer finds them within seconds.
 """
 
 from collections.abc import Callable, Iterator
@@ -11,7 +11,13 @@ from dataclasses import dataclass, replace
 from typing import Any
 from unittest.mock import patch
 
-from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, PromiseOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.acceptor import (
+    AcceptOp,
+    AcceptorRecord,
+    PromiseOp,
+    SnapshotOp,
+    WriteVerdict,
+)
 from node.protocol.consensus.clients import Clients
 from node.protocol.consensus.coordinator import Coordinator
 from node.protocol.consensus.coordinator_states import State, Trigger
@@ -78,7 +84,11 @@ def _late_votes() -> Iterator[None]:
 
     def on_vote(self: Coordinator, sender: Any, vote: Any, known: Any, now: float) -> None:
         doubt = self._clients.doubt
-        if doubt is None or vote.ballot != doubt.proposal.ballot or self._proposal is doubt.proposal:
+        if (
+            doubt is None
+            or vote.ballot != doubt.proposal.ballot
+            or self._proposal is doubt.proposal
+        ):
             right(self, sender, vote, known, now)
             return
         if vote.kind is VoteKind.YES:
@@ -87,7 +97,9 @@ def _late_votes() -> Iterator[None]:
             if len(first.yes) >= first.quorum and self.state is State.ABORTING:
                 self._proposal = first
                 self.state = State.DECIDING
-                self._out.append(Decide(doubt.change, first.ballot, first.quorum, first.signed_votes(self.me)))
+                self._out.append(
+                    Decide(doubt.change, first.ballot, first.quorum, first.signed_votes(self.me))
+                )
 
     with patch.object(Coordinator, "_on_vote", on_vote):
         yield
@@ -98,7 +110,9 @@ def _found_is_aborted() -> Iterator[None]:
     right = Coordinator._issue
 
     def issue(self: Coordinator, kind: ProposalKind, *others: Any, **options: Any) -> Proposal:
-        return right(self, ProposalKind.NEW if kind is ProposalKind.FOUND else kind, *others, **options)
+        return right(
+            self, ProposalKind.NEW if kind is ProposalKind.FOUND else kind, *others, **options
+        )
 
     with patch.object(Coordinator, "_issue", issue):
         yield
@@ -142,7 +156,11 @@ def _vote_before_persist() -> Iterator[None]:
     def check_prepare(self: Voter, session: Any, message: Any) -> None:
         count = len(self._out)
         right(self, session, message)
-        writes = [effect for effect in self._out[count:] if isinstance(getattr(effect, "op", None), AcceptOp)]
+        writes = [
+            effect
+            for effect in self._out[count:]
+            if isinstance(getattr(effect, "op", None), AcceptOp)
+        ]
         if writes:
             self._vote(session, VoteKind.YES)
             self._out.remove(writes[0])
@@ -155,7 +173,10 @@ def _vote_before_persist() -> Iterator[None]:
 @contextmanager
 def _promise_lower() -> Iterator[None]:
     def on(self: PromiseOp, record: AcceptorRecord) -> tuple[AcceptorRecord, WriteVerdict]:
-        return record, WriteVerdict.REPEATED if self.ballot <= record.promised else WriteVerdict.DONE
+        return (
+            record,
+            WriteVerdict.REPEATED if self.ballot <= record.promised else WriteVerdict.DONE,
+        )
 
     with patch.object(PromiseOp, "on", on):
         yield
@@ -172,7 +193,8 @@ def _read_what_is_committed() -> Iterator[None]:
 
 @contextmanager
 def _old_epoch_counted() -> Iterator[None]:
-    """Removes two rules, because each one alone keeps three voters safe: a rejoining node always asks the coordinator."""
+    """Removes two rules, because each one alone keeps three voters safe: a rejoining node always
+    asks the coordinator."""
     right = Rejoin._gathered
 
     def gathered(self: Rejoin, repository: Any) -> Restore:
@@ -202,32 +224,117 @@ def _snapshot_forgets() -> Iterator[None]:
 
 
 def _any_sources() -> AbstractContextManager[Any]:
-    return patch.object(rejoin_repository, "_missing", lambda me, voters, pages: "" if len(pages) > 1 else "too few")
+    return patch.object(
+        rejoin_repository, "_missing", lambda me, voters, pages: "" if len(pages) > 1 else "too few"
+    )
 
 
 _TABLE = (
-    Plant("finish-first", "C3: a change that a claim found is not finished first", "push", _finish_first),
-    Plant("forget-on-abort", "V4, V5: an abort forgets the accepted change, and keeps no ballot", "push", _forget_on_abort),
-    Plant("quorum-minus-one", "a quorum is one less than a majority", "push", _quorum_minus_one),
-    Plant("late-votes", "C4: votes for an attempt are counted after the next one was issued", "push", _late_votes),
-    Plant("found-is-aborted", "C3: a found change is aborted at the deadline", "takeover", _found_is_aborted),
-    Plant("lower-ballot", "V2: a prepare below the promise is accepted", "push", _lower_ballot),
-    Plant("abort-alone", "C5: one vote less than a blocking set makes an abort certain", "push", _abort_alone),
-    Plant("vote-before-persist", "V2: the vote is sent before the fsync", "crash", _vote_before_persist),
-    Plant("promise-not-kept", "V1: a promise is given and not written", "push", _promise_lower),
-    Plant("old-life-counted", "R4: a vote of a lost disk is counted, and was not taken over", "wipe", _old_epoch_counted),
-    Plant("careless-read", "R5: a read looks at committed versions only", "push", _read_what_is_committed),
-    Plant("skipped-doubt-stays", "K9: a later version settles a push that was skipped", "snapshot-apart", _skipped_doubt_stays),
-    Plant("snapshot-forgets", "K9: a snapshot begins a new record", "snapshot-apart", _snapshot_forgets),
-    Plant("not-ready", "P3: a handover does not wait for the new voters", "grow", named("new_voters_not_asked").planted),
-    Plant("read-once", "P4: a read does not ask the new voters", "handover", named("read_stops_at_the_handover").planted),
-    Plant("any-sources", "P14: a repository is restored from any two members", "lost-disk", _any_sources),
     Plant(
-        "round-kept", "C12: the owner answers a lookup in its round", "lookup-owner", named("lookup_keeps_its_round").planted
+        "finish-first",
+        "C3: a change that a claim found is not finished first",
+        "push",
+        _finish_first,
     ),
-    Plant("round-reused", "C2: a proposal precedes the own promise", "reclaim", named("proposal_before_own_promise").planted),
-    Plant("own-vote-early", "C4: the own vote counts before its fsync", "reclaim", named("own_vote_before_persist").planted),
-    Plant("sent-is-requeued", "C15: a change that was sent is requeued", "overtaken", named("sent_change_requeued").planted),
+    Plant(
+        "forget-on-abort",
+        "V4, V5: an abort forgets the accepted change, and keeps no ballot",
+        "push",
+        _forget_on_abort,
+    ),
+    Plant("quorum-minus-one", "a quorum is one less than a majority", "push", _quorum_minus_one),
+    Plant(
+        "late-votes",
+        "C4: votes for an attempt are counted after the next one was issued",
+        "push",
+        _late_votes,
+    ),
+    Plant(
+        "found-is-aborted",
+        "C3: a found change is aborted at the deadline",
+        "takeover",
+        _found_is_aborted,
+    ),
+    Plant("lower-ballot", "V2: a prepare below the promise is accepted", "push", _lower_ballot),
+    Plant(
+        "abort-alone",
+        "C5: one vote less than a blocking set makes an abort certain",
+        "push",
+        _abort_alone,
+    ),
+    Plant(
+        "vote-before-persist",
+        "V2: the vote is sent before the fsync",
+        "crash",
+        _vote_before_persist,
+    ),
+    Plant("promise-not-kept", "V1: a promise is given and not written", "push", _promise_lower),
+    Plant(
+        "old-life-counted",
+        "R4: a vote of a lost disk is counted, and was not taken over",
+        "wipe",
+        _old_epoch_counted,
+    ),
+    Plant(
+        "careless-read",
+        "R5: a read looks at committed versions only",
+        "push",
+        _read_what_is_committed,
+    ),
+    Plant(
+        "skipped-doubt-stays",
+        "K9: a later version settles a push that was skipped",
+        "snapshot-apart",
+        _skipped_doubt_stays,
+    ),
+    Plant(
+        "snapshot-forgets",
+        "K9: a snapshot begins a new record",
+        "snapshot-apart",
+        _snapshot_forgets,
+    ),
+    Plant(
+        "not-ready",
+        "P3: a handover does not wait for the new voters",
+        "grow",
+        named("new_voters_not_asked").planted,
+    ),
+    Plant(
+        "read-once",
+        "P4: a read does not ask the new voters",
+        "handover",
+        named("read_stops_at_the_handover").planted,
+    ),
+    Plant(
+        "any-sources",
+        "P14: a repository is restored from any two members",
+        "lost-disk",
+        _any_sources,
+    ),
+    Plant(
+        "round-kept",
+        "C12: the owner answers a lookup in its round",
+        "lookup-owner",
+        named("lookup_keeps_its_round").planted,
+    ),
+    Plant(
+        "round-reused",
+        "C2: a proposal precedes the own promise",
+        "reclaim",
+        named("proposal_before_own_promise").planted,
+    ),
+    Plant(
+        "own-vote-early",
+        "C4: the own vote counts before its fsync",
+        "reclaim",
+        named("own_vote_before_persist").planted,
+    ),
+    Plant(
+        "sent-is-requeued",
+        "C15: a change that was sent is requeued",
+        "overtaken",
+        named("sent_change_requeued").planted,
+    ),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

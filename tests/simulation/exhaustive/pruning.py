@@ -1,20 +1,32 @@
 """Removes a message as soon as it can no longer have an effect in any future state.
 
 Every undelivered message doubles the number of states. These messages are removed:
-* replies for a ballot that the coordinator has finished counting. Ballots only increase, so an old one is never counted again;
-* claims, prepares and aborts to which the voter can only send a refusal or repeat an earlier answer, if the coordinator has
-  permanently abandoned that ballot;
-* commits that the voter has already stored together with their certificate, or that belong to an earlier voter set;
+* replies for a ballot that the coordinator has finished counting. Ballots only increase, so an old
+  one is never counted again;
+* claims, prepares and aborts to which the voter can only send a refusal or repeat an earlier
+  answer, if the coordinator has permanently abandoned that ballot;
+* commits that the voter has already stored together with their certificate, or that belong to an
+  earlier voter set;
 * answers to a delegation that has ended. The next attempt has a different ID;
 * all messages to or for a node that is permanently down.
 
-Each removal is verified by delivering the message to a copy of the node. The delivery must change nothing and cause no relevant
-answer. Otherwise the message is kept, and the search reports it.
+Each removal is verified by delivering the message to a copy of the node. The delivery must change
+nothing and cause no relevant answer. Otherwise the message is kept, and the search reports it.
 """
 
 from node.protocol.consensus.coordinator_states import State
 from node.protocol.events import Returned
-from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportReply, TransportRequest, Vote
+from node.protocol.messages import (
+    Abort,
+    Claim,
+    Commit,
+    Prepare,
+    Promise,
+    Refused,
+    TransportReply,
+    TransportRequest,
+    Vote,
+)
 from tests.simulation.exhaustive.local import Local
 from tests.simulation.exhaustive.parts import Parts
 
@@ -23,16 +35,19 @@ class Pruner:
     """Decides which messages are obsolete, and remembers the results."""
 
     def __init__(self, parts: Parts, *, restarts: bool, prompt: bool) -> None:
-        """With ``prompt``, a claim for an already promised ballot is answered at once, unless another write is running."""
+        """With ``prompt``, a claim for an already promised ballot is answered at once, unless
+        another write is running."""
         self._prompt = prompt
         self._parts = parts
         self._restarts = restarts
         self.surprises = 0
-        """How often a supposedly obsolete message had an effect and was kept. This is zero unless a bug is planted."""
+        """How often a supposedly obsolete message had an effect and was kept.
+        This is zero unless a bug is planted."""
         self.known: dict[tuple[int, int, int], bool] = {}
 
     def tried(self, key: tuple[int, int, int]) -> bool:
-        """Whether a message is obsolete. ``key`` identifies the message, the receiver's state and the sender's state."""
+        """Whether a message is obsolete.
+        ``key`` identifies the message, the receiver's state and the sender's state."""
         verdict = self.known[key] = self._try(*key)
         return verdict
 
@@ -42,11 +57,14 @@ class Pruner:
         receiver = parts.locals[to]
         if not receiver.up:
             return not self._restarts
-        if receiver.rejoining or not isinstance(message, TransportRequest | TransportReply | Returned):
+        if receiver.rejoining or not isinstance(
+            message, TransportRequest | TransportReply | Returned
+        ):
             return False
         request = isinstance(message, Claim | Prepare | Abort)
         if isinstance(message, Claim | Prepare | Abort):
-            writes = isinstance(message, Claim) and (not self._prompt or bool(receiver.writes))  # this write includes a commit
+            # This write includes a commit.
+            writes = isinstance(message, Claim) and (not self._prompt or bool(receiver.writes))
             dead = _answered_in_vain(message, receiver, parts.locals[sender], writes=writes)
         else:
             dead = _over(message, receiver)
@@ -61,7 +79,9 @@ class Pruner:
         return dead
 
 
-def _answered_in_vain(message: Claim | Prepare | Abort, receiver: Local, sender: Local, *, writes: bool) -> bool:
+def _answered_in_vain(
+    message: Claim | Prepare | Abort, receiver: Local, sender: Local, *, writes: bool
+) -> bool:
     assert receiver.voter is not None
     record = receiver.voter.record
     least = record.promised if isinstance(message, Claim) else record.accepted_ballot
@@ -77,18 +97,31 @@ def _over(message: object, receiver: Local) -> bool:
         if message.certificate.ballot.set_number < receiver.register.voters.number:
             return True
         version = message.position.version
-        return version <= len(receiver.history) and receiver.history[version - 1].certificate is not None
+        return (
+            version <= len(receiver.history)
+            and receiver.history[version - 1].certificate is not None
+        )
     coordinator = receiver.coordinator
     assert coordinator is not None
     if isinstance(message, Returned):
         return all(each.pending.txn != message.txn for each in coordinator._delegations._delegated)
     if isinstance(message, Promise | Refused) and message.ballot > receiver.record.promised:
-        return False  # the claim is not on this node's disk, so the node may repeat it after a crash (C2)
+        # The claim is not on this node's disk, so the node may repeat it after a crash (C2).
+        return False
     if isinstance(message, Promise):
-        settles = message.accepted is not None and coordinator.state in (State.LEARNING, State.OWNING)  # a late promise, in C13
-        return message.ballot != coordinator._ballot or not (coordinator.state is State.CLAIMING or settles)
+        # A late promise, in C13.
+        settles = message.accepted is not None and coordinator.state in (
+            State.LEARNING,
+            State.OWNING,
+        )
+        return message.ballot != coordinator._ballot or not (
+            coordinator.state is State.CLAIMING or settles
+        )
     if isinstance(message, Vote):
         return coordinator._proposal is None or coordinator._proposal.ballot != message.ballot
     if isinstance(message, Refused):
-        return message.ballot != coordinator._ballot or coordinator.state in (State.IDLE, State.WAITING)
+        return message.ballot != coordinator._ballot or coordinator.state in (
+            State.IDLE,
+            State.WAITING,
+        )
     return False

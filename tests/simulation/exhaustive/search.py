@@ -1,7 +1,8 @@
-"""Searches a state space breadth first, until it is exhausted or time or memory runs out. Reports how far the search got.
+"""Searches a state space breadth first, until it is exhausted or time or memory runs out. Reports
+how far the search got.
 
-Because the search is breadth first, it reaches the first state that breaks an invariant by a shortest sequence of events. It
-prints that sequence step by step.
+Because the search is breadth first, it reaches the first state that breaks an invariant by a
+shortest sequence of events. It prints that sequence step by step.
 """
 
 import resource
@@ -22,7 +23,8 @@ CHECK_EVERY = 512
 
 @dataclass(slots=True)
 class Found:
-    """The results of a search. If ``complete`` is false, the search covered only the states up to ``depth_complete``."""
+    """The results of a search.
+    If ``complete`` is false, the search covered only the states up to ``depth_complete``."""
 
     bound: str
     complete: bool = False
@@ -33,11 +35,14 @@ class Found:
     depth: int = 0
     """The largest distance from the initial state to any state found."""
     decided_most: int = 0
-    """The most changes decided in any run. A value below the number of requests can mean that the bound is too tight."""
+    """The most changes decided in any run.
+    A value below the number of requests can mean that the bound is too tight."""
     at_rest: int = 0
-    """The number of idle states. From an idle state, every majority must be able to settle even if all messages are lost."""
+    """The number of idle states.
+    From an idle state, every majority must be able to settle even if all messages are lost."""
     settlings: int = 0
-    """The number of distinct runs of the settling check. ``rounds_most`` is the most timers that any such run needed."""
+    """The number of distinct runs of the settling check.
+    ``rounds_most`` is the most timers that any such run needed."""
     rounds_most: int = 0
     parts: int = 0
     """The number of distinct node states. ``steps`` counts the calls to the real state machines."""
@@ -51,7 +56,8 @@ class Found:
     memory_mib: int = 0
     broken: str = ""
     path: list[int] = field(default_factory=list)
-    """The index of the event taken at each step, starting from the initial state. ``--replay`` takes this list."""
+    """The index of the event taken at each step, starting from the initial state.
+    ``--replay`` takes this list."""
     trace: list[str] = field(default_factory=list)
 
     def as_dict(self) -> dict[str, object]:
@@ -75,7 +81,8 @@ class Search:
         progress: Callable[[Found], None] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> Found:
-        """Searches for at most ``seconds``, as measured by ``clock``. Tests use CPU time, so that load cannot time them out."""
+        """Searches for at most ``seconds``, as measured by ``clock``.
+        Tests use CPU time, so that load cannot time them out."""
         began = reported_at = clock()
         cpu_began = time.process_time()
         space = self.space
@@ -129,14 +136,19 @@ class Search:
         found.decided_most = max(len(space.aux[aux][0].decided) for aux in reached)
         found.settlings = self._settling.runs
         found.rounds_most = self._settling.rounds_most
-        found.parts, found.steps, found.beyond = len(space.parts.locals), space.parts.steps, space.beyond
+        found.parts, found.steps, found.beyond = (
+            len(space.parts.locals),
+            space.parts.steps,
+            space.beyond,
+        )
         found.memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
         if found.broken:
             found.trace = list(format_trace(Space(self.space.bound), found.path))
         return found
 
     def _problem(self, state: bytes) -> str:
-        """If the state is idle, checks that every majority can settle, and describes any failure. Messages are ignored."""
+        """If the state is idle, checks that every majority can settle, and describes any failure.
+        Messages are ignored."""
         *row, _, aux = self.space.unpacked(state)
         key = (state[:-8], self.space.history_vars_of[aux])
         known = self._rest.get(key)
@@ -158,7 +170,11 @@ class Search:
         chain.reverse()
         for one, other in pairwise(chain):
             ways = in_order(self.space, one)
-            self.found.path.append(next(n for n, (after, _, _) in enumerate(ways) if after == other))
+            self.found.path.append(
+                next(n for n, (after, _, _) in enumerate(ways) if after == other)
+            )
         if move is not None:
             ways = in_order(self.space, state)
-            self.found.path.append(next(n for n, (_, _, other_move) in enumerate(ways) if other_move == move))
+            self.found.path.append(
+                next(n for n, (_, _, other_move) in enumerate(ways) if other_move == move)
+            )

@@ -1,9 +1,11 @@
-"""Checks that, from a state without running work, every majority can settle all pending changes if no further fault occurs.
+"""Checks that, from a state without running work, every majority can settle all pending changes if
+no further fault occurs.
 
-All messages in flight are dropped. Each majority of the voters then continues alone: its stopped nodes start, and all other
-nodes are gone for good. Events run one at a time, and messages arrive in the order in which they were sent. When nothing is
-left to do, one timer fires, on each member in turn. No node may stay in doubt or busy, and all must end at the same position.
-With handovers, any ``Bound.spare`` nodes may be gone, and all others continue.
+All messages in flight are dropped. Each majority of the voters then continues alone: its stopped
+nodes start, and all other nodes are gone for good. Events run one at a time, and messages arrive in
+the order in which they were sent. When nothing is left to do, one timer fires, on each member in
+turn. No node may stay in doubt or busy, and all must end at the same position. With handovers, any
+``Bound.spare`` nodes may be gone, and all others continue.
 """
 
 from collections import deque
@@ -15,11 +17,13 @@ from tests.simulation.exhaustive.parts import Transition
 from tests.simulation.exhaustive.space import Space
 
 ROUNDS_MAX = 120
-"""How many timers may fire before a cluster counts as blocked. ``Found.rounds_most`` reports how many were needed."""
+"""How many timers may fire before a cluster counts as blocked.
+``Found.rounds_most`` reports how many were needed."""
 
 
 class Settling:
-    """Checks that a cluster can settle. Results are cached, because many states differ only in irrelevant details."""
+    """Checks that a cluster can settle.
+    Results are cached, because many states differ only in irrelevant details."""
 
     def __init__(self, space: Space) -> None:
         self._space = space
@@ -30,24 +34,33 @@ class Settling:
         self.rounds_most = 0
 
     def problem(self, row: Sequence[int], aux: int) -> str:
-        """Runs the check from this state. Returns a description of any unsettled work or broken invariant, or "" if every
-        majority settles everything."""
+        """Runs the check from this state. Returns a description of any unsettled work or broken
+        invariant, or "" if every majority settles everything."""
         members = range(len(row))
         bound = self._space.bound
         least = len(row) - bound.spare if bound.first else len(row) // 2 + 1
         for size in sorted({least, len(row)}):
             for live in combinations(members, size):
                 if sum(not self._space.parts.locals[row[n]].rejoining for n in live) < least:
-                    continue  # a rejoining voter counts as failed until a majority of the others is up (R4)
+                    # A rejoining voter counts as failed until a majority of the others is up (R4).
+                    continue
                 problem = self._of(row, aux, live)
                 if problem:
-                    return f"with only {', '.join(self._space.parts.names[n] for n in live)} left: {problem}"
+                    return (
+                        f"with only {', '.join(self._space.parts.names[n] for n in live)} left: "
+                        f"{problem}"
+                    )
         return ""
 
     def _of(self, row: Sequence[int], aux: int, live: tuple[int, ...]) -> str:
         history_vars = self._space.history_vars_of[aux]
-        view_of = self._space.parts.view_of  # for nodes outside ``live``, only the disk contents matter
-        key = (live, tuple(number if n in live else view_of[number] for n, number in enumerate(row)), history_vars)
+        # For nodes outside ``live``, only the disk contents matter.
+        view_of = self._space.parts.view_of
+        key = (
+            live,
+            tuple(number if n in live else view_of[number] for n, number in enumerate(row)),
+            history_vars,
+        )
         known = self._known.get(key)
         if known is None:
             self.runs += 1
@@ -58,7 +71,9 @@ class Settling:
 class _Run:
     """One attempt to settle, with one set of surviving nodes."""
 
-    def __init__(self, space: Space, row: Sequence[int], aux: int, live: tuple[int, ...], known: Settling) -> None:
+    def __init__(
+        self, space: Space, row: Sequence[int], aux: int, live: tuple[int, ...], known: Settling
+    ) -> None:
         self._space = space
         self._row = list(row)
         self._aux = aux
@@ -70,7 +85,9 @@ class _Run:
         space = self._space
         for n in self._live:
             number = self._row[n]
-            if not space.parts.up[number] and (broken := self._apply(n, space.parts.beyond(number, actions.Start()))):
+            if not space.parts.up[number] and (
+                broken := self._apply(n, space.parts.beyond(number, actions.Start()))
+            ):
                 return broken
         passed: list[tuple[object, ...]] = []
         for turn in range(ROUNDS_MAX):
@@ -80,7 +97,8 @@ class _Run:
             self._known.rounds_most = max(self._known.rounds_most, turn)
             key = (turn, self._live, *self._row, self._space.history_vars_of[self._aux])
             if key in self._known.good or not self._unsettled():
-                self._known.good.update(passed)  # no work is running, so any later run from this state ends the same way
+                # No work is running, so any later run from this state ends the same way.
+                self._known.good.update(passed)
                 return ""
             passed.append(key)
             broken = self._nudge(turn)
@@ -89,7 +107,8 @@ class _Run:
         return self._unsettled()
 
     def _apply(self, n: int, results: tuple[actions.Result, ...]) -> str:
-        """Applies the first result, in which the node does not crash. Returns the broken invariant, if any."""
+        """Applies the first result, in which the node does not crash.
+        Returns the broken invariant, if any."""
         result = results[0]
         if result.broken:
             return result.broken
@@ -125,18 +144,27 @@ class _Run:
             for transition in space.parts.transitions(self._row[n]):
                 if transition.action in (actions.WriteDone(), actions.Staged()):
                     yield n, transition
-            for transition in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=False):
+            for transition in space.parts.learns(
+                self._row[n], [self._row[m] for m in self._live], gossip=False
+            ):
                 yield n, transition
-            for transition in space.parts.confirmations(self._row[n], [self._row[m] for m in self._live]):
+            for transition in space.parts.confirmations(
+                self._row[n], [self._row[m] for m in self._live]
+            ):
                 yield n, transition
-            for transition in space.parts.restores(self._row[n], [self._row[m] for m in self._live]):
+            for transition in space.parts.restores(
+                self._row[n], [self._row[m] for m in self._live]
+            ):
                 yield n, transition
 
     def _nudge(self, turn: int) -> str:
-        """Advances an idle cluster: a lagging node learns of a higher version from a summary, or else one timer fires."""
+        """Advances an idle cluster: a lagging node learns of a higher version from a summary, or
+        else one timer fires."""
         space = self._space
         for n in self._live:
-            for transition in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=True):
+            for transition in space.parts.learns(
+                self._row[n], [self._row[m] for m in self._live], gossip=True
+            ):
                 return self._apply(n, space.parts.results(self._row[n], transition))
         for ahead in range(len(self._live)):
             n = self._live[(turn + ahead) % len(self._live)]
@@ -157,7 +185,10 @@ class _Run:
             if local.voter.record.in_doubt is not None:
                 return f"{local.me} stays in doubt: {local.coordinator!r}, {local.voter!r}"
             if local.register.position != locals_[0].register.position:
-                return f"{local.me} stands at {local.register.position}, {locals_[0].me} at {locals_[0].register.position}"
+                return (
+                    f"{local.me} stands at {local.register.position}, "
+                    f"{locals_[0].me} at {locals_[0].register.position}"
+                )
             if local.coordinator.busy:
                 return f"{local.me} stays busy: {local.coordinator!r}"
         return ""

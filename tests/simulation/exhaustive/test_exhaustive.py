@@ -1,4 +1,5 @@
-"""The explorer finds each planted bug, and no violation in the quick bounds. ``make test-exhaustive`` runs all bounds."""
+"""The explorer finds each planted bug, and no violation in the quick bounds.
+``make test-exhaustive`` runs all bounds."""
 
 import json
 import os
@@ -29,7 +30,8 @@ NARROWER = {
     "read-once": {"apart": (1, 3)},
     "any-sources": {"apart": (1, 3)},
 }
-"""The costlier searches leave out events that their counterexamples do not need. The full bounds allow these runs too."""
+"""The costlier searches leave out events that their counterexamples do not need.
+The full bounds allow these runs too."""
 
 
 @pytest.mark.long
@@ -47,7 +49,9 @@ def test_a_quick_search_finds_no_violation(bound: Bound) -> None:
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=lambda plant: plant.name)
 def test_a_planted_bug_is_found_and_replayed(plant: Plant) -> None:
     with plant.planted():
-        found = Search(replace(BOUNDS[plant.bound], **NARROWER.get(plant.name, {}))).run(SECONDS_MAX, clock=time.process_time)
+        found = Search(replace(BOUNDS[plant.bound], **NARROWER.get(plant.name, {}))).run(
+            SECONDS_MAX, clock=time.process_time
+        )
     assert found.broken
     assert not re.search("(Name|Attribute|Type)Error", found.broken), "the planted code is outdated"
     assert found.trace[-1] == f"     BROKEN: {found.broken}"
@@ -57,7 +61,16 @@ def test_the_search_does_not_depend_on_the_hash_seed() -> None:
     counts = []
     for seed in ("1", "2"):
         done = subprocess.run(
-            [sys.executable, "-m", "tests.simulation.exhaustive", "--bound", "push", "--plant", "late-votes", "--json"],
+            [
+                sys.executable,
+                "-m",
+                "tests.simulation.exhaustive",
+                "--bound",
+                "push",
+                "--plant",
+                "late-votes",
+                "--json",
+            ],
             env={**os.environ, "PYTHONHASHSEED": seed},
             capture_output=True,
             text=True,
@@ -66,6 +79,11 @@ def test_the_search_does_not_depend_on_the_hash_seed() -> None:
         )
         assert done.returncode == 1, done.stderr
         (found,) = json.loads(done.stdout)
-        counts.append([found[name] for name in ("states", "transitions", "parts", "steps", "path", "trace")])
-        assert "replay: python -m tests.simulation.exhaustive --bound push --plant late-votes --replay " in done.stderr
+        counts.append(
+            [found[name] for name in ("states", "transitions", "parts", "steps", "path", "trace")]
+        )
+        assert (
+            "replay: python -m tests.simulation.exhaustive --bound push --plant "
+            "late-votes --replay "
+        ) in done.stderr
     assert counts[0] == counts[1]

@@ -1,4 +1,5 @@
-"""Checks that cluster founding is safe in every interleaving, even with operator mistakes, and that each rule is needed."""
+"""Checks that cluster founding is safe in every interleaving, even with operator mistakes, and that
+each rule is needed."""
 
 import pytest
 
@@ -21,7 +22,11 @@ def test_a_small_search_finds_no_violation(bound):
 
 @pytest.mark.slow
 def test_two_clusters_interfere_with_each_other_unless_founders_are_compared(monkeypatch):
-    for module in ("node.protocol.recovery.founding", "node.peers.identity", "node.membership.recall"):
+    for module in (
+        "node.protocol.recovery.founding",
+        "node.peers.identity",
+        "node.membership.recall",
+    ):
         monkeypatch.setattr(f"{module}.foreign", lambda own, other: False)
     with pytest.raises(Broken, match=r"intact directory is fenced|two clusters vote"):
         Explorer(Bound("", writable=False, emptied=3, returned=1, pushes=0)).run()
@@ -40,7 +45,9 @@ def test_wiped_nodes_form_a_second_cluster_if_no_membership_file_is_saved(monkey
 
 
 def test_remembering_an_empty_journal_wrongly_fences_the_real_journal(monkeypatch):
-    monkeypatch.setattr(rules, "has_been_member", lambda epoch, record: record.state is not MemberState.NEW)
+    monkeypatch.setattr(
+        rules, "has_been_member", lambda epoch, record: record.state is not MemberState.NEW
+    )
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(LATE).run()
 

@@ -1,7 +1,7 @@
 """Lists the pending timers of a node's state machines, and fires them.
 
-Firing a timer moves that one deadline into the past, and sends the machine a ``Tick``. The search has no other model of time;
-``copying.py`` explains why.
+Firing a timer moves that one deadline into the past, and sends the machine a ``Tick``. The search
+has no other model of time; ``copying.py`` explains why.
 """
 
 from collections.abc import Iterable
@@ -19,7 +19,8 @@ from tests.simulation.exhaustive.actions import Timer
 from tests.simulation.exhaustive.copying import PAST
 
 JUST_PAST = -0.1
-"""An expired deadline. It is less than ``Timing.abort_s`` in the past, so the client is not yet told ``unknown``."""
+"""An expired deadline.
+It is less than ``Timing.abort_s`` in the past, so the client is not yet told ``unknown``."""
 
 _UNDER_WAY = (State.PREPARING, State.ABORTING)
 
@@ -107,7 +108,9 @@ def fire(timer: Timer, voter: Voter, coordinator: Coordinator) -> Voter | Coordi
             for one in coordinator._delegations._delegated:
                 one.recall_at = PAST
         case "recall too late":
-            _expire([one.pending for one in coordinator._delegations._delegated if one.recalled], PAST)
+            _expire(
+                [one.pending for one in coordinator._delegations._delegated if one.recalled], PAST
+            )
         case _:
             raise ValueError(f"no timer is called {timer.name!r}")
     return coordinator

@@ -24,7 +24,8 @@ def format_trace(space: Space, path: Sequence[int]) -> Iterator[str]:
 
 
 def in_order(space: Space, state: bytes) -> list[Next]:
-    """Returns a state's events sorted by description, so that their order is the same in every search."""
+    """Returns a state's events sorted by description, so that their order is the same in every
+    search."""
     return sorted(space.successors(state), key=lambda way: _line(space, state, way[2]))
 
 
@@ -33,9 +34,14 @@ def _ending(space: Space, state: bytes) -> Iterator[str]:
     parts = space.parts
     for number in row:
         local = space.parts.locals[number]
-        yield f"     {local.me} {'up' if local.up else 'down'}: {describe_record(local.record)}; {local.coordinator!r}"
+        yield (
+            f"     {local.me} {'up' if local.up else 'down'}: {describe_record(local.record)}; "
+            f"{local.coordinator!r}"
+        )
     flying = [parts.packets[packet] for packet in space.nets[net]]
-    yield from sorted(f"     on its way: {one.sender} → {one.to}: {_tagged(one.message)}" for one in flying)
+    yield from sorted(
+        f"     on its way: {one.sender} → {one.to}: {_tagged(one.message)}" for one in flying
+    )
     broken = space.invariant(row, aux)
     if broken:
         yield f"     BROKEN: {broken}"
@@ -49,13 +55,20 @@ def _line(space: Space, state: bytes, move: Move) -> str:
     local = space.parts.locals[row[n]]
     action = space.parts.packets[what] if isinstance(what, int) else what
     left = [
-        f"→ {space.parts.packets[p].to}: {_tagged(space.parts.packets[p].message)}{' (LOST)' if at == lost else ''}"
+        (
+            f"→ {space.parts.packets[p].to}: "
+            f"{_tagged(space.parts.packets[p].message)}{' (LOST)' if at == lost else ''}"
+        )
         for at, p in enumerate(result.packets)
     ]
     left += [_fact(fact) for fact in result.facts]
     op = local.writes[0].op if local.writes else None
-    return f"{local.me} {_describe(action, op)}{' (a copy stays on its way)' if doubled else ''}" + "".join(
-        f"\n       {line}" for line in (*left, *([f"CRASHED {result.cut}"] if result.cut else []))
+    return (
+        f"{local.me} {_describe(action, op)}{' (a copy stays on its way)' if doubled else ''}"
+        + "".join(
+            f"\n       {line}"
+            for line in (*left, *([f"CRASHED {result.cut}"] if result.cut else []))
+        )
     )
 
 
@@ -71,7 +84,9 @@ def _describe(action: actions.Action, op: Op | None) -> str:
         case actions.Timer(name, request):
             return f"timer: {name}" + (f" (request {request})" if request else "")
         case actions.Learn(entries, _, gossip):
-            return f"learns up to version {entries[-1].change.position.version}" + (" (gossip)" if gossip else "")
+            return f"learns up to version {entries[-1].change.position.version}" + (
+                " (gossip)" if gossip else ""
+            )
         case actions.Skip(_, position):
             return f"takes a snapshot of version {position.version}"
         case actions.Crash(durable):
@@ -111,6 +126,11 @@ def _fact(fact: actions.Fact) -> str:
         case actions.LookedUp():
             return "is asked about the delegated pushes"
         case actions.RoundsEnded(version):
-            return f"ANSWER aborted, for delegated pushes that are not in history up to version {version}"
+            return (
+                "ANSWER aborted, for delegated pushes that are not in history up to "
+                f"version {version}"
+            )
         case actions.Answered(txn, kind, position):
-            return f"ANSWER {txn} {kind.value}" + (f" at version {position.version}" if position else "")
+            return f"ANSWER {txn} {kind.value}" + (
+                f" at version {position.version}" if position else ""
+            )

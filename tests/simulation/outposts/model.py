@@ -1,12 +1,16 @@
-"""Models one branch in the home region and its outposts. Each commit is one bit, and a branch's value is a set of commits.
+"""Models one branch in the home region and its outposts. Each commit is one bit, and a branch's
+value is a set of commits.
 
-Each copy of the branch is an "end". At any time, users may commit to, rewind or delete the branch at any end. A job reads the
-ends one by one, and writes later or never. A job may stay unscheduled for a while, which models a stopped job or a push with an
-unknown outcome. Clocks are arbitrary. Each end is linearizable, so a push is one compare-and-set. The invariants are:
+Each copy of the branch is an "end". At any time, users may commit to, rewind or delete the branch
+at any end. A job reads the ends one by one, and writes later or never. A job may stay unscheduled
+for a while, which models a stopped job or a push with an unknown outcome. Clocks are arbitrary.
+Each end is linearizable, so a push is one compare-and-set. The invariants are:
 
     loss          every commit is on a branch or a conflict ref, unless a person has removed it
-    repetition    a job changes a branch only to apply a user's update that this end has not seen yet
-    convergence   a push that is based on current values succeeds, and the ends are equal once no such push remains
+    repetition    a job changes a branch only to apply a user's update that this end has not seen
+                  yet
+    convergence   a push that is based on current values succeeds, and the ends are equal once no
+                  such push remains
 """
 
 from collections import Counter, deque
@@ -34,7 +38,8 @@ class Bound:
     policy: str
     outposts: int
     jobs: int
-    """The number of jobs for each outpost. Initially the first job holds the claim on the outpost."""
+    """The number of jobs for each outpost.
+    Initially the first job holds the claim on the outpost."""
     moves: int
     """The total number of branch updates by users."""
     claims: int = 1
@@ -45,7 +50,8 @@ class Bound:
 class End(NamedTuple):
     refs: frozenset
     seen: int = 0
-    """The users' branch updates that have reached this end. Only the model tracks them; the real code cannot see them."""
+    """The users' branch updates that have reached this end.
+    Only the model tracks them; the real code cannot see them."""
 
     @property
     def value(self):
@@ -66,7 +72,8 @@ class Job(NamedTuple):
     outpost: End | None = None
     home: End | None = None
     follows_only: bool = False
-    """Whether the job read the home region first, and so may only follow it. Real jobs do this between two pages of a round."""
+    """Whether the job read the home region first, and so may only follow it.
+    Real jobs do this between two pages of a round."""
 
 
 class State(NamedTuple):
@@ -95,7 +102,8 @@ def _contains(commit, ancestor):
 
 
 def _written(end, updates):
-    """Applies the ref updates to ``end`` and returns the result. Returns ``None`` if an update expects the wrong old value."""
+    """Applies the ref updates to ``end`` and returns the result.
+    Returns ``None`` if an update expects the wrong old value."""
     refs = dict(end.refs)
     if any(refs.get(each.ref, ZERO_OID) != each.old for each in updates):
         return None
@@ -152,30 +160,44 @@ class Explorer:
             self._receipts[claim.receipt.oid] = claim.receipt
             ends[HOME] = _written(ends[HOME], claim.updates)
             for _ in range(4):
-                for _, target, updates in self._pushes(number, "a", ends[number].refs, ends[HOME].refs)[:1]:
+                for _, target, updates in self._pushes(
+                    number, "a", ends[number].refs, ends[HOME].refs
+                )[:1]:
                     ends[target] = _written(ends[target], updates)
-        jobs = tuple(Job(number, name) for number in range(1, len(ends)) for name in "ab"[: bound.jobs])
+        jobs = tuple(
+            Job(number, name) for number in range(1, len(ends)) for name in "ab"[: bound.jobs]
+        )
         return State(tuple(ends), jobs)
 
     # ------------------------------------------------------------ the product's decisions
 
     def _ends(self, number, outpost, home):
         key = RepoId(f"acme/web-r{number}-{number}")
-        outpost_at, home_at = (RefTable({ref: Ref(oid) for ref, oid in refs}) for refs in (outpost, home))
+        outpost_at, home_at = (
+            RefTable({ref: Ref(oid) for ref, oid in refs}) for refs in (outpost, home)
+        )
         receipt = self._receipts.get(dict(home).get(receipt_ref(key)), Receipt())
-        registers = Register(key, _VOTERS, refs=outpost_at), Register(RepoId("acme/web"), _VOTERS, refs=home_at)
+        registers = (
+            Register(key, _VOTERS, refs=outpost_at),
+            Register(RepoId("acme/web"), _VOTERS, refs=home_at),
+        )
         return Ends(f"r{number}", self.bound.policy, *registers, receipt)
 
     def _decide(self, number, job, outpost, home):
-        """Lists the job's possible pushes, each with its destination, in the same order as ``Reconciler.run``."""
+        """Lists the job's possible pushes, each with its destination, in the same order as
+        ``Reconciler.run``."""
         ends = self._ends(number, outpost, home)
         if not ends.recorded:
             return (("records", number, ends.record().updates),)
         if decisions.compare(ends.values(BRANCH), _contains) is not Verdict.FOLLOW:
-            sends = {ends.send({BRANCH: 1}, {BRANCH: home_ms}, (), _contains): None for home_ms in (0, 2)}
+            sends = {
+                ends.send({BRANCH: 1}, {BRANCH: home_ms}, (), _contains): None for home_ms in (0, 2)
+            }
             pushes = [("sends", HOME, push) for push in sends]
         else:
-            pushes = [("follows", number, push) for push in [ends.follow([BRANCH], _contains)] if push]
+            pushes = [
+                ("follows", number, push) for push in [ends.follow([BRANCH], _contains)] if push
+            ]
         if pushes and not ends.claimed_by(job):
             pushes = [("claims", HOME, ends.claim(job))]
         self._receipts |= {push.receipt.oid: push.receipt for *_, push in pushes if push.receipt}
@@ -195,10 +217,17 @@ class Explorer:
                 values["merge"] = end.commits
             for what, value in values.items():
                 if value != old:
-                    refs = frozenset(item for item in (dict(end.refs) | {BRANCH: _oid(value)}).items() if item[1] != ZERO_OID)
+                    refs = frozenset(
+                        item
+                        for item in (dict(end.refs) | {BRANCH: _oid(value)}).items()
+                        if item[1] != ZERO_OID
+                    )
                     ends = _put(state.ends, number, End(refs, end.seen | new))
                     owed = (state.owed | value & new) & ~(old & ~value)
-                    yield f"{what} {where}", state._replace(ends=ends, moves=state.moves + 1, owed=owed)
+                    yield (
+                        f"{what} {where}",
+                        state._replace(ends=ends, moves=state.moves + 1, owed=owed),
+                    )
 
     def _jobs(self, state):
         for index, job in enumerate(state.jobs):
@@ -210,7 +239,12 @@ class Explorer:
                 continue
             if job.outpost or job.home:
                 read = job._replace(outpost=job.outpost or outpost, home=job.home or home)
-                reads = [("the other end", read if self._choices(read, state) else Job(job.number, job.name))]
+                reads = [
+                    (
+                        "the other end",
+                        read if self._choices(read, state) else Job(job.number, job.name),
+                    )
+                ]
             else:
                 reads = [("the outpost", job._replace(outpost=outpost))]
                 if self._receipts[dict(home.refs)[receipt_ref(f"-{job.number}")]].job == job.name:
@@ -221,7 +255,11 @@ class Explorer:
     def _choices(self, job, state):
         pushes = self._pushes(job.number, job.name, job.outpost.refs, job.home.refs)
         allowed = ("follows",) if job.follows_only else ("follows", "sends", "records", "claims")
-        return [each for each in pushes if each[0] in allowed and (each[0] != "claims" or state.claims < self.bound.claims)]
+        return [
+            each
+            for each in pushes
+            if each[0] in allowed and (each[0] != "claims" or state.claims < self.bound.claims)
+        ]
 
     def _write(self, state, index, who):
         job = state.jobs[index]
@@ -238,7 +276,9 @@ class Explorer:
                 continue
             brought = {"sends": job.outpost.seen, "follows": job.home.seen}.get(what, 0)
             ends = _put(state.ends, target, after._replace(seen=after.seen | brought))
-            self.counts["conflicts"] += any(each.ref.startswith(CONFLICTS_PREFIX) for each in updates)
+            self.counts["conflicts"] += any(
+                each.ref.startswith(CONFLICTS_PREFIX) for each in updates
+            )
             held = 0
             for end in ends:
                 held |= end.commits
@@ -247,10 +287,14 @@ class Explorer:
             elif after.value != before.value and not brought & ~before.seen:
                 yield f"{who} {what}", Broken("repetition")
             else:
-                yield f"{who} {what}", idle._replace(ends=ends, claims=state.claims + (what == "claims"))
+                yield (
+                    f"{who} {what}",
+                    idle._replace(ends=ends, claims=state.claims + (what == "claims")),
+                )
 
     def _check_convergence(self, state):
-        """Each push to the home region increments a counter. So jobs that pushed forever would keep the search from ending."""
+        """Each push to the home region increments a counter.
+        So jobs that pushed forever would keep the search from ending."""
         home = state.ends[HOME]
         quiet = True
         for number, outpost in enumerate(state.ends[1:], 1):
@@ -262,7 +306,9 @@ class Explorer:
             self.counts["quiet"] += 1
             held = self.bound.policy == "manual"
             if any(
-                each.value != home.value and not (held and each.value and not each.value & ~home.commits) for each in state.ends
+                each.value != home.value
+                and not (held and each.value and not each.value & ~home.commits)
+                for each in state.ends
             ):
                 raise Broken("convergence")
             if state.owed & ~home.commits:

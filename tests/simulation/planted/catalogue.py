@@ -1,9 +1,11 @@
-"""Lists all planted bugs. Each one removes a rule of node/protocol/RULES.md from the real core, or adds another plausible mistake.
+"""Lists all planted bugs. Each one removes a rule of node/protocol/RULES.md from the real core, or
+adds another plausible mistake.
 
-Each entry is a small change to the source of one method (``planting.py``). ``search.py`` measures how many schedules it takes
-to break an invariant. If a mutation names a scenario, that scenario is run first. Some mutations patch the test cluster instead
-of the core. Their rules are enforced by code that ``tests/simulation/scenarios`` only simulates: the journal,
-``node/replica/host.py``, ``node/replica/reads.py``, ``node/membership/membership.py`` or ``node/membership/restore.py``.
+Each entry is a small change to the source of one method (``planting.py``). ``search.py`` measures
+how many schedules it takes to break an invariant. If a mutation names a scenario, that scenario is
+run first. Some mutations patch the test cluster instead of the core. Their rules are enforced by
+code that ``tests/simulation/scenarios`` only simulates: the journal, ``node/replica/host.py``,
+``node/replica/reads.py``, ``node/membership/membership.py`` or ``node/membership/restore.py``.
 """
 # ruff: noqa: E501 - the text of a method is not wrapped
 
@@ -51,14 +53,16 @@ def _barrier_of_lowest(answers: list[Status]) -> Barrier:
 
 
 def _only_remember(self: Membership, peer: NodeId, epoch: JournalEpoch | None) -> bool:
-    """Accepts every epoch, even an outdated one. The real method rechecks the epoch, which would hide the planted bug."""
+    """Accepts every epoch, even an outdated one.
+    The real method rechecks the epoch, which would hide the planted bug."""
     if epoch is not None:
         self.counted(peer, epoch)
     return True
 
 
 def _both(owner: object, other: object, name: str, function: object) -> tuple[Patch, ...]:
-    """Replaces a function both in its own module and in another module that has imported it by name."""
+    """Replaces a function both in its own module and in another module that has imported it by
+    name."""
     return (replaced(owner, name, function), replaced(other, name, function))
 
 
@@ -72,10 +76,16 @@ DISK = (
                 AcceptOp,
                 "on",
                 (_REFUSES, "if self.ballot < record.accepted_ballot:"),
-                ("AcceptorRecord(self.ballot, accepted,", "AcceptorRecord(max(self.ballot, record.promised), accepted,"),
+                (
+                    "AcceptorRecord(self.ballot, accepted,",
+                    "AcceptorRecord(max(self.ballot, record.promised), accepted,",
+                ),
             ),
         ),
-        schedule="a prepare passes its check, waits for objects, a newer claim is promised meanwhile, and the late write counts",
+        schedule=(
+            "a prepare passes its check, waits for objects, a newer claim is promised meanwhile, "
+            "and the late write counts"
+        ),
     ),
     Mutation(
         "late_write_takes_the_promise_back",
@@ -92,11 +102,19 @@ DISK = (
                 Node,
                 "_write_now",
                 (
-                    "if synced_at <= sim.now != self.paused_until:\n"
-                    "        self._synced(op, certificate, verdict, record, pending, then)\n        return",
-                    "if True:\n        if pending is not None:\n"
-                    "            self.after(0.1, lambda: self._durable(self.disk.fsync(pending)))\n"
-                    "        self._report_written(op, certificate, verdict, record, then)\n        return",
+                    (
+                        "if synced_at <= sim.now != self.paused_until:\n"
+                        "        self._synced(op, certificate, verdict, record, pending, then)\n"
+                        "        return"
+                    ),
+                    (
+                        "if True:\n"
+                        "        if pending is not None:\n"
+                        "            self.after(0.1, lambda: "
+                        "self._durable(self.disk.fsync(pending)))\n"
+                        "        self._report_written(op, certificate, verdict, record, then)\n"
+                        "        return"
+                    ),
                 ),
             ),
         ),
@@ -110,8 +128,16 @@ DISK = (
                 Voter,
                 "_check_prepare",
                 (
-                    "session.move(VoterTrigger.ACCEPT)\n        self._out.append(Write(AcceptOp(message.repository, ballot, base, change)))",
-                    "self._vote(session, VoteKind.YES)\n        self._out.append(Write(AcceptOp(message.repository, ballot, base, change)))",
+                    (
+                        "session.move(VoterTrigger.ACCEPT)\n        "
+                        "self._out.append(Write(AcceptOp(message.repository, ballot, base, "
+                        "change)))"
+                    ),
+                    (
+                        "self._vote(session, VoteKind.YES)\n        "
+                        "self._out.append(Write(AcceptOp(message.repository, ballot, base, "
+                        "change)))"
+                    ),
                 ),
             ),
         ),
@@ -125,7 +151,10 @@ DISK = (
                 Voter,
                 "_check_claim",
                 (
-                    "session.move(VoterTrigger.PROMISE)\n        self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))",
+                    (
+                        "session.move(VoterTrigger.PROMISE)\n"
+                        "        self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))"
+                    ),
                     "self._promise(session, claim.ballot, self.record)\n"
                     "        self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))",
                 ),
@@ -142,7 +171,10 @@ DISK = (
                 "_check_claim",
                 (
                     "session.move(VoterTrigger.PROMISE)",
-                    "session.move(VoterTrigger.PROMISE)\n        self._old[claim.ballot] = self.record",
+                    (
+                        "session.move(VoterTrigger.PROMISE)\n"
+                        "        self._old[claim.ballot] = self.record"
+                    ),
                 ),
             ),
             rewritten(
@@ -150,10 +182,20 @@ DISK = (
                 "_on_promise_written",
                 (
                     "self._promise(session, event.op.ballot, event.record)",
-                    "self._promise(session, event.op.ballot, self._old.get(event.op.ballot, event.record))",
+                    (
+                        "self._promise(session, event.op.ballot, self._old.get(event.op.ballot, "
+                        "event.record))"
+                    ),
                 ),
             ),
-            rewritten(Voter, "__init__", ("self._out: list[Effect] = []", "self._out: list[Effect] = []\n    self._old = {}")),
+            rewritten(
+                Voter,
+                "__init__",
+                (
+                    "self._out: list[Effect] = []",
+                    "self._out: list[Effect] = []\n    self._old = {}",
+                ),
+            ),
         ),
     ),
     Mutation(
@@ -171,7 +213,10 @@ DISK = (
                 Voter,
                 "_check_prepare",
                 (
-                    "(change.packs or change.files) and change.position.digest not in self._staged:",
+                    (
+                        "(change.packs or change.files) and change.position.digest not "
+                        "in self._staged:"
+                    ),
                     "False:",
                 ),
             ),
@@ -183,7 +228,9 @@ DISK = (
         "what an accepted record names is never swept",
         (
             rewritten(
-                Voter, "_drop_stages", ("(below is None or ballot < below)", "(below is None or ballot <= below or True)")
+                Voter,
+                "_drop_stages",
+                ("(below is None or ballot < below)", "(below is None or ballot <= below or True)"),
             ),
         ),
         profile="late",
@@ -203,12 +250,19 @@ VOTER = (
         "V2",
         "a prepare below the promised ballot is refused",
         (
-            rewritten(Voter, "_check_prepare", ("if ballot < record.promised:", "if ballot < record.accepted_ballot:")),
+            rewritten(
+                Voter,
+                "_check_prepare",
+                ("if ballot < record.promised:", "if ballot < record.accepted_ballot:"),
+            ),
             rewritten(
                 AcceptOp,
                 "on",
                 (_REFUSES, "if self.ballot < record.accepted_ballot:"),
-                ("AcceptorRecord(self.ballot, accepted,", "AcceptorRecord(max(self.ballot, record.promised), accepted,"),
+                (
+                    "AcceptorRecord(self.ballot, accepted,",
+                    "AcceptorRecord(max(self.ballot, record.promised), accepted,",
+                ),
             ),
         ),
     ),
@@ -222,11 +276,17 @@ VOTER = (
                 "on",
                 (
                     "accepted = Accepted(self.ballot, self.base, self.change)",
-                    "accepted = Accepted(self.ballot, self.base, self.change) if self.change else None",
+                    (
+                        "accepted = Accepted(self.ballot, self.base, "
+                        "self.change) if self.change else None"
+                    ),
                 ),
             ),
         ),
-        schedule="an owner that later hears of the change from one voter that missed the abort commits what is told aborted",
+        schedule=(
+            "an owner that later hears of the change from one voter that missed the abort commits "
+            "what is told aborted"
+        ),
     ),
     Mutation(
         "abort_leaves_the_old_record",
@@ -238,7 +298,10 @@ VOTER = (
                 "on",
                 (
                     "accepted = Accepted(self.ballot, self.base, self.change)",
-                    "accepted = Accepted(self.ballot, self.base, self.change) if self.change else record.accepted",
+                    (
+                        "accepted = Accepted(self.ballot, self.base, "
+                        "self.change) if self.change else record.accepted"
+                    ),
                 ),
             ),
         ),
@@ -281,7 +344,10 @@ VOTER = (
             rewritten(
                 Voter,
                 "_check_commit",
-                ("own.base == position and own.position == commit.position", "own.base == position"),
+                (
+                    "own.base == position and own.position == commit.position",
+                    "own.base == position",
+                ),
             ),
         ),
     ),
@@ -305,9 +371,16 @@ VOTER = (
         "a change is accepted only on what is committed here",
         (
             rewritten(
-                AcceptOp, "on", ("if self.base != record.committed:", "if self.base.version > record.committed.version:")
+                AcceptOp,
+                "on",
+                (
+                    "if self.base != record.committed:",
+                    "if self.base.version > record.committed.version:",
+                ),
             ),
-            rewritten(Voter, "_check_prepare", ("elif position.version > base.version:", "elif False:")),
+            rewritten(
+                Voter, "_check_prepare", ("elif position.version > base.version:", "elif False:")
+            ),
         ),
     ),
     Mutation(
@@ -320,9 +393,12 @@ VOTER = (
                 "_on_accept_written",
                 (
                     "if op.change is None:",
-                    "if op.change is not None:\n"
-                    "            self._out.append(Write(CommitOp(self.register.repository, op.change)))\n"
-                    "        if op.change is None:",
+                    (
+                        "if op.change is not None:\n"
+                        "            self._out.append(Write(CommitOp(self.register.repository, "
+                        "op.change)))\n"
+                        "        if op.change is None:"
+                    ),
                 ),
             ),
         ),
@@ -344,7 +420,10 @@ COORDINATOR = (
             rewritten(
                 Coordinator,
                 "_add_promise",
-                (">= self.register.voters.majority", ">= max(self.register.voters.majority - 1, 1)"),
+                (
+                    ">= self.register.voters.majority",
+                    ">= max(self.register.voters.majority - 1, 1)",
+                ),
             ),
         ),
     ),
@@ -358,16 +437,26 @@ COORDINATOR = (
                 "verdict",
                 (
                     "return tally(reach.voters, self.needed(reach),",
-                    "needed = min(self.needed(reach), len(reach.voters.nodes) - len(reach.suspected))\n"
-                    "    return tally(reach.voters, needed,",
+                    (
+                        "needed = min(self.needed(reach), len(reach.voters.nodes) - "
+                        "len(reach.suspected))\n"
+                        "    return tally(reach.voters, needed,"
+                    ),
                 ),
             ),
-            rewritten(Clients, "fail_fast", ("if reach.alive >= reach.quorum:", "if reach.alive >= 1:")),
-            rewritten(Coordinator, "_work", ("self._reach.alive >= self.register.voters.majority", "True")),
+            rewritten(
+                Clients, "fail_fast", ("if reach.alive >= reach.quorum:", "if reach.alive >= 1:")
+            ),
+            rewritten(
+                Coordinator, "_work", ("self._reach.alive >= self.register.voters.majority", "True")
+            ),
             rewritten(
                 Coordinator,
                 "_add_promise",
-                (">= self.register.voters.majority", ">= min(self.register.voters.majority, self._reach.alive)"),
+                (
+                    ">= self.register.voters.majority",
+                    ">= min(self.register.voters.majority, self._reach.alive)",
+                ),
             ),
         ),
     ),
@@ -381,12 +470,15 @@ COORDINATOR = (
                 "_claim",
                 (
                     "self._out.append(Write(PromiseOp(self.register.repository, self._ballot)))",
-                    "record = self.record\n"
-                    "    own = Promise(self.register.repository, self.register.voters.digest, self._ballot, self._incarnation,\n"
-                    "                  record.accepted, record.committed, staged=True)\n"
-                    "    self._promises.add(self.me, own)\n"
-                    "    if self.register.voters.majority == 1:\n"
-                    "        return self._learn(now)",
+                    (
+                        "record = self.record\n"
+                        "    own = Promise(self.register.repository, self.register.voters.digest, "
+                        "self._ballot, self._incarnation,\n"
+                        "                  record.accepted, record.committed, staged=True)\n"
+                        "    self._promises.add(self.me, own)\n"
+                        "    if self.register.voters.majority == 1:\n"
+                        "        return self._learn(now)"
+                    ),
                 ),
             ),
         ),
@@ -402,12 +494,20 @@ COORDINATOR = (
                 "_claim",
                 (
                     "self._seen_round = max(self._seen_round, self.record.promised.round) + 1",
-                    "promised = self.record.promised\n"
-                    "    mine = promised.node == self.me and self._ballot == promised and promised.round\n"
-                    "    self._seen_round = promised.round if mine else max(self._seen_round, promised.round) + 1",
+                    (
+                        "promised = self.record.promised\n"
+                        "    mine = promised.node == self.me and self._ballot == promised and "
+                        "promised.round\n"
+                        "    self._seen_round = promised.round if mine else max(self._seen_round, "
+                        "promised.round) + 1"
+                    ),
                 ),
             ),
-            rewritten(Coordinator, "_on_own_promise", ("if event.verdict is not WriteVerdict.DONE:", "if False:")),
+            rewritten(
+                Coordinator,
+                "_on_own_promise",
+                ("if event.verdict is not WriteVerdict.DONE:", "if False:"),
+            ),
         ),
     ),
     Mutation(
@@ -420,7 +520,10 @@ COORDINATOR = (
                 "_examine",
                 ("if top is not None and top.change is not None:", "if False:"),
                 (
-                    "elif self._settling or self._clients.doubt or self._promises.changes_on(here):",
+                    (
+                        "elif self._settling or self._clients.doubt or "
+                        "self._promises.changes_on(here):"
+                    ),
                     "elif self._settling or self._clients.doubt:",
                 ),
             ),
@@ -443,7 +546,11 @@ COORDINATOR = (
         "C3",
         "a found change is never aborted",
         (
-            rewritten(Coordinator, "_count", ("proposal.kind is ProposalKind.NEW", "proposal.kind is not ProposalKind.NONE")),
+            rewritten(
+                Coordinator,
+                "_count",
+                ("proposal.kind is ProposalKind.NEW", "proposal.kind is not ProposalKind.NONE"),
+            ),
             rewritten(
                 Coordinator,
                 "_on_time",
@@ -453,7 +560,10 @@ COORDINATOR = (
                 ),
             ),
         ),
-        schedule="B re-prepares A's decided change, misses the deadline, aborts it: an acknowledged push is lost",
+        schedule=(
+            "B re-prepares A's decided change, misses the deadline, aborts it: "
+            "an acknowledged push is lost"
+        ),
         profile="takeover",
     ),
     Mutation(
@@ -466,9 +576,13 @@ COORDINATOR = (
                 "_on_staged",
                 (
                     "self._issue(ProposalKind.FOUND, found.base, found,",
-                    "doubt = self._clients.doubt\n"
-                    "        own = doubt is not None and doubt.change.position == found.position\n"
-                    "        self._issue(ProposalKind.NEW if own else ProposalKind.FOUND, found.base, found,",
+                    (
+                        "doubt = self._clients.doubt\n"
+                        "        own = doubt is not None and doubt.change.position == "
+                        "found.position\n"
+                        "        self._issue(ProposalKind.NEW if own else ProposalKind.FOUND, "
+                        "found.base, found,"
+                    ),
                 ),
             ),
         ),
@@ -483,18 +597,27 @@ COORDINATOR = (
     Mutation(
         "nothing_found_taken_for_proof",
         "C3",
-        "where nothing was found nothing is proven: none is proposed, and a blocking set must accept it",
+        "where nothing was found nothing is proven: none is proposed, "
+        "and a blocking set must accept it",
         (
             rewritten(
                 Coordinator,
                 "_examine",
                 (
-                    "elif self._settling or self._clients.doubt or self._promises.changes_on(here):",
-                    "elif self._settling or self._clients.doubt or self._promises.changes_on(here):\n        self._move(Trigger.CLEAR)\n"
-                    "        self._settling = False\n"
-                    "        self._out += (Aborted(change, 'nothing found') for change in self._promises.changes_on(here))\n"
-                    "        self._out += self._clients.on_aborted(now)\n"
-                    "    elif False:",
+                    (
+                        "elif self._settling or self._clients.doubt or "
+                        "self._promises.changes_on(here):"
+                    ),
+                    (
+                        "elif self._settling or self._clients.doubt or "
+                        "self._promises.changes_on(here):\n"
+                        "        self._move(Trigger.CLEAR)\n"
+                        "        self._settling = False\n"
+                        "        self._out += (Aborted(change, 'nothing found') for change in "
+                        "self._promises.changes_on(here))\n"
+                        "        self._out += self._clients.on_aborted(now)\n"
+                        "    elif False:"
+                    ),
                 ),
             ),
         ),
@@ -510,24 +633,31 @@ COORDINATOR = (
             rewritten(
                 Coordinator,
                 "_give_up",
-                ("self._issue(ProposalKind.NONE,", "self._earlier = proposal\n    self._issue(ProposalKind.NONE,"),
+                (
+                    "self._issue(ProposalKind.NONE,",
+                    "self._earlier = proposal\n    self._issue(ProposalKind.NONE,",
+                ),
             ),
             rewritten(
                 Coordinator,
                 "_on_vote",
                 (
                     "proposal = self._proposal\n",
-                    "proposal = self._proposal\n"
-                    "    earlier = getattr(self, '_earlier', None)\n"
-                    "    late = earlier is not None and earlier.base == self.register.position and vote.ballot == earlier.ballot\n"
-                    "    if late and vote.kind is VoteKind.YES:\n"
-                    "        earlier.yes[sender] = vote\n"
-                    "        if len(earlier.yes) >= earlier.quorum:\n"
-                    "            self._proposal, self.state = earlier, State.DECIDING\n"
-                    "            signed = earlier.signed_votes(self.me)\n"
-                    "            self._out.append(Decide(earlier.change, earlier.ballot, earlier.quorum, signed))\n"
-                    "            self._earlier = None\n"
-                    "        return\n",
+                    (
+                        "proposal = self._proposal\n"
+                        "    earlier = getattr(self, '_earlier', None)\n"
+                        "    late = earlier is not None and earlier.base == self.register.position "
+                        "and vote.ballot == earlier.ballot\n"
+                        "    if late and vote.kind is VoteKind.YES:\n"
+                        "        earlier.yes[sender] = vote\n"
+                        "        if len(earlier.yes) >= earlier.quorum:\n"
+                        "            self._proposal, self.state = earlier, State.DECIDING\n"
+                        "            signed = earlier.signed_votes(self.me)\n"
+                        "            self._out.append(Decide(earlier.change, earlier.ballot, "
+                        "earlier.quorum, signed))\n"
+                        "            self._earlier = None\n"
+                        "        return\n"
+                    ),
                 ),
             ),
         ),
@@ -543,7 +673,10 @@ COORDINATOR = (
                 "_on_vote",
                 (
                     "proposal is None or vote.ballot != proposal.ballot or vote.none",
-                    "proposal is None or not vote.ballot.owned_by_same(proposal.ballot) or vote.none",
+                    (
+                        "proposal is None or not "
+                        "vote.ballot.owned_by_same(proposal.ballot) or vote.none"
+                    ),
                 ),
             ),
         ),
@@ -556,7 +689,10 @@ COORDINATOR = (
             rewritten(
                 Coordinator,
                 "_on_vote",
-                ("elif vote.kind is VoteKind.YES:", "elif vote.kind in (VoteKind.YES, VoteKind.LAGGING):"),
+                (
+                    "elif vote.kind is VoteKind.YES:",
+                    "elif vote.kind in (VoteKind.YES, VoteKind.LAGGING):",
+                ),
             ),
         ),
         scenario="lagging voter",
@@ -569,7 +705,10 @@ COORDINATOR = (
             rewritten(
                 Proposal,
                 "needed",
-                ("reach.voters.blocking if self.kind is ProposalKind.NONE", "1 if self.kind is ProposalKind.NONE"),
+                (
+                    "reach.voters.blocking if self.kind is ProposalKind.NONE",
+                    "1 if self.kind is ProposalKind.NONE",
+                ),
             ),
         ),
     ),
@@ -577,7 +716,13 @@ COORDINATOR = (
         "blocking_set_minus_one",
         "Words, C5",
         "a blocking set meets every majority",
-        (rewritten(Proposal, "needed", ("reach.voters.blocking if", "max(reach.voters.blocking - 1, 1) if")),),
+        (
+            rewritten(
+                Proposal,
+                "needed",
+                ("reach.voters.blocking if", "max(reach.voters.blocking - 1, 1) if"),
+            ),
+        ),
     ),
     Mutation(
         "aborted_at_the_deadline",
@@ -588,9 +733,15 @@ COORDINATOR = (
                 Coordinator,
                 "_give_up",
                 (
-                    "self._issue(ProposalKind.NONE, proposal.base, None, now + self._timing.prepare_s, now)",
-                    "self._out += self._clients.on_aborted(now)\n"
-                    "    self._issue(ProposalKind.NONE, proposal.base, None, now + self._timing.prepare_s, now)",
+                    (
+                        "self._issue(ProposalKind.NONE, proposal.base, None, "
+                        "now + self._timing.prepare_s, now)"
+                    ),
+                    (
+                        "self._out += self._clients.on_aborted(now)\n"
+                        "    self._issue(ProposalKind.NONE, proposal.base, None, "
+                        "now + self._timing.prepare_s, now)"
+                    ),
                 ),
             ),
         ),
@@ -605,8 +756,12 @@ COORDINATOR = (
                 "_pause",
                 (
                     "self._found = None",
-                    "self._found = None\n    if self._clients.doubt is not None:\n"
-                    "        self._clients.doubt.fruitless = True\n    self._out += self._clients.on_aborted(now)",
+                    (
+                        "self._found = None\n"
+                        "    if self._clients.doubt is not None:\n"
+                        "        self._clients.doubt.fruitless = True\n"
+                        "    self._out += self._clients.on_aborted(now)"
+                    ),
                 ),
             ),
         ),
@@ -621,9 +776,14 @@ COORDINATOR = (
                 "_pause",
                 (
                     "self._found = None",
-                    "self._found = None\n    doubt = self._clients.doubt\n    if doubt is not None:\n"
-                    "        doubt.pendings = [each for each in doubt.pendings if not each.answered]\n"
-                    "        self._clients.on_not_accepted()",
+                    (
+                        "self._found = None\n"
+                        "    doubt = self._clients.doubt\n"
+                        "    if doubt is not None:\n"
+                        "        doubt.pendings = [each for each in doubt.pendings if not "
+                        "each.answered]\n"
+                        "        self._clients.on_not_accepted()"
+                    ),
                 ),
             ),
         ),
@@ -632,7 +792,11 @@ COORDINATOR = (
         "retried_with_the_same_id",
         "C6",
         "a retry is a new change with a new id",
-        (rewritten(Pending, "again", ('TxnId(f"{self.submitted.request.txn}.{tries}")', "self.txn")),),
+        (
+            rewritten(
+                Pending, "again", ('TxnId(f"{self.submitted.request.txn}.{tries}")', "self.txn")
+            ),
+        ),
     ),
     Mutation(
         "resend_is_not_identical",
@@ -644,12 +808,16 @@ COORDINATOR = (
                 "_resend",
                 (
                     "self._send(proposal,",
-                    "if proposal.change is not None:\n"
-                    "            import dataclasses\n"
-                    "            request = dataclasses.replace(proposal.change.requests[0], at_ms=int(now * 1000) + 1)\n"
-                    "            proposal.change = dataclasses.replace(proposal.change, requests=(request,))\n"
-                    "            proposal.position = proposal.change.position\n"
-                    "        self._send(proposal,",
+                    (
+                        "if proposal.change is not None:\n"
+                        "            import dataclasses\n"
+                        "            request = dataclasses.replace(proposal.change.requests[0], "
+                        "at_ms=int(now * 1000) + 1)\n"
+                        "            proposal.change = dataclasses.replace(proposal.change, "
+                        "requests=(request,))\n"
+                        "            proposal.position = proposal.change.position\n"
+                        "        self._send(proposal,"
+                    ),
                 ),
             ),
         ),
@@ -667,9 +835,12 @@ QUEUED_COMMITS = (
                 "_on_accept_written",
                 (
                     "lagging = self._in_phase",
-                    "if event.verdict is WriteVerdict.DONE and op.change is not None and op.ballot.node != self.me:\n"
-                    "        self._out.append(Decided(op.change, None))\n"
-                    "    lagging = self._in_phase",
+                    (
+                        "if event.verdict is WriteVerdict.DONE and op.change is not None and "
+                        "op.ballot.node != self.me:\n"
+                        "        self._out.append(Decided(op.change, None))\n"
+                        "    lagging = self._in_phase"
+                    ),
                 ),
             ),
         ),
@@ -688,7 +859,10 @@ QUEUED_COMMITS = (
             rewritten(
                 Node,
                 "_write_now",
-                ("pending: Pending | None = None", "pending = self.queued.clear() if fault is Fault.REFUSED else None"),
+                (
+                    "pending: Pending | None = None",
+                    "pending = self.queued.clear() if fault is Fault.REFUSED else None",
+                ),
             ),
         ),
     ),
@@ -711,12 +885,16 @@ READS = (
                 "_known",
                 (
                     "wall = barrier(answers)",
-                    "same = {(a.accepted_ballot, a.accepted_base.version, a.accepted_change) for a in answers}\n"
-                    "    held = node.voter.record.in_doubt\n"
-                    "    if len(same) == 1 and held is not None and answers[0].accepted_ballot == node.voter.record.accepted_ballot:\n"
-                    "        from node.protocol.consensus.acceptor import CommitOp\n"
-                    "        node.write(CommitOp(held.repository, held), None)\n"
-                    "    wall = barrier(answers)",
+                    (
+                        "same = {(a.accepted_ballot, a.accepted_base.version, a.accepted_change) "
+                        "for a in answers}\n"
+                        "    held = node.voter.record.in_doubt\n"
+                        "    if len(same) == 1 and held is not None and answers[0].accepted_ballot "
+                        "== node.voter.record.accepted_ballot:\n"
+                        "        from node.protocol.consensus.acceptor import CommitOp\n"
+                        "        node.write(CommitOp(held.repository, held), None)\n"
+                        "    wall = barrier(answers)"
+                    ),
                 ),
             ),
         ),
@@ -794,14 +972,22 @@ PROOF = (
                 "_of",
                 (
                     "try:\n",
-                    "doubt = peer.voter.record.in_doubt if peer.up else None\n"
-                    "    if doubt is not None and doubt.base == here and not node.get(doubt, (peer.name,)):\n"
-                    "        node.write(CommitOp(REPOSITORY, doubt), None, lambda: self._learned(here))\n"
-                    "        return True\n"
-                    "    try:\n",
+                    (
+                        "doubt = peer.voter.record.in_doubt if peer.up else None\n"
+                        "    if doubt is not None and doubt.base == here and not node.get(doubt, "
+                        "(peer.name,)):\n"
+                        "        node.write(CommitOp(REPOSITORY, doubt), None, lambda: "
+                        "self._learned(here))\n"
+                        "        return True\n"
+                        "    try:\n"
+                    ),
                 ),
             ),
-            rewritten(Learner, "_page", ("peer.disk.register.position.version > here.version and", "True and")),
+            rewritten(
+                Learner,
+                "_page",
+                ("peer.disk.register.position.version > here.version and", "True and"),
+            ),
         ),
         scenario="history unproved",
     ),
@@ -818,7 +1004,10 @@ REJOINING = (
                 "_consider",
                 (
                     "self.lose(verdict.reason)",
-                    "disk.member_record = MemberRecord(MemberState.MEMBER)\n            node.begin()",
+                    (
+                        "disk.member_record = MemberRecord(MemberState.MEMBER)\n"
+                        "            node.begin()"
+                    ),
                 ),
             ),
         ),
@@ -829,7 +1018,9 @@ REJOINING = (
         "R4",
         "a node that a peer says is older than what it has seen of it rejoins",
         (
-            rewritten(Membership, "_met", ("(reason := disk.epoch.behind(seen))", "(reason := '')")),
+            rewritten(
+                Membership, "_met", ("(reason := disk.epoch.behind(seen))", "(reason := '')")
+            ),
             rewritten(Membership, "_consider", ("elif disk.set_back:", "elif False:")),
         ),
         profile="amnesia",
@@ -838,13 +1029,20 @@ REJOINING = (
         "no_new_incarnation",
         "R4.1",
         "who rejoins takes an incarnation that is newer than any known",
-        (rewritten(Membership, "_clear", ("incarnation=effect.incarnation)", "incarnation=disk.epoch.incarnation)")),),
+        (
+            rewritten(
+                Membership,
+                "_clear",
+                ("incarnation=effect.incarnation)", "incarnation=disk.epoch.incarnation)"),
+            ),
+        ),
         profile="amnesia",
     ),
     Mutation(
         "older_incarnations_counted",
         "R4",
-        "a set counts only if no member knows a newer incarnation of another than the one that member answered with",
+        "a set counts only if no member knows a newer incarnation of another than the one that "
+        "member answered with",
         (
             replaced(Coordinator, "_fresh", lambda self, sender, incarnation, known: True),
             replaced(Coordinator, "_record_incarnations", lambda self, table: None),
@@ -869,12 +1067,16 @@ REJOINING = (
     Mutation(
         "requests_tell_no_life",
         "R4",
-        "every envelope says where its sender's journal stands: a coordinator's own vote rides in its requests (found by a seed)",
+        "every envelope says where its sender's journal stands: "
+        "a coordinator's own vote rides in its requests (found by a seed)",
         (
             rewritten(
                 Node,
                 "_seal",
-                ("if self.sim.amnesia else", "if self.sim.amnesia and not isinstance(messages[0], TransportRequest) else"),
+                (
+                    "if self.sim.amnesia else",
+                    "if self.sim.amnesia and not isinstance(messages[0], TransportRequest) else",
+                ),
             ),
         ),
         profile="amnesia",
@@ -886,7 +1088,12 @@ REJOINING = (
         "a majority of the voters, the node itself not counted, tells what it remembers",
         (
             rewritten(
-                Rejoin, "_enough", ("return len(self._answered) >= self._members.majority", "return len(self._answered) >= 1")
+                Rejoin,
+                "_enough",
+                (
+                    "return len(self._answered) >= self._members.majority",
+                    "return len(self._answered) >= 1",
+                ),
             ),
         ),
         profile="amnesia",
@@ -911,7 +1118,16 @@ REJOINING = (
         "rejoined_without_promises",
         "R4.3",
         "promised becomes the highest reported",
-        (rewritten(RejoinOp, "on", ("promised = max(record.promised, self.promised,", "promised = max(record.promised,")),),
+        (
+            rewritten(
+                RejoinOp,
+                "on",
+                (
+                    "promised = max(record.promised, self.promised,",
+                    "promised = max(record.promised,",
+                ),
+            ),
+        ),
         profile="amnesia",
         scenario="promise taken over",
     ),
@@ -923,7 +1139,13 @@ REJOINING = (
             rewritten(
                 RejoinOp,
                 "on",
-                ("if self.accepted is not None and self.accepted.ballot >= record.accepted_ballot:", "if False:"),
+                (
+                    (
+                        "if self.accepted is not None and self.accepted.ballot >= "
+                        "record.accepted_ballot:"
+                    ),
+                    "if False:",
+                ),
             ),
         ),
         profile="amnesia",
@@ -937,7 +1159,10 @@ REJOINING = (
             rewritten(
                 rejoin,
                 "combined",
-                ("accepted = max(\n        (record.accepted", "accepted = min(\n        (record.accepted"),
+                (
+                    "accepted = max(\n        (record.accepted",
+                    "accepted = min(\n        (record.accepted",
+                ),
             ),
         ),
         profile="amnesia",
@@ -947,7 +1172,13 @@ REJOINING = (
         "rejoined_without_history",
         "R4.3",
         "the highest committed version is caught up to",
-        (rewritten(Membership, "restore", ("self._learn(wanted) or self._take_over(wanted)", "self._learn(wanted) and ''")),),
+        (
+            rewritten(
+                Membership,
+                "restore",
+                ("self._learn(wanted) or self._take_over(wanted)", "self._learn(wanted) and ''"),
+            ),
+        ),
         profile="amnesia",
     ),
     Mutation(
@@ -959,7 +1190,10 @@ REJOINING = (
                 Membership,
                 "lose",
                 (
-                    "disk.member_record = replace(disk.member_record, state=MemberState.REJOINING, reason=reason)",
+                    (
+                        "disk.member_record = replace(disk.member_record, "
+                        "state=MemberState.REJOINING, reason=reason)"
+                    ),
                     "disk.member_record = replace(disk.member_record, state=MemberState.MEMBER)",
                 ),
             ),
@@ -975,7 +1209,10 @@ REJOINING = (
                 Membership,
                 "enrol",
                 (
-                    "known = disk.enrolled[sender] = (message.incarnation, message.attempt)\n        self.enrolled(sender, message.incarnation)",
+                    (
+                        "known = disk.enrolled[sender] = (message.incarnation, message.attempt)\n"
+                        "        self.enrolled(sender, message.incarnation)"
+                    ),
                     "known = (message.incarnation, message.attempt)",
                 ),
             ),
@@ -989,12 +1226,16 @@ LIVENESS = (
     Mutation(
         "found_change_not_sent_again",
         "C3",
-        "a found change is sent again until a quorum votes yes, ownership is lost, or a higher version is learned",
+        "a found change is sent again until a quorum votes yes, ownership is lost, "
+        "or a higher version is learned",
         (
             rewritten(
                 Coordinator,
                 "_resend",
-                ("if now >= proposal.resend_at:", "if now >= proposal.resend_at and proposal.kind is ProposalKind.NEW:"),
+                (
+                    "if now >= proposal.resend_at:",
+                    "if now >= proposal.resend_at and proposal.kind is ProposalKind.NEW:",
+                ),
             ),
             rewritten(
                 Coordinator,
@@ -1013,7 +1254,8 @@ LIVENESS = (
     Mutation(
         "old_contention_slows_new_requests",
         "C6",
-        "an earlier contention is over when a new request finds an idle coordinator (found by a seed)",
+        "an earlier contention is over when a new request finds an idle coordinator "
+        "(found by a seed)",
         (
             rewritten(Coordinator, "_on_submitted", ("self._turns.losses = 0", "pass")),
             rewritten(Coordinator, "_blocked", ("self._turns.losses = 0", "pass")),
@@ -1024,7 +1266,8 @@ LIVENESS = (
     Mutation(
         "certificate_needed_for_every_change",
         "R2",
-        "a position that a verified message names proves the chain below it: a certificate may die with its coordinator",
+        "a position that a verified message names proves the chain below it: "
+        "a certificate may die with its coordinator",
         (rewritten(Learner, "to", ("if known_committed:", "if False:")),),
         scenario="proved by a base",
     ),

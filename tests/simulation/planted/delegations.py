@@ -9,7 +9,13 @@ DELEGATIONS = (
         "delegated_on_a_promise",
         "C9",
         "a push is delegated only to a round in which the sender has accepted a proposal",
-        (rewritten(Coordinator, "_delegate_queued", ("self.record.accepted_ballot.owned_by_same(owner)", "True")),),
+        (
+            rewritten(
+                Coordinator,
+                "_delegate_queued",
+                ("self.record.accepted_ballot.owned_by_same(owner)", "True"),
+            ),
+        ),
         scenario="delegation during a claim",
     ),
     Mutation(
@@ -23,7 +29,13 @@ DELEGATIONS = (
         "duplicate_aborted_after_a_restart",
         "C10",
         "the owner answers unknown for a round that this process did not claim",
-        (rewritten(Coordinator, "_admit", ("OutcomeKind.UNKNOWN", "OutcomeKind.UNKNOWN if intake else OutcomeKind.ABORTED")),),
+        (
+            rewritten(
+                Coordinator,
+                "_admit",
+                ("OutcomeKind.UNKNOWN", "OutcomeKind.UNKNOWN if intake else OutcomeKind.ABORTED"),
+            ),
+        ),
         scenario="delegation repeated after a restart",
     ),
     Mutation(
@@ -43,7 +55,10 @@ DELEGATIONS = (
                 "_work",
                 (
                     "self._delegations.recalling:",
-                    "self._delegations.recalling and self._out.extend(self._delegations.on_round_ended()):",
+                    (
+                        "self._delegations.recalling and "
+                        "self._out.extend(self._delegations.on_round_ended()):"
+                    ),
                 ),
             ),
         ),
@@ -76,15 +91,19 @@ DELEGATIONS = (
     Mutation(
         "lookup_without_no_change",
         "C12",
-        "a lookup reports a delegated push as aborted only after a blocking set has accepted no change",
+        "a lookup reports a delegated push as aborted only after a blocking set has "
+        "accepted no change",
         (
             rewritten(
                 Coordinator,
                 "_work",
                 (
                     "State.OWNING and self._ending is not None:",
-                    "State.OWNING and self._ending is not None and (self._out.append(RoundsEnded(self.last_round, "
-                    "self.register.position.version)) or setattr(self, '_ending', None)):",
+                    (
+                        "State.OWNING and self._ending is not None and "
+                        "(self._out.append(RoundsEnded(self.last_round, "
+                        "self.register.position.version)) or setattr(self, '_ending', None)):"
+                    ),
                 ),
             ),
         ),

@@ -1,6 +1,7 @@
 """The planted bugs for handovers (P1–P16) and labels (N5).
 
-P5 has no planted bug, because simply choosing the highest ballot would also be safe: later voter sets use higher ballots (P11).
+P5 has no planted bug, because simply choosing the highest ballot would also be safe: later voter
+sets use higher ballots (P11).
 """
 
 from node.protocol.consensus import clients, coordinator
@@ -18,14 +19,23 @@ from tests.simulation.scenarios.membership import Membership
 from tests.simulation.scenarios.mover import Mover
 from tests.simulation.scenarios.simulator import Simulator
 
-_WHOLE = "not all(self._answers(voter) and voter.disk.is_whole(register.position.version) for voter in voters)"
+_WHOLE = (
+    "not all(self._answers(voter) and voter.disk.is_whole(register.position.version) for "
+    "voter in voters)"
+)
 
 HANDOVERS = (
     Mutation(
         "old_promises_counted",
         "P1",
         "promises of the old voters are void under the new ones",
-        (rewritten(Coordinator, "_on_other_voters", ("self.state not in _BETWEEN_CLAIMS", "self.state is State.OWNING")),),
+        (
+            rewritten(
+                Coordinator,
+                "_on_other_voters",
+                ("self.state not in _BETWEEN_CLAIMS", "self.state is State.OWNING"),
+            ),
+        ),
         profile="handovers",
     ),
     Mutation(
@@ -39,14 +49,26 @@ HANDOVERS = (
         "claim_of_a_later_set_refused",
         "P1",
         "a voter that has missed a handover catches up",
-        (rewritten(Voter, "_check_other_set", ("self._grow(session, committed)", "self._refuse(session)")),),
+        (
+            rewritten(
+                Voter,
+                "_check_other_set",
+                ("self._grow(session, committed)", "self._refuse(session)"),
+            ),
+        ),
         scenario="missed handover",
     ),
     Mutation(
         "owner_goes_on",
         "P2",
         "a handover ends ownership",
-        (rewritten(Coordinator, "_on_other_voters", ("not in _BETWEEN_CLAIMS", "not in (*_BETWEEN_CLAIMS, State.OWNING)")),),
+        (
+            rewritten(
+                Coordinator,
+                "_on_other_voters",
+                ("not in _BETWEEN_CLAIMS", "not in (*_BETWEEN_CLAIMS, State.OWNING)"),
+            ),
+        ),
         profile="handovers",
     ),
     Mutation(
@@ -75,7 +97,14 @@ HANDOVERS = (
         "P7",
         "a node that has dropped its record abstains in all earlier sets",
         (
-            rewritten(Disk, "depart", ("max(moved, self.departure or moved, key=lambda each: each.committed.version)", "None")),
+            rewritten(
+                Disk,
+                "depart",
+                (
+                    "max(moved, self.departure or moved, key=lambda each: each.committed.version)",
+                    "None",
+                ),
+            ),
             replaced(Invariants, "woken", lambda *_: None),
         ),
         scenario="left and asked again",
@@ -122,7 +151,11 @@ HANDOVERS = (
         "handover_checked_against_the_new_set",
         "P12",
         "the old voters prove a snapshot that ends with a handover",
-        (rewritten(snapshot, "proved", ("change.voters_before(outline.voters)", "outline.voters")),),
+        (
+            rewritten(
+                snapshot, "proved", ("change.voters_before(outline.voters)", "outline.voters")
+            ),
+        ),
         profile="handovers",
     ),
     Mutation(
@@ -143,7 +176,13 @@ HANDOVERS = (
         "restored_from_any_members",
         "P14",
         "the sources are a majority of the repository's voters",
-        (replaced(rejoin_repository, "_missing", lambda me, voters, pages: "" if len(pages) > 3 else "too few"),),
+        (
+            replaced(
+                rejoin_repository,
+                "_missing",
+                lambda me, voters, pages: "" if len(pages) > 3 else "too few",
+            ),
+        ),
         scenario="sources without a copy",
     ),
     Mutation(
@@ -156,7 +195,8 @@ HANDOVERS = (
     Mutation(
         "tombstone_restored_too_early",
         "P14",
-        "a replaced voter counts as restored only when a majority of the new voters has the handover",
+        "a replaced voter counts as restored only when a majority of the new voters "
+        "has the handover",
         (replaced(rejoin_repository, "_taken_over", lambda *_: True),),
         scenario="replaced and lost",
     ),
@@ -171,7 +211,11 @@ HANDOVERS = (
         "older_node_list_accepted",
         "P16",
         "a handover from an older node list is refused",
-        (rewritten(Handover, "objection", ("self.new.nodes_version < in_force.nodes_version", "False")),),
+        (
+            rewritten(
+                Handover, "objection", ("self.new.nodes_version < in_force.nodes_version", "False")
+            ),
+        ),
         profile="handovers",
     ),
     Mutation(

@@ -19,7 +19,13 @@ PACKS = (
         "pushed_pack_not_listed",
         "K1",
         "a push adds its packs to the list",
-        (rewritten(Register, "_after", ("in request.packs:", "in request.packs if request.replaces else ():")),),
+        (
+            rewritten(
+                Register,
+                "_after",
+                ("in request.packs:", "in request.packs if request.replaces else ():"),
+            ),
+        ),
         profile="packs",
     ),
     Mutation(
@@ -41,7 +47,10 @@ PACKS = (
                 ("if self.packs[name].version < self.marked", "if False"),
             ),
         ),
-        schedule="a node joins the packs of a repository that was deleted and created again: the deleted objects are back",
+        schedule=(
+            "a node joins the packs of a repository that was deleted and created again: "
+            "the deleted objects are back"
+        ),
         scenario="joined too late",
     ),
     Mutation(
@@ -52,7 +61,10 @@ PACKS = (
             rewritten(batch, "_fit", ("asked.request.marked != register.marked", "False")),
             rewritten(Register, "refuses", ("request.marked != self.marked", "False")),
         ),
-        schedule="a push finds its object on a node that has missed the sweep: the branch has no object anywhere",
+        schedule=(
+            "a push finds its object on a node that has missed the sweep: "
+            "the branch has no object anywhere"
+        ),
         scenario="revived too late",
     ),
     Mutation(
@@ -66,8 +78,14 @@ PACKS = (
         "sweep_replaces_any_packs",
         "K3",
         "a sweep replaces exactly the marked packs",
-        (rewritten(Register, "_refuses_maintenance", ("request.replaces == self.marked_packs", "True")),),
-        schedule="a marked pack is pushed again while the sweep is packing, and goes with the others",
+        (
+            rewritten(
+                Register, "_refuses_maintenance", ("request.replaces == self.marked_packs", "True")
+            ),
+        ),
+        schedule=(
+            "a marked pack is pushed again while the sweep is packing, and goes with the others"
+        ),
         scenario="swept too late",
     ),
     Mutation(
@@ -80,7 +98,13 @@ PACKS = (
         "other_value_gets_a_yes",
         "K6",
         "a voter that computes another value votes no",
-        (rewritten(Voter, "_check_prepare", ("change.value != self.register.value_after(change)", "False")),),
+        (
+            rewritten(
+                Voter,
+                "_check_prepare",
+                ("change.value != self.register.value_after(change)", "False"),
+            ),
+        ),
         scenario="spoilt coordinator",
     ),
     Mutation(
@@ -94,7 +118,13 @@ PACKS = (
         "no_snapshots",
         "K9",
         "a node whose next changes name packs that are gone takes a snapshot",
-        (rewritten(Learner, "_page", ("self._skip(peers,", "self._skip(peers if node.sim.conditions.far < 9 else [],")),),
+        (
+            rewritten(
+                Learner,
+                "_page",
+                ("self._skip(peers,", "self._skip(peers if node.sim.conditions.far < 9 else [],"),
+            ),
+        ),
         profile="packs",
     ),
     Mutation(
@@ -103,7 +133,12 @@ PACKS = (
         "a snapshot does not change promised",
         (
             rewritten(
-                SnapshotOp, "on", (_RAISED, "AcceptorRecord(record.accepted_ballot, record.accepted, self.change.position)")
+                SnapshotOp,
+                "on",
+                (
+                    _RAISED,
+                    "AcceptorRecord(record.accepted_ballot, record.accepted, self.change.position)",
+                ),
             ),
         ),
         profile="packs",
@@ -112,7 +147,13 @@ PACKS = (
         "snapshot_touches_accepted",
         "K9",
         "a snapshot does not change accepted",
-        (rewritten(SnapshotOp, "on", (_RAISED, "AcceptorRecord(record.promised, None, self.change.position)")),),
+        (
+            rewritten(
+                SnapshotOp,
+                "on",
+                (_RAISED, "AcceptorRecord(record.promised, None, self.change.position)"),
+            ),
+        ),
         profile="packs",
     ),
     Mutation(
@@ -133,7 +174,13 @@ PACKS = (
         "snapshot_needs_no_certificate",
         "K9",
         "a certificate, or a known position, proves the last change of a snapshot",
-        (rewritten(snapshot, "proved", ("certificate is None and position not in known_committed", "False")),),
+        (
+            rewritten(
+                snapshot,
+                "proved",
+                ("certificate is None and position not in known_committed", "False"),
+            ),
+        ),
         profile="packs",
     ),
     Mutation(
@@ -160,7 +207,8 @@ PACKS = (
     Mutation(
         "snapshot_packs_dropped_after_eio",
         "K9, O4",
-        "the packs of a snapshot stay after a failed fsync: the next start may find it in the journal",
+        "the packs of a snapshot stay after a failed fsync: "
+        "the next start may find it in the journal",
         (rewritten(Learner, "_installed", ("if not self._node.disk.failed:", "if True:")),),
         profile="packs",
     ),

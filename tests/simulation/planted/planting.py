@@ -1,7 +1,8 @@
 """Removes a rule from the real core, by replacing a method for the duration of a ``with`` block.
 
-``rewritten`` edits a method's source and compiles it in the method's module. The replaced text must occur exactly once. So if
-the core changes, the mutation fails instead of silently doing nothing, and has to be updated.
+``rewritten`` edits a method's source and compiles it in the method's module. The replaced text must
+occur exactly once. So if the core changes, the mutation fails instead of silently doing nothing,
+and has to be updated.
 """
 
 import inspect
@@ -14,7 +15,8 @@ from typing import Any
 
 
 class Stale(Exception):
-    """A mutation is out of date: the core no longer contains the text that the mutation replaces."""
+    """A mutation is out of date: the core no longer contains the text that the mutation
+    replaces."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,16 +43,19 @@ class Mutation:
 
     name: str
     rule: str
-    """Where the rule is defined: a label in node/protocol/RULES.md, such as ``C3``, or a file name."""
+    """Where the rule is defined: a label in node/protocol/RULES.md, such as ``C3``, or a file
+    name."""
     removes: str
     """The behavior removed by the mutation."""
     patches: tuple[Patch, ...]
     schedule: str = ""
     """A schedule that breaks an invariant when the rule is removed."""
     profile: str = ""
-    """The schedule profile (``faults.py``) in which this rule matters. An empty string selects all profiles."""
+    """The schedule profile (``faults.py``) in which this rule matters.
+    An empty string selects all profiles."""
     scenario: str = ""
-    """The directed scenario (``directed.py``) that fails without this rule. Used for bugs that random schedules seldom find."""
+    """The directed scenario (``directed.py``) that fails without this rule.
+    Used for bugs that random schedules seldom find."""
 
     @contextmanager
     def planted(self) -> Iterator[None]:
@@ -61,7 +66,8 @@ class Mutation:
 
 
 def rewritten(owner: type | ModuleType, name: str, *changes: tuple[str, str]) -> Patch:
-    """Returns a patch that replaces pieces of the source of ``owner.name``. Each piece must occur exactly once."""
+    """Returns a patch that replaces pieces of the source of ``owner.name``.
+    Each piece must occur exactly once."""
 
     def make(original: Any) -> Any:
         is_property = isinstance(original, property)
@@ -69,11 +75,17 @@ def rewritten(owner: type | ModuleType, name: str, *changes: tuple[str, str]) ->
         text = textwrap.dedent(inspect.getsource(function))
         for old, new in changes:
             if text.count(old) != 1:
-                raise Stale(f"{owner.__name__}.{name} holds {old!r} {text.count(old)} times, not once")
+                raise Stale(
+                    f"{owner.__name__}.{name} holds {old!r} {text.count(old)} times, not once"
+                )
             text = text.replace(old, new)
         text = text.replace("@property\n", "", 1) if is_property else text
         scope: dict[str, Any] = {}
-        exec(compile(text, f"<{owner.__name__}.{name}, mutated>", "exec"), function.__globals__, scope)
+        exec(
+            compile(text, f"<{owner.__name__}.{name}, mutated>", "exec"),
+            function.__globals__,
+            scope,
+        )
         return property(scope[function.__name__]) if is_property else scope[function.__name__]
 
     return Patch(owner, name, make)

@@ -53,7 +53,10 @@ REGIONS = (
             "_gossip",
             (
                 "self._learn_of_others(self._any())",
-                "node = self.sim.nodes[self._any()]; node.open and node.bounded.confirmation.renew(node.bounded.instant())",
+                (
+                    "node = self.sim.nodes[self._any()]; "
+                    "node.open and node.bounded.confirmation.renew(node.bounded.instant())"
+                ),
             ),
         ),
     ),

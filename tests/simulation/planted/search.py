@@ -1,7 +1,7 @@
 """Searches for a schedule that breaks an invariant while a bug is planted.
 
-Seeds run in order, and the first one that breaks an invariant ends the search. If the bug's rule matters in one profile only,
-only that profile is used (``Mutation.profile``).
+Seeds run in order, and the first one that breaks an invariant ends the search. If the bug's rule
+matters in one profile only, only that profile is used (``Mutation.profile``).
 """
 
 import argparse
@@ -19,7 +19,8 @@ from tests.simulation.schedule import Schedule
 
 SEEDS_FILE = Path(__file__).with_name("seeds.json")
 SEEDS: dict[str, int] = json.loads(SEEDS_FILE.read_text())
-"""For each bug, the seed that most recently found it. ``python -m tests.simulation.planted --record`` updates the seeds."""
+"""For each bug, the seed that most recently found it.
+``python -m tests.simulation.planted --record`` updates the seeds."""
 BOUND = 20_000
 
 
@@ -29,7 +30,8 @@ class Result:
 
     name: str
     schedules: int
-    """The number of schedules that were run. The search stops at the first schedule that finds the bug."""
+    """The number of schedules that were run.
+    The search stops at the first schedule that finds the bug."""
     seed: int | None
     """The seed that found the bug."""
     broken: str
@@ -43,9 +45,15 @@ class Result:
 
 
 def search(
-    mutation: Mutation, bound: int, *, first: int = 0, seconds_max: float = float("inf"), directed: bool = True
+    mutation: Mutation,
+    bound: int,
+    *,
+    first: int = 0,
+    seconds_max: float = float("inf"),
+    directed: bool = True,
 ) -> Result:
-    """If ``directed`` is set and the mutation has a directed scenario, that scenario runs before any random schedule."""
+    """If ``directed`` is set and the mutation has a directed scenario, that scenario runs before
+    any random schedule."""
     began = time.process_time()
     run = 0
     with mutation.planted():
@@ -53,7 +61,14 @@ def search(
             try:
                 play(mutation.scenario)
             except Broken as broken:
-                return Result(mutation.name, 0, None, f"scenario: {broken}", time.process_time() - began, mutation.scenario)
+                return Result(
+                    mutation.name,
+                    0,
+                    None,
+                    f"scenario: {broken}",
+                    time.process_time() - began,
+                    mutation.scenario,
+                )
         for seed in range(first, first + bound):
             run += 1
             try:
@@ -70,14 +85,22 @@ def named(name: str) -> Mutation:
 
 
 def run_schedule(mutation: Mutation, seed: int) -> None:
-    """Runs one schedule, using the mutation's profiles. The caller must plant the bug. Delegations are disabled, because the
-    seeds were recorded without delegations. Directed scenarios cover the delegation bugs."""
+    """Runs one schedule, using the mutation's profiles. The caller must plant the bug. Delegations
+    are disabled, because the seeds were recorded without delegations. Directed scenarios cover the
+    delegation bugs."""
     profiles = tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))
     profiles = (SLOW,) if mutation.profile == SLOW.name else profiles
     Schedule(seed, profiles=profiles, delegations=False).run()
 
 
 def search_with(options: argparse.Namespace, name: str) -> Result:
-    """Runs ``search`` with the command-line options. This function is not in ``__main__``, because workers must import it."""
+    """Runs ``search`` with the command-line options.
+    This function is not in ``__main__``, because workers must import it."""
     first = SEEDS.get(name, options.first) if options.record else options.first
-    return search(named(name), options.bound, first=first, seconds_max=options.seconds, directed=not options.random_only)
+    return search(
+        named(name),
+        options.bound,
+        first=first,
+        seconds_max=options.seconds,
+        directed=not options.random_only,
+    )

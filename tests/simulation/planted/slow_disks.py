@@ -31,7 +31,10 @@ SLOW_DISKS = (
             rewritten(
                 Coordinator,
                 "_open_vote",
-                ("self._send(", "proposal.yes[self.me], proposal.durable = None, True\n    self._send("),
+                (
+                    "self._send(",
+                    "proposal.yes[self.me], proposal.durable = None, True\n    self._send(",
+                ),
             ),
         ),
         profile="power",

@@ -1,4 +1,5 @@
-"""Each planted bug breaks an invariant in its directed scenario or with its recorded seed. The unmodified core breaks none."""
+"""Each planted bug breaks an invariant in its directed scenario or with its recorded seed.
+The unmodified core breaks none."""
 
 import re
 
@@ -12,14 +13,19 @@ from tests.simulation.planted.search import BOUND, SEEDS, run_schedule, search
 
 @pytest.mark.parametrize("mutation", CATALOGUE, ids=lambda mutation: mutation.name)
 def test_a_planted_bug_is_found(mutation: Mutation) -> None:
-    """If the recorded seed no longer finds the bug, the search continues with the following seeds."""
+    """If the recorded seed no longer finds the bug, the search continues with the following
+    seeds."""
     before = patched_attributes(mutation)
     with mutation.planted():
-        assert all(new is not old for new, old in zip(patched_attributes(mutation), before, strict=True))
+        assert all(
+            new is not old for new, old in zip(patched_attributes(mutation), before, strict=True)
+        )
     result = search(mutation, 0 if mutation.scenario else BOUND, first=SEEDS.get(mutation.name, 0))
     assert patched_attributes(mutation) == before, "the core is restored"
     assert not result.survived
-    assert not re.search("(Name|Attribute|Import|ModuleNotFound)Error", result.broken), "the mutation uses an outdated name"
+    assert not re.search("(Name|Attribute|Import|ModuleNotFound)Error", result.broken), (
+        "the mutation uses an outdated name"
+    )
     if result.seed is None:
         play(mutation.scenario)
     else:

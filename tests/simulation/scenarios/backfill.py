@@ -1,4 +1,5 @@
-"""Fills in a test node's skipped history, newest version first, like ``maintenance/repair/backfill.py`` (K10)."""
+"""Fills in a test node's skipped history, newest version first, like
+``maintenance/repair/backfill.py`` (K10)."""
 
 from dataclasses import replace
 from itertools import takewhile
@@ -31,7 +32,9 @@ class Backfill:
 
     def _round(self) -> None:
         node = self._node
-        peers = (peer for peer in node.sim.nodes.values() if peer is not node and node.reaches(peer))
+        peers = (
+            peer for peer in node.sim.nodes.values() if peer is not node and node.reaches(peer)
+        )
         if node.disk.failed or not any(self._of(peer) for peer in peers):
             node.after(PAUSE_S, self._round)
             return
@@ -56,7 +59,9 @@ class Backfill:
             entries = catch_up.leading_to(REPOSITORY, above.change.base, entries)
         except catch_up.HistoryRefused as error:
             if not lies:
-                raise Broken(f"{node.name} refuses the skipped history of {peer.name}: {error}") from error
+                raise Broken(
+                    f"{node.name} refuses the skipped history of {peer.name}: {error}"
+                ) from error
             sim.occasions[Occasion.FALSE_HISTORY] += 1
             return False
         for entry in entries:
@@ -71,4 +76,6 @@ class Backfill:
 
 def _altered(entry: HistoryEntry) -> HistoryEntry:
     first, *others = entry.change.requests
-    return HistoryEntry(replace(entry.change, requests=(replace(first, actor="mallory"), *others)), None, 0)
+    return HistoryEntry(
+        replace(entry.change, requests=(replace(first, actor="mallory"), *others)), None, 0
+    )

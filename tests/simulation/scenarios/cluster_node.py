@@ -1,8 +1,10 @@
-"""A node of a test cluster. It has a disk, runs the state machine of ``protocol/replica.py``, and performs its effects.
+"""A node of a test cluster. It has a disk, runs the state machine of ``protocol/replica.py``, and
+performs its effects.
 
-Writes, staging, catch-up and sends are separate jobs, whose results are events. A journal runs its conditional writes one after
-another (``disk.py``). Reads and catch-up are in ``reader.py``, ``learner.py`` and ``backfill.py``. Each node has its own clock,
-which may run fast or jump. While a node is paused, all of its work waits, but its clock keeps running.
+Writes, staging, catch-up and sends are separate jobs, whose results are events. A journal runs its
+conditional writes one after another (``disk.py``). Reads and catch-up are in ``reader.py``,
+``learner.py`` and ``backfill.py``. Each node has its own clock, which may run fast or jump. While a
+node is paused, all of its work waits, but its clock keeps running.
 """
 
 import math
@@ -11,7 +13,14 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
+from node.protocol.consensus.acceptor import (
+    AcceptOp,
+    AcceptorRecord,
+    CommitOp,
+    Op,
+    SnapshotOp,
+    WriteVerdict,
+)
 from node.protocol.consensus.coordinator_states import State
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import (
@@ -95,7 +104,8 @@ if TYPE_CHECKING:
     from tests.simulation.scenarios.simulator import Simulator
 
 TICKS_PER_SECOND_MAX = 250
-"""A state machine that requests more wake-ups per second than this is considered to be in a busy loop."""
+"""A state machine that requests more wake-ups per second than this is considered to be in a busy
+loop."""
 
 Then = Callable[[], None] | None
 
@@ -108,7 +118,8 @@ class Node:
         self.sim = sim
         self.disk = Disk(Register(REPOSITORY, sim.voters), epoch=new_epoch(f"{name}-1"))
         self.up = self.open = self.restoring = False
-        """Whether the process is running, whether the node may serve (R4), and whether it is restoring the repository (P6)."""
+        """Whether the process is running, whether the node may serve (R4), and whether it is
+        restoring the repository (P6)."""
         self.epoch = 0
         self.requests = 0
         self.rate = 1.0
@@ -116,7 +127,8 @@ class Node:
         self.wall_skew_s = 0.0
         self.paused_until = 0.0
         self.active_at: list[float] = []
-        """The times at which this node heard from a peer, committed a version, or was writing or catching up."""
+        """The times at which this node heard from a peer, committed a version, or was writing or
+        catching up."""
 
     # ------------------------------------------------------------ epoch
 
@@ -131,7 +143,8 @@ class Node:
         self.membership.start()
 
     def begin(self) -> None:
-        """Builds the state machines from the data on disk. Called once the node is allowed to serve requests."""
+        """Builds the state machines from the data on disk.
+        Called once the node is allowed to serve requests."""
         if self.disk.unrestored:
             self.restoring = True
             Restorer(self).query()
@@ -158,7 +171,8 @@ class Node:
         self.replica = Replica(self.voter, self.coordinator, disk.register, disk.aside, sim.value)
         self.applied = disk.register
         disk.applied = disk.register.position.version
-        """At startup, the node first replays any ref updates that are missing from its disk (V6)."""
+        """At startup, the node first replays any ref updates that are missing from its disk
+        (V6)."""
         self._senders: dict[int, NodeId] = {}
         self._boxes: dict[NodeId, list[Message]] = {}
         self._ticks: Counter[int] = Counter()
@@ -169,7 +183,8 @@ class Node:
         self._settling = False
         self._prepare: tuple[Prepare, Prepare] | None = None
         self.deleted_at_version = 0
-        """The version at which the fetched history deletes the repository. The packs of earlier versions are not needed."""
+        """The version at which the fetched history deletes the repository.
+        The packs of earlier versions are not needed."""
         self.learner, self.reader = Learner(self), Reader(self)
         self.backfill, self.mover, self.bounded = Backfill(self), Mover(self), BoundedReader(self)
         self.delegation = Delegation(self)
@@ -177,7 +192,8 @@ class Node:
         self.feed(Tick())
 
     def crash(self, kept: int | None = None) -> None:
-        """Kills the process. Unsynced writes normally survive. In a power cut, only the first ``kept`` writes survive."""
+        """Kills the process. Unsynced writes normally survive.
+        In a power cut, only the first ``kept`` writes survive."""
         self.sim.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
         self.up = self.open = self.restoring = False
         self.epoch += 1
@@ -209,7 +225,8 @@ class Node:
 
     @property
     def departure(self) -> Moved | None:
-        """The newest voter set known to this node, if it is newer than the replica's voter set. Otherwise ``None`` (P7)."""
+        """The newest voter set known to this node, if it is newer than the replica's voter set.
+        Otherwise ``None`` (P7)."""
         return self.disk.departure if self.disk.departed > self.register.voters.number else None
 
     def clock(self) -> float:
@@ -250,28 +267,54 @@ class Node:
         register = self.register
         keeps_from = register.position.version if kind is ChangeKind.MARK else 0
         at_ms = int((sim.now + self.wall_skew_s) * 1000)
-        request = Request(txn, "alice", self.name, at_ms, updates, head, packs, None, replaces, register.marked, keeps_from)
-        request = replace(request, dropped=register.dropped, **more) if more or register.dropped else request
+        request = Request(
+            txn,
+            "alice",
+            self.name,
+            at_ms,
+            updates,
+            head,
+            packs,
+            None,
+            replaces,
+            register.marked,
+            keeps_from,
+        )
+        request = (
+            replace(request, dropped=register.dropped, **more)
+            if more or register.dropped
+            else request
+        )
         self.disk.keep(txn, packs)
         name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
         deadline_at = self.clock() + sim.timing.of(request).prepare_s
         listed = sim.invariants.judged[txn] = register.labeled
         patient_until = self.clock() + sim.timing.limit_s
         submitted = Submitted(
-            kind, request, deadline_at, name=name, patient_until=patient_until, after=after, list_version=listed
+            kind,
+            request,
+            deadline_at,
+            name=name,
+            patient_until=patient_until,
+            after=after,
+            list_version=listed,
         )
         small = kind is ChangeKind.UPDATE and head is None and len(updates) == 1
         self.feed(replace(submitted, may_delegate=True) if sim.delegations and small else submitted)
 
     def join(self, txn: TxnId, replaces: Iterable[str]) -> None:
-        """Submits a repack (K1). As in git, joining the same packs always produces the same pack."""
+        """Submits a repack (K1).
+        As in git, joining the same packs always produces the same pack."""
         replaced = tuple(sorted(replaces))
         self.submit(txn, ChangeKind.PACK, (), (pack(" ".join(replaced)),), replaces=replaced)
 
     def sweep(self, txn: TxnId) -> None:
-        """Submits a sweep if there are marked packs to sweep. Otherwise submits a change that marks packs (K3)."""
+        """Submits a sweep if there are marked packs to sweep.
+        Otherwise submits a change that marks packs (K3)."""
         if marked := self.register.marked_packs:
-            self.submit(txn, ChangeKind.SWEEP, (), (pack(f"swept {self.register.marked}"),), replaces=marked)
+            self.submit(
+                txn, ChangeKind.SWEEP, (), (pack(f"swept {self.register.marked}"),), replaces=marked
+            )
         else:
             self.submit(txn, ChangeKind.MARK, ())
 
@@ -279,22 +322,42 @@ class Node:
         """Pushes a new branch that points to an existing object, without sending a pack (K3)."""
         register = self.register
         brought = pack(word)
-        completed = register.marked_packs and brought.name not in self.sim.invariants.reference.reached(register.refs)
+        completed = (
+            register.marked_packs
+            and brought.name not in self.sim.invariants.reference.reached(register.refs)
+        )
         packs = (brought,) if completed else ()
-        self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), packs, after=register.deleted_at_version)
+        self.submit(
+            txn,
+            ChangeKind.UPDATE,
+            (update(txn, "-", word),),
+            packs,
+            after=register.deleted_at_version,
+        )
 
     def upload(self, txn: TxnId, word: str) -> None:
-        """Uploads a large file, but stores it only on this node. This simulates all peers losing their copies (L1)."""
+        """Uploads a large file, but stores it only on this node.
+        This simulates all peers losing their copies (L1)."""
         self.disk.files.add(file(word))
         self.submit(txn, ChangeKind.UPLOAD, (), lfs=LfsUpdate(adds=(file(word),)))
 
     def point(self, txn: TxnId, word: str) -> None:
-        """Pushes a pointer to a large file. The push relies on this node's current list of large files (L4)."""
-        self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), (pack(word),), after=self.register.deleted_at_version)
+        """Pushes a pointer to a large file.
+        The push relies on this node's current list of large files (L4)."""
+        self.submit(
+            txn,
+            ChangeKind.UPDATE,
+            (update(txn, "-", word),),
+            (pack(word),),
+            after=self.register.deleted_at_version,
+        )
 
     def unneeded(self) -> tuple[Digest, ...]:
         """Returns the unreferenced large files (L5)."""
-        pointed = {POINTERS.get(name) for name in self.sim.invariants.reference.objects(self.register.packs)}
+        pointed = {
+            POINTERS.get(name)
+            for name in self.sim.invariants.reference.objects(self.register.packs)
+        }
         return tuple(sorted(name for name in self.register.files if name not in pointed))
 
     def drop(self, txn: TxnId) -> None:
@@ -311,7 +374,11 @@ class Node:
 
     def request(self, sender: NodeId, message: TransportRequest) -> None:
         voters = self.register.voters
-        proof = message.certificate if isinstance(message, Commit) and message.voters == voters.digest else None
+        proof = (
+            message.certificate
+            if isinstance(message, Commit) and message.voters == voters.digest
+            else None
+        )
         if proof and (flaw := self.sim.flaw(proof, voters)):
             if not self.sim.forgers:
                 raise Broken(f"a commit of {sender} carries an invalid certificate: {flaw}")
@@ -328,10 +395,13 @@ class Node:
         return status
 
     def read(self, timeout_s: float, on_served: Callable[[Register], None]) -> None:
-        """Starts a linearizable read (R5). Calls ``on_served`` with the value if the read is served."""
+        """Starts a linearizable read (R5).
+        Calls ``on_served`` with the value if the read is served."""
         self.reader.read(timeout_s, on_served)
 
-    def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None) -> None:
+    def catch_up(
+        self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None
+    ) -> None:
         self.learner.to(version, holders, known_committed)
 
     # ------------------------------------------------------------ machines and effects
@@ -353,7 +423,8 @@ class Node:
             self.delegation.count(delegated, event)
         if self.voter.record.committed.version < self.voter.register.position.version:
             raise Broken(
-                f"{self.name} has committed {self.voter.register.position}, and would tell {self.voter.record.committed}"
+                f"{self.name} has committed {self.voter.register.position}, "
+                f"and would tell {self.voter.record.committed}"
             )
         if self.coordinator.state is not before:
             sim.log(self.name, f"coordinator {before.name} → {self.coordinator.state.name}")
@@ -388,7 +459,11 @@ class Node:
         sim = self.sim
         for peer in map(sim.nodes.__getitem__, effect.to if sim.keepalives else ()):
             if self.reaches(peer):
-                peer.after(sim.conditions.keepalive_delay(), peer._on_keepalive, Keepalive(self.name, effect.ballot))
+                peer.after(
+                    sim.conditions.keepalive_delay(),
+                    peer._on_keepalive,
+                    Keepalive(self.name, effect.ballot),
+                )
 
     def _on_keepalive(self, keepalive: Keepalive) -> None:
         if self.open:
@@ -404,7 +479,9 @@ class Node:
         self._transmit(to, reply)
 
     def _perform_stage(self, effect: StageObjects, *_: object) -> None:
-        self.after(self.sim.conditions.direct_delay(), self._stage, effect.change, effect.holders, 0)
+        self.after(
+            self.sim.conditions.direct_delay(), self._stage, effect.change, effect.holders, 0
+        )
 
     def _perform_check_history(self, effect: CheckHistory, *_: object) -> None:
         self._check_history(effect.certificate)
@@ -413,7 +490,8 @@ class Node:
         self.catch_up(effect.version, effect.holders, effect.known_committed)
 
     def _perform_check_readiness(self, effect: CheckReadiness, *_: object) -> None:
-        self.active_at.append(self.sim.now)  # queued handovers wait for their new voters one after another (P3)
+        # Queued handovers wait for their new voters one after another (P3).
+        self.active_at.append(self.sim.now)
         self.mover.check_readiness(effect)
 
     def _perform_discard(self, effect: Discard, *_: object) -> None:
@@ -439,7 +517,9 @@ class Node:
         self.delegation.send(effect)
 
     def _perform_rounds_ended(self, effect: RoundsEnded, *_: object) -> None:
-        self.sim.log(self.name, f"has ended all rounds below {effect.in_round} at version {effect.version}")
+        self.sim.log(
+            self.name, f"has ended all rounds below {effect.in_round} at version {effect.version}"
+        )
         self.delegation.rounds_ended(effect)
 
     def _perform_settle(self, *_: object) -> None:
@@ -466,9 +546,13 @@ class Node:
     # ------------------------------------------------------------ timers
 
     def _perform_wake(self, effect: Wake, event: Event) -> None:
-        """Replaces the requested wake-up time. A new timer is needed only if the new time is earlier."""
+        """Replaces the requested wake-up time.
+        A new timer is needed only if the new time is earlier."""
         if effect.at <= self.clock() and isinstance(event, Tick):
-            raise Broken(f"{self.name} was woken at {self.clock():.3f} and asks to be woken at {effect.at:.3f}")
+            raise Broken(
+                f"{self.name} was woken at {self.clock():.3f} and asks to be woken "
+                f"at {effect.at:.3f}"
+            )
         self._wake_at = effect.at
         if effect.at < self._armed_at:
             self._arm(effect.at)
@@ -498,23 +582,40 @@ class Node:
         return bool(self.queued or self.disk.tail) or self._synced_at > self.sim.now
 
     def _flush(self, commit: WriteLater) -> None:
-        """Writes a queued commit unless another write has already stored it. Retries if the disk is full (J2)."""
+        """Writes a queued commit unless another write has already stored it.
+        Retries if the disk is full (J2)."""
         if commit in self.queued and not self.disk.failed:
             self.write(None, None)
             self.after(1.0, self._flush, commit)
 
     def write(self, op: Op | None, certificate: Certificate | None, then: Then = None) -> None:
-        """Queues a write. Writes are logged, fsynced and completed in order. Each write also stores the commits that were
-        queued before it (J1). If ``op`` is ``None``, only those commits are written."""
+        """Queues a write. Writes are logged, fsynced and completed in order. Each write also stores
+        the commits that were queued before it (J1). If ``op`` is ``None``, only those commits are
+        written."""
         written_s, synced_s = self.sim.conditions.journal_delays(self.name)
         now = self.sim.now
         self._written_at = max(self._written_at, now + written_s)
         self._synced_at = max(self._synced_at, self._written_at + synced_s)
-        self.active_at += (min(now + second, self._synced_at) for second in range(int(self._synced_at - now) + 2))
-        self.after(self._written_at - now, self._write_now, tuple(self.queued), op, certificate, self._synced_at, then)
+        self.active_at += (
+            min(now + second, self._synced_at) for second in range(int(self._synced_at - now) + 2)
+        )
+        self.after(
+            self._written_at - now,
+            self._write_now,
+            tuple(self.queued),
+            op,
+            certificate,
+            self._synced_at,
+            then,
+        )
 
     def _write_now(
-        self, commits: tuple[WriteLater, ...], op: Op | None, certificate: Certificate | None, synced_at: float, then: Then
+        self,
+        commits: tuple[WriteLater, ...],
+        op: Op | None,
+        certificate: Certificate | None,
+        synced_at: float,
+        then: Then,
     ) -> None:
         disk = self.disk
         sim = self.sim
@@ -542,14 +643,26 @@ class Node:
             epoch = self.epoch
             if sim.conditions.crashes(sim, self.name, pending) and self.epoch == epoch:
                 self.crash()
-        self.after(max(0.0, synced_at - sim.now), self._synced, op, certificate, verdict, record, pending, then)
+        self.after(
+            max(0.0, synced_at - sim.now),
+            self._synced,
+            op,
+            certificate,
+            verdict,
+            record,
+            pending,
+            then,
+        )
 
     def _log_commit(self, commit: WriteLater) -> None:
         if commit in self.queued:  # otherwise an earlier write has already stored the commit
             self.queued.remove(commit)
             verdict, _ = self._log(commit.op, commit.certificate)
             if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
-                raise Broken(f"{self.name} counts {names(commit.op.change)} as committed, and its journal says {verdict.value}")
+                raise Broken(
+                    f"{self.name} counts {names(commit.op.change)} as committed, "
+                    f"and its journal says {verdict.value}"
+                )
 
     def _log(self, op: Op, certificate: Certificate | None) -> tuple[WriteVerdict, AcceptorRecord]:
         disk = self.disk
@@ -562,21 +675,33 @@ class Node:
             if isinstance(op, SnapshotOp):
                 sim.invariants.snapshot(self.name, before, record, op.register)
         if isinstance(op, AcceptOp) and op.base.version > before.committed.version:
-            raise Broken(f"{self.name} accepts on {op.base}, and the commit of that is not in its journal")
+            raise Broken(
+                f"{self.name} accepts on {op.base}, and the commit of that is not in its journal"
+            )
         if sim.on_log is not None:
             sim.log(self.name, f"wrote {describe_op(op)}: {verdict.value}")
         return verdict, record
 
-    def _pending(self, op: Op, record: AcceptorRecord, register: Register, certificate: Certificate | None) -> Pending:
+    def _pending(
+        self, op: Op, record: AcceptorRecord, register: Register, certificate: Certificate | None
+    ) -> Pending:
         if isinstance(op, AcceptOp) and op.change is not None:
             packs = op.change.packs
             self.sim.invariants.named(op.change)
-            if (packs and not self.disk.holds(packs)) or not self.disk.files.issuperset(op.change.files):
+            if (packs and not self.disk.holds(packs)) or not self.disk.files.issuperset(
+                op.change.files
+            ):
                 raise Broken(f"{self.name} accepts {names(op.change)} without its objects")
-            return Pending(record, register, stage=(op.change.position.digest, packs) if packs else None)
+            return Pending(
+                record, register, stage=(op.change.position.digest, packs) if packs else None
+            )
         if isinstance(op, CommitOp):
             change = op.change
-            if change.packs and self.deleted_at_version < change.position.version and not self.disk.holds(change.packs):
+            if (
+                change.packs
+                and self.deleted_at_version < change.position.version
+                and not self.disk.holds(change.packs)
+            ):
                 raise Broken(f"{self.name} commits {names(change)} without its objects")
             after = self.sim.value(register, change)
             self.sim.invariants.valued(after)
@@ -605,7 +730,12 @@ class Node:
                 self.sim.invariants.committed(done.entry.change)
 
     def _report_written(
-        self, op: Op, certificate: Certificate | None, verdict: WriteVerdict, record: AcceptorRecord, then: Then
+        self,
+        op: Op,
+        certificate: Certificate | None,
+        verdict: WriteVerdict,
+        record: AcceptorRecord,
+        then: Then,
     ) -> None:
         written = Written(op, verdict, record, certificate)
         epoch = self.epoch
@@ -620,7 +750,9 @@ class Node:
             self.sim.invariants.skipped.update(map(stem, doubt.change.txns))
             self.sim.occasions[Occasion.DOUBT_SKIPPED] += 1
         if skips:
-            self.sim.invariants.skipped.update(stem(each.pending.txn) for each in self.delegation.delegated)
+            self.sim.invariants.skipped.update(
+                stem(each.pending.txn) for each in self.delegation.delegated
+            )
         self.feed(written)
         if self.epoch == epoch and then is not None:
             then()
@@ -639,10 +771,14 @@ class Node:
             self._apply(effect.register)
 
     def _apply(self, register: Register) -> None:
-        """Makes ``register`` visible to reads, and updates the refs on disk. The previous ref update is now durable (V6)."""
+        """Makes ``register`` visible to reads, and updates the refs on disk.
+        The previous ref update is now durable (V6)."""
         if register.position.version <= self.applied.position.version:
             return
-        self.disk.marked, self.disk.applied = self.disk.applied, min(register.position.version, len(self.disk.history))
+        self.disk.marked, self.disk.applied = (
+            self.disk.applied,
+            min(register.position.version, len(self.disk.history)),
+        )
         self.applied = register
         self.reader.applied()
 
@@ -652,7 +788,9 @@ class Node:
         position = effect.change.position
         votes = (*effect.votes, own)
         digest = self.register.voters.digest
-        certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
+        certificate = Certificate(
+            REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision
+        )
         flaw = self.sim.flaw(certificate, self.register.voters)
         if flaw:
             raise Broken(f"{self.name} makes an invalid certificate: {flaw}")
@@ -668,7 +806,9 @@ class Node:
         digest = self.register.voters.digest
         position = effect.change.position
         incarnation = self.incarnation
-        statement = Statement(kind, REPOSITORY, digest, effect.quorum, position, effect.ballot, incarnation)
+        statement = Statement(
+            kind, REPOSITORY, digest, effect.quorum, position, effect.ballot, incarnation
+        )
         return SignedVote(self.name, incarnation, sign(self.name, statement.encode()))
 
     def _check_history(self, certificate: Certificate) -> None:
@@ -676,20 +816,25 @@ class Node:
         version = certificate.position.version
         if version > len(history):
             if not self.disk.failed:
-                self.after(0.3, self._check_history, certificate)  # retry once the commit is in the journal (J3)
+                # Retry once the commit is in the journal (J3).
+                self.after(0.3, self._check_history, certificate)
             return
         entry = history[version - 1]
         if entry is None:
             return  # backfill verifies the entry when it arrives (K10)
         if entry.change.position != certificate.position:
-            raise Broken(f"{self.name}: version {version} is {entry.change.position} here, {certificate.position} elsewhere")
+            raise Broken(
+                f"{self.name}: version {version} is {entry.change.position} here, "
+                f"{certificate.position} elsewhere"
+            )
         if entry.certificate is None:
             history[version - 1] = replace(entry, certificate=certificate)
 
     # ------------------------------------------------------------ between nodes
 
     def _transmit(self, to: NodeId, message: Message) -> None:
-        """Puts a message into the outbox for its receiver (M2). The message is lost if the node crashes before sending it."""
+        """Puts a message into the outbox for its receiver (M2).
+        The message is lost if the node crashes before sending it."""
         gathers_s = self.sim.conditions.gathers(self.name)
         if gathers_s is None:
             self._seal(to, (message,))
@@ -702,8 +847,11 @@ class Node:
         self._seal(to, tuple(self._boxes.pop(to)))
 
     def _seal(self, to: NodeId, messages: tuple[Message, ...]) -> None:
-        """Sends an envelope with this node's current epoch and the incarnations granted by this node (R4, M5)."""
-        envelope = Envelope(messages, self.disk.epoch if self.sim.amnesia else None, self.disk.incarnations)
+        """Sends an envelope with this node's current epoch and the incarnations granted by this
+        node (R4, M5)."""
+        envelope = Envelope(
+            messages, self.disk.epoch if self.sim.amnesia else None, self.disk.incarnations
+        )
         self.sim.conditions.transmit(self.sim, self, to, envelope)
 
     def deliver(self, to: NodeId, envelope: Envelope) -> None:
@@ -722,7 +870,11 @@ class Node:
             if not receiver.open or receiver.epoch != epoch:
                 return
             if sim.on_log is not None:
-                sim.log(to, f"from {self.name}: {describe(message)}{'' if counts else ', from an older life'}")
+                sim.log(
+                    to,
+                    f"from {self.name}: "
+                    f"{describe(message)}{'' if counts else ', from an older life'}",
+                )
             if not counts:
                 continue
             if isinstance(message, Claim | Prepare | Abort | Commit):
@@ -735,10 +887,15 @@ class Node:
                 receiver.feed(Received(self.name, message, receiver.membership.known))
 
     def _finished(self, reply: TransportReply) -> TransportReply:
-        """Completes a reply like the real runtime. It signs yes votes, and notes in promises whether the objects are staged."""
+        """Completes a reply like the real runtime.
+        It signs yes votes, and notes in promises whether the objects are staged."""
         if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
             return replace(reply, signature=sign(self.name, reply.statement.encode()))
-        if isinstance(reply, Promise) and reply.accepted is not None and reply.accepted.change is not None:
+        if (
+            isinstance(reply, Promise)
+            and reply.accepted is not None
+            and reply.accepted.change is not None
+        ):
             return replace(reply, staged=self.disk.holds(reply.accepted.change.packs))
         if isinstance(reply, Refused) and (moved := self.departure):
             return replace(reply, moved=moved)
@@ -762,23 +919,34 @@ class Node:
         self.feed(ObjectsStaged(change.position.digest, problem))
 
     def get(self, change: Change | Needs, holders: tuple[NodeId, ...]) -> str:
-        """Fetches and fsyncs the objects of a change or a snapshot. Returns the reason if that fails."""
+        """Fetches and fsyncs the objects of a change or a snapshot.
+        Returns the reason if that fails."""
         missing = [each for each in change.packs if not self.disk.holds((each,))]
         if missing:
             if not self.sim.conditions.may_stage(self.name):
                 return "nobody in reach has the objects"
-            others = (name for name in dict.fromkeys((*holders, *self.sim.nodes)) if name != self.name)
+            others = (
+                name for name in dict.fromkeys((*holders, *self.sim.nodes)) if name != self.name
+            )
             nodes = [self.sim.nodes[name] for name in others]
-            if not all(any(self.reaches(node) and node.disk.holds((each,)) for node in nodes) for each in missing):
+            if not all(
+                any(self.reaches(node) and node.disk.holds((each,)) for node in nodes)
+                for each in missing
+            ):
                 return "nobody in reach has the objects"
         self._keep(change.position.digest if isinstance(change, Change) else SNAPSHOT, change.packs)
         return ""
 
     def get_files(self, change: Change) -> str:
-        """Fetches a change's large files before voting (L1). A node that learns the change without voting skips the files."""
+        """Fetches a change's large files before voting (L1).
+        A node that learns the change without voting skips the files."""
         missing = set(change.files) - self.disk.files
         if missing:
-            peers = (node for node in self.sim.nodes.values() if node is not self and missing <= node.disk.files)
+            peers = (
+                node
+                for node in self.sim.nodes.values()
+                if node is not self and missing <= node.disk.files
+            )
             if not (self.sim.conditions.may_stage(self.name) and any(map(self.reaches, peers))):
                 return "nobody in reach has the large files"
             self.disk.files |= missing
@@ -789,17 +957,21 @@ class Node:
         self.sync_stage(owner)
 
     def sync_stage(self, owner: str) -> None:
-        """Fsyncs a stage's files and their folder. This must happen before any message reports the files as stored."""
+        """Fsyncs a stage's files and their folder.
+        This must happen before any message reports the files as stored."""
         self.disk.loose.discard(owner)
 
     # ------------------------------------------------------------ doubt
 
     def _settle_doubt(self, answers: Answers) -> None:
-        """Catches up to the version reported by a majority. If no node is ahead, settles the change with a claim (R1)."""
+        """Catches up to the version reported by a majority.
+        If no node is ahead, settles the change with a claim (R1)."""
         if not answers:
             self._settling = False
             return
-        highest = max((status.committed for status in answers), key=lambda position: position.version)
+        highest = max(
+            (status.committed for status in answers), key=lambda position: position.version
+        )
         if highest.version > self.register.position.version:
             self.catch_up(highest.version, (), highest)
             self.after(1.0, self._settle_now)

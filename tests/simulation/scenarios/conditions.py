@@ -1,4 +1,5 @@
-"""The environment of a test cluster: delays, losses and crashes. Scripts use constants, and the simulation uses a seed."""
+"""The environment of a test cluster: delays, losses and crashes.
+Scripts use constants, and the simulation uses a seed."""
 
 from enum import Enum
 from hashlib import sha256
@@ -36,7 +37,8 @@ class Lie(Enum):
 
 
 class Occasion(Enum):
-    """Notable events involving packs, snapshots, handovers, delegations and claims. ``Simulator.occasions`` counts them."""
+    """Notable events involving packs, snapshots, handovers, delegations and claims.
+    ``Simulator.occasions`` counts them."""
 
     JOINED = "packs joined"
     SWEPT = "objects swept"
@@ -86,7 +88,8 @@ class Conditions:
     """A node that is more than this many versions behind catches up from a snapshot (K9)."""
 
     def gathers(self, node: NodeId) -> float | None:
-        """How long the outbox collects messages for one envelope. If this returns ``None``, each message is sent separately."""
+        """How long the outbox collects messages for one envelope.
+        If this returns ``None``, each message is sent separately."""
         return None
 
     def transmit(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
@@ -97,19 +100,24 @@ class Conditions:
         for delay_s in delays:
             sim.after(delay_s, sender.deliver, to, envelope)
 
-    def deliveries(self, sim: "Simulator", sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
-        """Returns one delay for each delivered copy of the envelope. An empty result means that the envelope is lost."""
+    def deliveries(
+        self, sim: "Simulator", sender: NodeId, to: NodeId, envelope: Envelope
+    ) -> list[float]:
+        """Returns one delay for each delivered copy of the envelope.
+        An empty result means that the envelope is lost."""
         return [self.network_s] if self.reaches(sim, sender, to) else []
 
     def absent(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
-        """Handles an envelope for a node that is down. The envelope is lost, unless a subclass keeps it."""
+        """Handles an envelope for a node that is down.
+        The envelope is lost, unless a subclass keeps it."""
 
     def reaches(self, sim: "Simulator", one: NodeId, other: NodeId) -> bool:
         """Whether direct HTTP between two nodes works now."""
         return True
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:
-        """Returns two delays for a write: the time to reach the log, and then the time to fsync it and report the result."""
+        """Returns two delays for a write: the time to reach the log, and then the time to fsync it
+        and report the result."""
         return self.journal_s, 0.0
 
     def linger(self) -> float:
@@ -139,7 +147,8 @@ class Conditions:
         return 0.1
 
     def lie(self) -> Lie | None:
-        """Chooses how to falsify the next snapshot or backfilled history page. ``None`` means that the peer is honest."""
+        """Chooses how to falsify the next snapshot or backfilled history page.
+        ``None`` means that the peer is honest."""
         return None
 
     def apply_delay(self) -> float:
@@ -147,12 +156,13 @@ class Conditions:
         return 0.0
 
     def may_stage(self, node: NodeId) -> bool:
-        """Whether ``node`` can download objects now. If not, the node retries, and votes no if the retries keep failing."""
+        """Whether ``node`` can download objects now.
+        If not, the node retries, and votes no if the retries keep failing."""
         return True
 
     def crashes(self, sim: "Simulator", node: NodeId, before: Effect | Written | Pending) -> bool:
-        """May crash ``node``, and returns True if it did. The simulator calls this before the node performs an effect, fsyncs
-        a write, or learns the result of a write."""
+        """May crash ``node``, and returns True if it did. The simulator calls this before the node
+        performs an effect, fsyncs a write, or learns the result of a write."""
         return False
 
     def spread(self, node: NodeId) -> float:

@@ -1,6 +1,13 @@
 """Describes the events of a test cluster, one line each, for transcripts and failures."""
 
-from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp
+from node.protocol.consensus.acceptor import (
+    AcceptOp,
+    AcceptorRecord,
+    CommitOp,
+    Op,
+    PromiseOp,
+    SnapshotOp,
+)
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.events import Returned
 from node.protocol.messages import (
@@ -30,7 +37,10 @@ def describe_op(op: Op) -> str:
         case SnapshotOp(_, change):
             return f"snapshot of version {change.position.version}"
         case AcceptOp(_, ballot, base, change):
-            return f"accept {names(change) if change else 'no change'} on version {base.version} at {ballot}"
+            return (
+                f"accept {names(change) if change else 'no change'} on version "
+                f"{base.version} at {ballot}"
+            )
         case PromiseOp():
             return f"promise {op.ballot}"
         case _:
@@ -43,23 +53,40 @@ def describe(message: TransportRequest | TransportReply | Delegate | Returned) -
         case Claim():
             return f"claim {message.ballot}"
         case Prepare():
-            return f"prepare {names(message.change)} on version {message.change.base.version} at {message.ballot}"
+            return (
+                f"prepare {names(message.change)} on version {message.change.base.version} at "
+                f"{message.ballot}"
+            )
         case Abort():
             return f"abort on version {message.base.version} at {message.ballot}"
         case Commit():
-            return f"commit version {message.position.version}, decided at {message.certificate.ballot}"
+            return (
+                f"commit version {message.position.version}, "
+                f"decided at {message.certificate.ballot}"
+            )
         case Promise():
             held = message.accepted
             what = (names(held.change) if held.change else "no change") if held else "nothing"
             where = f" on version {held.base.version} at {held.ballot}" if held else ""
             staged = ", objects here" if message.staged else ""
-            return f"promise {message.ballot}; committed version {message.committed.version}; accepted {what}{where}{staged}"
+            return (
+                f"promise {message.ballot}; committed version {message.committed.version}; "
+                f"accepted {what}{where}{staged}"
+            )
         case Refused():
-            return f"refused {message.ballot}: promised {message.promised}" + (f" ({message.reason})" if message.reason else "")
+            return f"refused {message.ballot}: promised {message.promised}" + (
+                f" ({message.reason})" if message.reason else ""
+            )
         case Delegate():
-            return f"delegation of {message.request.txn}, try {message.tries}, for round {message.in_round}"
+            return (
+                f"delegation of {message.request.txn}, try {message.tries}, "
+                f"for round {message.in_round}"
+            )
         case Returned():
-            return f"delegation of {message.txn} returns {message.outcome.kind.value if message.outcome else 'no outcome'}"
+            return (
+                f"delegation of {message.txn} returns "
+                f"{message.outcome.kind.value if message.outcome else 'no outcome'}"
+            )
         case Vote():
             what = "no change" if message.none else f"version {message.position.version}"
             reason = f" ({message.reason})" if message.reason else ""
@@ -78,6 +105,12 @@ def describe_record(record: AcceptorRecord) -> str:
     held = record.accepted
     what = "nothing"
     if held is not None:
-        what = f"{names(held.change) if held.change else 'no change'} on version {held.base.version} at {held.ballot}"
+        what = (
+            f"{names(held.change) if held.change else 'no change'} on version {held.base.version} "
+            f"at {held.ballot}"
+        )
     doubt = ", in doubt" if record.in_doubt else ""
-    return f"committed version {record.committed.version}; promised {record.promised}; accepted {what}{doubt}"
+    return (
+        f"committed version {record.committed.version}; promised {record.promised}; "
+        f"accepted {what}{doubt}"
+    )

@@ -1,13 +1,16 @@
-"""The disk of a simulated node, which distinguishes durable data from writes that are not fsynced yet.
+"""The disk of a simulated node, which distinguishes durable data from writes that are not fsynced
+yet.
 
-A journal is SQLite in WAL mode with ``synchronous=FULL`` (docs/internals/design.md): a write goes to the log first, and is
-durable when fsync returns. So a disk has a durable part (the attributes) and a ``tail`` of writes that are not fsynced. If the
-process dies, the whole tail survives in the kernel's cache. If the power fails, any prefix of the tail may be on the disk, and
-the next record may be torn. SQLite detects a torn record by its checksum, and drops it and everything after it, so a torn
-record counts as lost. Other nodes see only the durable part, because readers of a WAL see a commit only after its fsync.
+A journal is SQLite in WAL mode with ``synchronous=FULL`` (docs/internals/design.md): a write goes
+to the log first, and is durable when fsync returns. So a disk has a durable part (the attributes)
+and a ``tail`` of writes that are not fsynced. If the process dies, the whole tail survives in the
+kernel's cache. If the power fails, any prefix of the tail may be on the disk, and the next record
+may be torn. SQLite detects a torn record by its checksum, and drops it and everything after it, so
+a torn record counts as lost. Other nodes see only the durable part, because readers of a WAL see a
+commit only after its fsync.
 
-The refs on the disk are derived from the journal (V6). They are written after the journal and without an fsync, so a restart
-replays them from the last version at which they were fsynced.
+The refs on the disk are derived from the journal (V6). They are written after the journal and
+without an fsync, so a restart replays them from the last version at which they were fsynced.
 """
 
 from collections.abc import Iterable
@@ -42,7 +45,8 @@ class Loss(Enum):
 
 @dataclass(slots=True)
 class Pending:
-    """A write that is in the log but not fsynced yet, and the journal state that results from it."""
+    """A write that is in the log but not fsynced yet, and the journal state that results from
+    it."""
 
     record: AcceptorRecord
     register: Register
@@ -57,18 +61,21 @@ def new_epoch(journal: str) -> JournalEpoch:
 
 @dataclass(slots=True)
 class Disk:
-    """A node's disk, which consists of the durable data and the writes that are not fsynced yet (the tail)."""
+    """A node's disk, which consists of the durable data and the writes that are not fsynced yet
+    (the tail)."""
 
     register: Register
     record: AcceptorRecord = field(default_factory=AcceptorRecord)
     history: list[HistoryEntry | None] = field(default_factory=list)
     """The committed changes. An entry is ``None`` if a snapshot has skipped that version (K10)."""
     stage: dict[str, set[Digest]] = field(default_factory=dict)
-    """Maps each owner to its staged packs. An owner is a change's digest, a running request, or a snapshot."""
+    """Maps each owner to its staged packs.
+    An owner is a change's digest, a running request, or a snapshot."""
     loose: set[str] = field(default_factory=set)
     """The keys of ``stage`` whose packs are not fsynced yet."""
     objects: set[Digest] = field(default_factory=set)
-    """The packs listed in the register. Unlike a real node, this disk removes a replaced pack as part of the commit."""
+    """The packs listed in the register.
+    Unlike a real node, this disk removes a replaced pack as part of the commit."""
     files: set[LargeFile] = field(default_factory=set)
     """The large files that are fsynced."""
     applied: int = 0
@@ -83,9 +90,11 @@ class Disk:
     """The identity of this journal and its write count (R4)."""
     member_record: MemberRecord = field(default_factory=lambda: MemberRecord(MemberState.MEMBER))
     enrolled: dict[NodeId, tuple[int, str]] = field(default_factory=dict)
-    """Maps a rejoining peer to the incarnation that this node granted it, and to the ID of its rejoin attempt."""
+    """Maps a rejoining peer to the incarnation that this node granted it, and to the ID of its
+    rejoin attempt."""
     set_back: bool = False
-    """True if a fault has rolled this disk back and no node has noticed yet. Simulated nodes must not read this field."""
+    """True if a fault has rolled this disk back and no node has noticed yet.
+    Simulated nodes must not read this field."""
     attempt: str = ""
     """The name of the last attempt to rejoin."""
     unrestored: bool = False
@@ -98,8 +107,13 @@ class Disk:
         return self.departure.voters.number if self.departure else 0
 
     def depart(self, moved: Moved, first_voters: VoterSet) -> None:
-        self.departure = max(moved, self.departure or moved, key=lambda each: each.committed.version)
-        self.register, self.record = Register(self.register.repository, first_voters), AcceptorRecord()
+        self.departure = max(
+            moved, self.departure or moved, key=lambda each: each.committed.version
+        )
+        self.register, self.record = (
+            Register(self.register.repository, first_voters),
+            AcceptorRecord(),
+        )
         self.history = []
         self.stage = {}
         self.objects = set()
@@ -107,7 +121,8 @@ class Disk:
         self.applied = self.marked = 0
 
     def is_whole(self, version: int) -> bool:
-        """Whether the disk has all history up to ``version``, and all packs listed in the register (P3, P13)."""
+        """Whether the disk has all history up to ``version``, and all packs listed in the register
+        (P3, P13)."""
         return (
             len(self.history) >= version
             and all(self.history)
@@ -116,12 +131,16 @@ class Disk:
 
     @property
     def incarnations(self) -> Incarnations:
-        return merged(tuple((node, incarnation) for node, (incarnation, _) in self.enrolled.items()))
+        return merged(
+            tuple((node, incarnation) for node, (incarnation, _) in self.enrolled.items())
+        )
 
     @property
     def skipped(self) -> int:
         """The highest version that is missing from the history, or 0 if the history is complete."""
-        return max((version for version, entry in enumerate(self.history, 1) if entry is None), default=0)
+        return max(
+            (version for version, entry in enumerate(self.history, 1) if entry is None), default=0
+        )
 
     def copy(self) -> "Disk":
         """Returns a copy of the durable data."""
@@ -146,7 +165,8 @@ class Disk:
         return self.record, self.register
 
     def fsync(self, upto: Pending) -> list[Pending]:
-        """Makes the writes in the tail durable, up to and including ``upto``. Returns these writes."""
+        """Makes the writes in the tail durable, up to and including ``upto``.
+        Returns these writes."""
         count = next((n for n, pending in enumerate(self.tail, 1) if pending is upto), 0)
         return self._settle(count)
 
@@ -161,7 +181,12 @@ class Disk:
         self.record, self.register = done.record, done.register
         epoch = self.epoch
         self.epoch = JournalEpoch(
-            epoch.incarnation, epoch.journal, epoch.boot, epoch.boot_id, epoch.writes + 1, epoch.writes_at_boot
+            epoch.incarnation,
+            epoch.journal,
+            epoch.boot,
+            epoch.boot_id,
+            epoch.writes + 1,
+            epoch.writes_at_boot,
         )
         if done.stage is not None:
             self.keep(*done.stage)
@@ -177,17 +202,21 @@ class Disk:
     def _add(self, entry: HistoryEntry) -> None:
         self.history += [None] * (entry.change.base.version - len(self.history))
         self.history.append(entry)
-        self.objects = {each.pack.sha256 for each in self.register.packs.values() if self.holds((each.pack,))}
+        self.objects = {
+            each.pack.sha256 for each in self.register.packs.values() if self.holds((each.pack,))
+        }
         self.stage.pop(entry.change.position.digest, None)
 
     def cut(self, kept: int) -> list[Pending]:
-        """Simulates a crash. The first ``kept`` writes of the tail survive and are returned. The others are lost."""
+        """Simulates a crash. The first ``kept`` writes of the tail survive and are returned.
+        The others are lost."""
         settled = self._settle(kept)
         self.tail = []
         return settled
 
     def lose_loose(self) -> int:
-        """Simulates a power cut by dropping the staged packs and ref updates that were not fsynced."""
+        """Simulates a power cut by dropping the staged packs and ref updates that were not
+        fsynced."""
         lost = len(self.loose) + (self.applied > self.marked)
         for owner in self.loose:
             self.stage.pop(owner, None)
@@ -196,7 +225,10 @@ class Disk:
         return lost
 
     def holds(self, packs: Iterable[PackRef]) -> bool:
-        return all(pack.sha256 in self.objects or any(pack.sha256 in held for held in self.stage.values()) for pack in packs)
+        return all(
+            pack.sha256 in self.objects or any(pack.sha256 in held for held in self.stage.values())
+            for pack in packs
+        )
 
     def keep(self, owner: str, packs: Iterable[PackRef]) -> None:
         wanted = {pack.sha256 for pack in packs}

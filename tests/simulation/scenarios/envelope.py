@@ -1,4 +1,5 @@
-"""The envelope in which test nodes send messages. It is lost, delayed or duplicated as a whole (M2)."""
+"""The envelope in which test nodes send messages.
+It is lost, delayed or duplicated as a whole (M2)."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -18,7 +19,8 @@ class Envelope:
 
     messages: tuple[Message, ...]
     epoch: JournalEpoch | None
-    """The sender's journal epoch when the envelope was sealed (M5). It is ``None`` in clusters where no disk is lost."""
+    """The sender's journal epoch when the envelope was sealed (M5).
+    It is ``None`` in clusters where no disk is lost."""
     known: Incarnations
     """The new incarnation numbers that the sender has granted to rejoining nodes."""
 

@@ -1,7 +1,9 @@
-"""Runs a test node's catch-up (R2), like ``replica/catch_up.py``. Fetches objects and then verified history from any peer that
-has them. If a peer is ahead but offers no usable history, the node installs a snapshot (K9).
+"""Runs a test node's catch-up (R2), like ``replica/catch_up.py``. Fetches objects and then verified
+history from any peer that has them. If a peer is ahead but offers no usable history, the node
+installs a snapshot (K9).
 
-The node sees only a peer's durable state, because readers of a WAL see a commit only after its fsync.
+The node sees only a peer's durable state, because readers of a WAL see a commit only after its
+fsync.
 """
 
 from collections.abc import Iterable
@@ -35,9 +37,12 @@ class Learner:
         self._known_committed: set[Position] = set()
         self._busy = False
         self.skipping = False
-        """Whether a snapshot is being installed. This is true from the arrival of its pages until its write completes."""
+        """Whether a snapshot is being installed.
+        This is true from the arrival of its pages until its write completes."""
 
-    def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None) -> None:
+    def to(
+        self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None
+    ) -> None:
         node = self._node
         if version <= node.register.position.version:
             return
@@ -58,7 +63,11 @@ class Learner:
             self._known_committed = set()
             return
         names = dict.fromkeys((*self._holders, *node.register.voters.nodes, *node.sim.nodes))
-        peers = [peer for name in names if name != node.name and node.reaches(peer := node.sim.nodes[name])]
+        peers = [
+            peer
+            for name in names
+            if name != node.name and node.reaches(peer := node.sim.nodes[name])
+        ]
         for peer in peers:
             if peer.disk.register.position.version > here.version and self._of(peer):
                 return
@@ -72,34 +81,54 @@ class Learner:
             proved = node.sim.steps(node.register, page, self._known_committed)
         except HistoryRefused as error:
             raise Broken(f"{node.name} refuses the history of {peer.name}: {error}") from error
-        if not proved or any(node.get(step.change, (peer.name,)) for step in proved if step.needs_objects):
+        if not proved or any(
+            node.get(step.change, (peer.name,)) for step in proved if step.needs_objects
+        ):
             needed = (pack for step in proved if step.needs_objects for pack in step.change.packs)
             node.sim.occasions[Occasion.PACKS_GONE] += self._gone(needed)
             return False
         node.deleted_at_version = max(node.deleted_at_version, page.deleted_at_version)
         for step in proved[:-1]:
             node.write(CommitOp(REPOSITORY, step.change), step.certificate)
-        node.write(CommitOp(REPOSITORY, proved[-1].change), proved[-1].certificate, lambda: self._learned(here))
+        node.write(
+            CommitOp(REPOSITORY, proved[-1].change),
+            proved[-1].certificate,
+            lambda: self._learned(here),
+        )
         return True
 
     def _skip(self, peers: list["Node"], failures: int) -> None:
-        """Installs the first valid snapshot from these peers. Other work continues while its packs are downloaded."""
+        """Installs the first valid snapshot from these peers.
+        Other work continues while its packs are downloaded."""
         node = self._node
         for number, peer in enumerate(peers, 1):
-            if node.reaches(peer) and (snapshot := snapshot_of(peer, node.register.position, self._known_committed)):
+            if node.reaches(peer) and (
+                snapshot := snapshot_of(peer, node.register.position, self._known_committed)
+            ):
                 self.skipping = True
                 delay_s = node.sim.conditions.download_delay(node.name)
-                node.after(delay_s, self._install, snapshot, node.register.position, peers[number:], failures)
+                node.after(
+                    delay_s,
+                    self._install,
+                    snapshot,
+                    node.register.position,
+                    peers[number:],
+                    failures,
+                )
                 return
         node.after(min(0.2 * (failures + 1), PAUSE_S_MAX), self._page, failures + 1)
 
-    def _install(self, snapshot: Snapshot, here: Position, others: list["Node"], failures: int) -> None:
+    def _install(
+        self, snapshot: Snapshot, here: Position, others: list["Node"], failures: int
+    ) -> None:
         node = self._node
         needs = snapshot.register.needs(here.version)
         if snapshot.register.position.version > node.register.position.version:
             if not snapshot.register.voters.may_follow(node.register.voters):
                 raise Broken(f"{node.name} refuses a good snapshot for its voters")
-            node.sim.occasions[Occasion.HANDOVER_SKIPPED] += snapshot.register.voters != node.register.voters
+            node.sim.occasions[Occasion.HANDOVER_SKIPPED] += (
+                snapshot.register.voters != node.register.voters
+            )
         if node.get(needs, ()):
             self.skipping = False
             node.sim.occasions[Occasion.REPLACED] += self._gone(needs.packs)
@@ -110,16 +139,21 @@ class Learner:
 
     def _installed(self, before: Position) -> None:
         self.skipping = False
-        if not self._node.disk.failed:  # after a failed fsync the snapshot may still be on the disk, and needs its packs
+        # After a failed fsync the snapshot may still be on the disk, and needs its packs.
+        if not self._node.disk.failed:
             self._node.disk.stage.pop(SNAPSHOT, None)
         self._learned(before)
 
     def _gone(self, packs: Iterable[PackRef]) -> bool:
         """Whether any of the packs is missing from every disk."""
-        return any(not any(node.disk.holds((pack,)) for node in self._node.sim.nodes.values()) for pack in packs)
+        return any(
+            not any(node.disk.holds((pack,)) for node in self._node.sim.nodes.values())
+            for pack in packs
+        )
 
     def _learned(self, before: Position) -> None:
-        """Fetches the next page of history. Pauses first if the previous page did not advance the journal."""
+        """Fetches the next page of history.
+        Pauses first if the previous page did not advance the journal."""
         if self._node.register.position == before:
             self._node.after(0.5, self._page, 1)
         else:

@@ -1,15 +1,17 @@
-"""Decides whether a test node may answer requests, and rejoins the node after disk loss, like ``node/membership/`` (R4). It
-uses the real state machine (``node/protocol/recovery/rejoin.py``).
+"""Decides whether a test node may answer requests, and rejoins the node after disk loss, like
+``node/membership/`` (R4). It uses the real state machine (``node/protocol/recovery/rejoin.py``).
 
-This module is active only if ``Simulator.amnesia`` is set. A starting node first asks each peer which state of the node's
-journal the peer saw last. If the node's journal is new, the answers reveal that the cluster was founded without it. If a peer
-has seen a newer state than the journal now contains, the node marks itself as rejoining.
+This module is active only if ``Simulator.amnesia`` is set. A starting node first asks each peer
+which state of the node's journal the peer saw last. If the node's journal is new, the answers
+reveal that the cluster was founded without it. If a peer has seen a newer state than the journal
+now contains, the node marks itself as rejoining.
 
-Every message, including a request, carries the sender's state. The receiver remembers that state until its process ends (a real
-node writes it to disk every few seconds). The simulation checks that a rollback is detected whenever an answering peer has
-received a message sent after the restored state. Otherwise nothing is guaranteed, and the operator runs
-``rejoin`` as the manual requires (``Simulator.unnoticed`` counts these cases). The only heartbeats that are simulated are those
-that tell a node why its messages are refused.
+Every message, including a request, carries the sender's state. The receiver remembers that state
+until its process ends (a real node writes it to disk every few seconds). The simulation checks that
+a rollback is detected whenever an answering peer has received a message sent after the restored
+state. Otherwise nothing is guaranteed, and the operator runs ``rejoin`` as the manual requires
+(``Simulator.unnoticed`` counts these cases). The only heartbeats that are simulated are those that
+tell a node why its messages are refused.
 """
 
 from dataclasses import replace
@@ -27,7 +29,13 @@ from node.protocol.messages import (
     HistoryEntry,
 )
 from node.protocol.model.ids import NO_BALLOT, NodeId
-from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState, merge_epochs, together
+from node.protocol.recovery.epochs import (
+    JournalEpoch,
+    MemberRecord,
+    MemberState,
+    merge_epochs,
+    together,
+)
 from node.protocol.recovery.founding import Lost, founding, has_been_member
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, newest
 from node.protocol.recovery.rejoin import (
@@ -56,9 +64,11 @@ if TYPE_CHECKING:
 
 HELLO_S = 1.0
 HEARTBEAT_S = 0.5
-"""If a peer refuses a node's messages as outdated, a heartbeat informs the node after this delay."""
+"""If a peer refuses a node's messages as outdated, a heartbeat informs the node after this
+delay."""
 KNOCK_S = 0.5
-"""The pause between hello messages. A node with a new journal repeats them until it has learned about the cluster."""
+"""The pause between hello messages.
+A node with a new journal repeats them until it has learned about the cluster."""
 RESTORE_PAUSE_S = 0.5
 
 
@@ -70,7 +80,8 @@ class Membership:
         self._seen: dict[NodeId, JournalEpoch] = {}
         self._reported: Incarnations = ()
         self._arrived: dict[NodeId, JournalEpoch] = {}
-        """For each sender, the highest epoch in any of its messages. Only the invariant check reads this field."""
+        """For each sender, the highest epoch in any of its messages.
+        Only the invariant check reads this field."""
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self.machine: Rejoin | None = None
         self._timer = 0
@@ -83,7 +94,12 @@ class Membership:
         node = self._node
         disk = self._node.disk
         epoch = disk.epoch
-        disk.epoch = replace(epoch, boot=epoch.boot + 1, boot_id=f"{node.name} life {node.epoch}", writes_at_boot=epoch.writes)
+        disk.epoch = replace(
+            epoch,
+            boot=epoch.boot + 1,
+            boot_id=f"{node.name} life {node.epoch}",
+            writes_at_boot=epoch.writes,
+        )
         if not node.sim.amnesia:
             node.begin()
         elif disk.member_record.state is MemberState.REJOINING:
@@ -96,7 +112,8 @@ class Membership:
             node.after(HELLO_S, self._consider)
 
     def _hello(self) -> None:
-        """Asks each peer for two things: the peer's member record, and the last epoch that the peer saw from this node."""
+        """Asks each peer for two things: the peer's member record, and the last epoch that the peer
+        saw from this node."""
         sim = self._node.sim
         node = self._node
         for peer in self._others:
@@ -111,26 +128,48 @@ class Membership:
         seen = peer.membership._seen.get(node.name)
         delay_s = sim.conditions.answer_delay()
         arrived = peer.membership._arrived.get(node.name)
-        node.after(delay_s, self._met, peer.name, peer.disk.epoch, peer.disk.member_record, seen, arrived)
+        node.after(
+            delay_s, self._met, peer.name, peer.disk.epoch, peer.disk.member_record, seen, arrived
+        )
 
     def _met(
-        self, peer: NodeId, epoch: JournalEpoch, record: MemberRecord, seen: JournalEpoch | None, arrived: JournalEpoch | None
+        self,
+        peer: NodeId,
+        epoch: JournalEpoch,
+        record: MemberRecord,
+        seen: JournalEpoch | None,
+        arrived: JournalEpoch | None,
     ) -> None:
         disk = self._node.disk
         self._heard[peer] = (epoch.journal, record)
         if has_been_member(epoch, record):
             self.counts(peer, epoch)
-        if seen is not None and disk.member_record.state is MemberState.MEMBER and (reason := disk.epoch.behind(seen)):
+        if (
+            seen is not None
+            and disk.member_record.state is MemberState.MEMBER
+            and (reason := disk.epoch.behind(seen))
+        ):
             self.lose(f"{peer} has seen more of it: {reason}")
-        elif disk.set_back and disk.member_record.state is MemberState.MEMBER and self._had_more(arrived):
-            raise Broken(f"{self._node.name} is set back, {peer} has had a later message of it, and nobody notices")
+        elif (
+            disk.set_back
+            and disk.member_record.state is MemberState.MEMBER
+            and self._had_more(arrived)
+        ):
+            raise Broken(
+                f"{self._node.name} is set back, {peer} has had a later message of it, "
+                "and nobody notices"
+            )
         elif not self._asked and len(self._heard) == len(self._others):
             self._consider()
 
     def _had_more(self, arrived: JournalEpoch | None) -> bool:
-        """Detects a disk rollback. Returns True if the epoch ``arrived`` counts more writes than the disk had at boot."""
+        """Detects a disk rollback.
+        Returns True if the epoch ``arrived`` counts more writes than the disk had at boot."""
         epoch = self._node.disk.epoch
-        return arrived is not None and (arrived.incarnation, arrived.writes) > (epoch.incarnation, epoch.writes_at_boot)
+        return arrived is not None and (arrived.incarnation, arrived.writes) > (
+            epoch.incarnation,
+            epoch.writes_at_boot,
+        )
 
     def _consider(self) -> None:
         """Decides whether the node may start, once the other nodes have had time to answer."""
@@ -140,7 +179,9 @@ class Membership:
             return
         self._asked = True
         if disk.member_record.state is MemberState.NEW:
-            verdict = founding(disk.epoch.journal, (), tuple(peer.name for peer in self._others), self._heard)
+            verdict = founding(
+                disk.epoch.journal, (), tuple(peer.name for peer in self._others), self._heard
+            )
             if isinstance(verdict, Lost):
                 self.lose(verdict.reason)
             else:
@@ -167,7 +208,8 @@ class Membership:
             self._rejoin()
 
     def accepts(self, sender: "Node", envelope: Envelope) -> bool:
-        """Records the sender's epoch. Returns False if that epoch is outdated, and the caller must then ignore the envelope."""
+        """Records the sender's epoch.
+        Returns False if that epoch is outdated, and the caller must then ignore the envelope."""
         self.learn(envelope.known)
         epoch = envelope.epoch
         if epoch is None:
@@ -184,10 +226,15 @@ class Membership:
     @property
     def known(self) -> Incarnations:
         """The newest incarnations granted by this node or reported by its peers."""
-        return merged(self._node.disk.incarnations, self._reported) if self._reported else self._node.disk.incarnations
+        return (
+            merged(self._node.disk.incarnations, self._reported)
+            if self._reported
+            else self._node.disk.incarnations
+        )
 
     def refused(self, peer: "Node") -> bool:
-        """Schedules a heartbeat, which tells this node that ``peer`` has refused its message as outdated."""
+        """Schedules a heartbeat, which tells this node that ``peer`` has refused its message as
+        outdated."""
         node = self._node
         if node.member and not self._heartbeat:
             self._heartbeat = True
@@ -213,12 +260,17 @@ class Membership:
     def in_reach(self, peer: "Node") -> bool:
         node = self._node
         sim = self._node.sim
-        return peer.up and peer.paused_until <= sim.now and sim.conditions.reaches(sim, node.name, peer.name)
+        return (
+            peer.up
+            and peer.paused_until <= sim.now
+            and sim.conditions.reaches(sim, node.name, peer.name)
+        )
 
     # ------------------------------------------------------------ answers to a rejoining node
 
     def enrol(self, sender: NodeId, message: Enrol) -> Enrolment:
-        """Grants the requested incarnation if it is new. Persists the grant before it notifies the state machines."""
+        """Grants the requested incarnation if it is new.
+        Persists the grant before it notifies the state machines."""
         node = self._node
         disk = self._node.disk
         known = disk.enrolled.get(sender, (FIRST, ""))
@@ -235,19 +287,39 @@ class Membership:
     def page(self, sender: NodeId, message: AcceptorRecords) -> AcceptorPage:
         disk = self._node.disk
         enrolment = self.enrol(sender, Enrol(message.incarnation, message.attempt))
-        # If the request names repositories, a majority has already granted the sender's incarnation (P14).
-        granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
+        # If the request names repositories, a majority has already granted the sender's incarnation
+        # (P14).
+        granted = (
+            enrolment.newest == message.incarnation if message.repositories else enrolment.granted
+        )
         known = disk.record.promised.round > 0 or disk.record.committed.version > 0
         record = disk.record
-        held = HeldRecord(REPOSITORY, disk.register.voters, record.promised, record.accepted, record.committed)
+        held = HeldRecord(
+            REPOSITORY, disk.register.voters, record.promised, record.accepted, record.committed
+        )
         if disk.departure and disk.departure.committed.version > record.committed.version:
             known = True
-            held = HeldRecord(REPOSITORY, disk.departure.voters, NO_BALLOT, None, disk.departure.committed)
+            held = HeldRecord(
+                REPOSITORY, disk.departure.voters, NO_BALLOT, None, disk.departure.committed
+            )
         wanted = message.repositories or not self._node.sim.placed
         records = (held,) if granted and known and wanted and not disk.unrestored else ()
         unrestored = (REPOSITORY,) if message.repositories and disk.unrestored else ()
-        seen = tuple((peer, epoch) for peer, epoch in sorted(self._seen.items()) if granted and peer != sender)
-        return AcceptorPage(granted, records, False, disk.epoch.incarnation, disk.incarnations, disk.epoch, seen, unrestored)
+        seen = tuple(
+            (peer, epoch)
+            for peer, epoch in sorted(self._seen.items())
+            if granted and peer != sender
+        )
+        return AcceptorPage(
+            granted,
+            records,
+            False,
+            disk.epoch.incarnation,
+            disk.incarnations,
+            disk.epoch,
+            seen,
+            unrestored,
+        )
 
     # ------------------------------------------------------------ the machine
 
@@ -277,7 +349,13 @@ class Membership:
             match effect:
                 case Ask(to, message):
                     sim = node.sim
-                    sim.after(sim.conditions.direct_delay(), self._send_request, sim.nodes[to], message, node.epoch)
+                    sim.after(
+                        sim.conditions.direct_delay(),
+                        self._send_request,
+                        sim.nodes[to],
+                        message,
+                        node.epoch,
+                    )
                 case Keep(incarnation):
                     node.after(0.001, self._keep, incarnation)
                 case Restore():
@@ -310,7 +388,8 @@ class Membership:
             self._feed(Answered(peer.name, answer))
 
     def believes(self, peer: "Node", answer: Enrolment | AcceptorPage) -> bool:
-        """Records the epochs in a peer's answer. Returns False if the answer was lost or the peer's epoch is outdated."""
+        """Records the epochs in a peer's answer.
+        Returns False if the answer was lost or the peer's epoch is outdated."""
         if not self.in_reach(peer):
             return False
         if isinstance(answer, AcceptorPage):
@@ -321,7 +400,9 @@ class Membership:
 
     def _keep(self, incarnation: int) -> None:
         disk = self._node.disk
-        disk.member_record = replace(disk.member_record, tried=max(disk.member_record.tried, incarnation))
+        disk.member_record = replace(
+            disk.member_record, tried=max(disk.member_record.tried, incarnation)
+        )
         self._node.sim.attempts += 1
         disk.attempt = f"attempt {self._node.sim.attempts}"
         self._feed(Kept(incarnation, disk.attempt))
@@ -357,12 +438,23 @@ class Membership:
                     disk.keep(step.change.position.digest, step.change.packs)
                 record, verdict = CommitOp(REPOSITORY, step.change).on(disk.record)
                 if verdict is not WriteVerdict.DONE:
-                    raise Broken(f"{node.name} learns {step.change.position} and its record says {verdict.value}")
-                disk.learn(record, sim.value(disk.register, step.change), HistoryEntry(step.change, step.certificate, 0))
+                    raise Broken(
+                        f"{node.name} learns {step.change.position} and its record "
+                        f"says {verdict.value}"
+                    )
+                disk.learn(
+                    record,
+                    sim.value(disk.register, step.change),
+                    HistoryEntry(step.change, step.certificate, 0),
+                )
                 sim.invariants.committed(step.change)
             if disk.register.position.version < wanted.committed.version:
                 self._skip(peer, wanted)
-        return "" if disk.register.position.version >= wanted.committed.version else "nobody in reach has that history"
+        return (
+            ""
+            if disk.register.position.version >= wanted.committed.version
+            else "nobody in reach has that history"
+        )
 
     def _skip(self, peer: "Node", wanted: Restore) -> None:
         node = self._node
@@ -371,9 +463,14 @@ class Membership:
         snapshot = snapshot_of(peer, here, {wanted.committed})
         if snapshot is None or node.get(snapshot.register.needs(here.version), ()):
             return
-        record, verdict = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register).on(disk.record)
+        record, verdict = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register).on(
+            disk.record
+        )
         if verdict is not WriteVerdict.DONE:
-            raise Broken(f"{node.name} takes a snapshot of {snapshot.register.position} and its record says {verdict.value}")
+            raise Broken(
+                f"{node.name} takes a snapshot of {snapshot.register.position} and its record "
+                f"says {verdict.value}"
+            )
         node.sim.invariants.snapshot(node.name, disk.record, record, snapshot.register)
         disk.learn(record, snapshot.register, snapshot.entry)
         disk.stage.pop(SNAPSHOT, None)
@@ -381,17 +478,26 @@ class Membership:
         node.sim.log(node.name, f"rejoining: took a snapshot of version {record.committed.version}")
 
     def _take_over(self, wanted: Restore) -> str:
-        """Restores the promise and the accepted change from ``wanted``, including their ballots. Sends no vote."""
+        """Restores the promise and the accepted change from ``wanted``, including their ballots.
+        Sends no vote."""
         node = self._node
         disk = self._node.disk
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
-        if change is not None and change.base == disk.register.position and not disk.holds(change.packs):
+        if (
+            change is not None
+            and change.base == disk.register.position
+            and not disk.holds(change.packs)
+        ):
             peers = (self._node.sim.nodes[name] for name in wanted.holders)
             if not any(self.in_reach(peer) and peer.disk.holds(change.packs) for peer in peers):
                 return "nobody in reach has the objects"
             disk.keep(change.position.digest, change.packs)
-        if change is not None and change.base == disk.register.position and (problem := node.get_files(change)):
+        if (
+            change is not None
+            and change.base == disk.register.position
+            and (problem := node.get_files(change))
+        ):
             return problem
         record, verdict = RejoinOp(REPOSITORY, wanted.promised, accepted).on(disk.record)
         if verdict is WriteVerdict.DIVERGENT:
@@ -402,7 +508,8 @@ class Membership:
         return ""
 
     def keep(self, incarnations: Incarnations) -> None:
-        """Stores the incarnations that peers report. This also recovers the grants that this node lost with its data."""
+        """Stores the incarnations that peers report.
+        This also recovers the grants that this node lost with its data."""
         disk = self._node.disk
         for peer, number in incarnations:
             if peer != self._node.name and number > disk.enrolled.get(peer, (FIRST, ""))[0]:
@@ -414,7 +521,9 @@ class Membership:
         self.keep(effect.incarnations)
         disk.unrestored = node.sim.placed
         founders = {uuid for _, record in self._heard.values() for uuid in record.founders}
-        disk.member_record = MemberRecord(MemberState.MEMBER, tuple(sorted(founders)), tried=disk.member_record.tried)
+        disk.member_record = MemberRecord(
+            MemberState.MEMBER, tuple(sorted(founders)), tried=disk.member_record.tried
+        )
         disk.epoch = replace(disk.epoch, incarnation=effect.incarnation)
         disk.set_back = False
         self._feed(Cleared())

@@ -1,8 +1,10 @@
-"""Queries a majority and serves linearizable reads for a test node, like ``node/replica/reads.py`` (R5).
+"""Queries a majority and serves linearizable reads for a test node, like ``node/replica/reads.py``
+(R5).
 
-Queries and answers take time over direct HTTP, and any of them may be lost. A read uses the first answers that form a majority,
-including the node's own. It waits until this node has applied the version in those answers. If a change is accepted but not
-committed, the reader repeats the query periodically, because the change may be settled as "no change".
+Queries and answers take time over direct HTTP, and any of them may be lost. A read uses the first
+answers that form a majority, including the node's own. It waits until this node has applied the
+version in those answers. If a change is accepted but not committed, the reader repeats the query
+periodically, because the change may be settled as "no change".
 """
 
 from collections.abc import Callable
@@ -31,7 +33,8 @@ Answers = list[Status]
 
 @dataclass(slots=True, eq=False)
 class Question:
-    """A query to all nodes. ``then`` is called with the answers of a majority, or with an empty list if the query fails."""
+    """A query to all nodes.
+    ``then`` is called with the answers of a majority, or with an empty list if the query fails."""
 
     then: Callable[[Answers], None]
     answers: dict[NodeId, Status]
@@ -75,7 +78,13 @@ class Reader:
             return
         for name in node.register.voters.nodes:
             if name != node.name and name not in node.suspected:
-                sim.after(sim.conditions.direct_delay(), self._on_query, sim.nodes[name], question, node.epoch)
+                sim.after(
+                    sim.conditions.direct_delay(),
+                    self._on_query,
+                    sim.nodes[name],
+                    question,
+                    node.epoch,
+                )
         node.after(ASK_TIMEOUT_S, self._give_up, question)
 
     def _on_query(self, peer: "Node", question: Question, epoch: int) -> None:
@@ -93,7 +102,14 @@ class Reader:
             said = (peer, question, peer.status(), peer.disk.epoch, peer.disk.incarnations)
             sim.after(delay_s, node.if_alive, epoch, self._answered, said)
 
-    def _answered(self, peer: "Node", question: Question, status: Status, epoch: JournalEpoch, known: Incarnations) -> None:
+    def _answered(
+        self,
+        peer: "Node",
+        question: Question,
+        status: Status,
+        epoch: JournalEpoch,
+        known: Incarnations,
+    ) -> None:
         self._node.membership.learn(known)
         later = moved(question.voters, status)
         if later:
@@ -116,7 +132,8 @@ class Reader:
         return question.closed
 
     def majority(self, voters: VoterSet) -> int:
-        """Returns how many answers a query needs. A query always needs a majority, regardless of the configured quorum."""
+        """Returns how many answers a query needs.
+        A query always needs a majority, regardless of the configured quorum."""
         return voters.majority
 
     def _give_up(self, question: Question) -> None:
@@ -127,7 +144,8 @@ class Reader:
     # ------------------------------------------------------------ reads
 
     def read(self, timeout_s: float, on_served: Callable[[Register], None]) -> None:
-        """Starts a linearizable read (R5). Calls ``on_served`` with the value if the read is served."""
+        """Starts a linearizable read (R5).
+        Calls ``on_served`` with the value if the read is served."""
         sim = self._node.sim
         self._query_again(Reading(sim.now, sim.now + timeout_s, sim.invariants.seen, on_served))
 
@@ -155,7 +173,9 @@ class Reader:
 
     def _prefetch(self, wall: Barrier, answers: Answers) -> None:
         committed = wall.applied - 1 if wall.doubtful else wall.applied
-        known_committed = next((status.committed for status in answers if status.committed.version == committed), None)
+        known_committed = next(
+            (status.committed for status in answers if status.committed.version == committed), None
+        )
         self._node.catch_up(committed, (), known_committed)
 
     def _later(self, reading: Reading, delay_s: float) -> None:
@@ -184,6 +204,11 @@ class Reader:
         return True
 
     def applied(self) -> None:
-        """Called when a newer version has been applied. Serves the reads that were waiting for it."""
+        """Called when a newer version has been applied.
+        Serves the reads that were waiting for it."""
         if self._waiting:
-            self._waiting = [each for each in self._waiting if not (each.wall and self._serve(each, each.wall.applied))]
+            self._waiting = [
+                each
+                for each in self._waiting
+                if not (each.wall and self._serve(each, each.wall.applied))
+            ]

@@ -1,6 +1,8 @@
-"""Computes the repository's value at every version from the full history, with plain dictionaries (K1, K3, K6, L5).
+"""Computes the repository's value at every version from the full history, with plain dictionaries
+(K1, K3, K6, L5).
 
-It shares no arithmetic with ``Register.applied``. Each value is computed from scratch, without a running sum.
+It shares no arithmetic with ``Register.applied``. Each value is computed from scratch, without a
+running sum.
 """
 
 from collections.abc import Iterable, Mapping
@@ -16,7 +18,8 @@ from tests.simulation.scenarios.values import POINTERS
 
 
 class ReferenceModel:
-    """A reference model of the repository. ``apply`` must be called once for every committed change, in order."""
+    """A reference model of the repository.
+    ``apply`` must be called once for every committed change, in order."""
 
     def __init__(self, voters: VoterSet) -> None:
         self.values: dict[int, Digest] = {}
@@ -31,12 +34,15 @@ class ReferenceModel:
         self._refs: dict[RefName, Ref] = {}
         self._packs: dict[str, ListedPack] = {}
         self._joined: dict[str, set[str]] = {}
-        """Maps a pack from a repack or sweep to its objects. A pushed pack has just one object, with the same name."""
+        """Maps a pack from a repack or sweep to its objects.
+        A pushed pack has just one object, with the same name."""
         self._marked = 0
         self._stays: dict[int, set[str]] = {}
-        """Maps the version of each GC mark phase to the objects that were reachable at that version."""
+        """Maps the version of each GC mark phase to the objects that were reachable at that
+        version."""
         self._had: set[str] = set()
-        """Every object added since the repository was created. A ref value counts as an object only if it is in this set."""
+        """Every object added since the repository was created.
+        A ref value counts as an object only if it is in this set."""
         self._files: dict[Digest, ListedFile] = {}
         self._dropped = 0
         self._locks: dict[str, Lock] = {}
@@ -55,7 +61,10 @@ class ReferenceModel:
             self._dropped = 0
             self._locks = {}
         elif change.kind is ChangeKind.MARK:
-            self._marked, self._stays[position.version] = position.version, self.reached(self._refs) & before
+            self._marked, self._stays[position.version] = (
+                position.version,
+                self.reached(self._refs) & before,
+            )
         elif handover := change.requests[0].handover:
             wrong = self._hand_over(handover.new)
             if wrong:
@@ -68,7 +77,9 @@ class ReferenceModel:
             for request in change.requests:
                 self._do(request, position.version, change.kind)
         self.in_force[position.version] = self.voters
-        self._exists = change.kind is ChangeKind.CREATE or (self._exists and change.kind is not ChangeKind.DELETE)
+        self._exists = change.kind is ChangeKind.CREATE or (
+            self._exists and change.kind is not ChangeKind.DELETE
+        )
         tables = RefTable(dict(self._refs)), Table(dict(self._packs))
         value = self.values[position.version] = Register(
             change.repository,
@@ -91,12 +102,19 @@ class ReferenceModel:
         lost = self.reached(self._refs) & self._had - after
         if lost:
             return f"leaves a ref without its object {min(lost)}"
-        if any(POINTERS[name] not in self._files for name in self.reached(self._refs) & POINTERS.keys()):
+        if any(
+            POINTERS[name] not in self._files for name in self.reached(self._refs) & POINTERS.keys()
+        ):
             return "leaves a pointer without its large file"
         if change.kind is ChangeKind.PACK and after != before:
             return "joins packs, and the repository has other objects than before"
-        prepared = change.txns == ("t0",)  # the change from ``values.creation`` has no value to compare
-        return "" if prepared or change.value == value else "names another value than all history leads to"
+        # The change from ``values.creation`` has no value to compare.
+        prepared = change.txns == ("t0",)
+        return (
+            ""
+            if prepared or change.value == value
+            else "names another value than all history leads to"
+        )
 
     def _hand_over(self, new: VoterSet) -> str:
         old = self.voters
@@ -104,7 +122,9 @@ class ReferenceModel:
         if new.number != old.number + 1 or new.nodes_version < old.nodes_version:
             return "hands over by outdated knowledge"
         newcomers = set(new.nodes) - set(old.nodes)
-        return "brings several new voters at once" if len(newcomers) > 1 and len(old.nodes) > 1 else ""
+        return (
+            "brings several new voters at once" if len(newcomers) > 1 and len(old.nodes) > 1 else ""
+        )
 
     def _do(self, request: Request, version: int, kind: ChangeKind) -> None:
         self._head = request.head or self._head
@@ -113,11 +133,17 @@ class ReferenceModel:
             if update.deletes:
                 del self._refs[update.ref]
         if lfs := request.lfs:
-            self._files = {name: each for name, each in self._files.items() if name not in lfs.drops}
+            self._files = {
+                name: each for name, each in self._files.items() if name not in lfs.drops
+            }
             self._files |= {file.sha256: ListedFile(file, version) for file in lfs.adds}
             self._dropped = version if lfs.drops else self._dropped
             self._locks = {path: lock for path, lock in self._locks.items() if lock != lfs.unlocks}
-            self._locks |= {lfs.locks.path: lfs.locks} if lfs.locks and lfs.locks.path not in self._locks else {}
+            self._locks |= (
+                {lfs.locks.path: lfs.locks}
+                if lfs.locks and lfs.locks.path not in self._locks
+                else {}
+            )
         for name in request.replaces:
             self._packs.pop(name, None)
         for pack in request.packs:

@@ -1,8 +1,9 @@
 """Checks that every refusal was justified (C14).
 
-A request may end without its change only if it has waited for the limit, if its own node was in trouble, or if too few voters
-for a quorum were free of trouble. Slowness is no trouble, and neither is a pause of the request's own node. Trouble on a link
-counts against both of its ends, except the request's own node.
+A request may end without its change only if it has waited for the limit, if its own node was in
+trouble, or if too few voters for a quorum were free of trouble. Slowness is no trouble, and neither
+is a pause of the request's own node. Trouble on a link counts against both of its ends, except the
+request's own node.
 """
 
 import math
@@ -43,7 +44,9 @@ class Refusals:
         self._troubles.append(Trouble(nodes, self._sim.now, self._sim.now + lasts_s, silence=True))
 
     def unable(self, node: NodeId, lasts_s: float = 0.0) -> None:
-        self._troubles.append(Trouble((node,), self._sim.now, self._sim.now + lasts_s, silence=False))
+        self._troubles.append(
+            Trouble((node,), self._sim.now, self._sim.now + lasts_s, silence=False)
+        )
 
     def down(self, node: NodeId) -> None:
         if node not in self._down:
@@ -55,15 +58,23 @@ class Refusals:
         if trouble:
             trouble.ends_at = self._sim.now
 
-    def check(self, txn: TxnId, node: NodeId, submitted_at: float, answered_at: float, outcome: Outcome) -> None:
+    def check(
+        self, txn: TxnId, node: NodeId, submitted_at: float, answered_at: float, outcome: Outcome
+    ) -> None:
         """Raises ``Broken`` unless the first answer to a request was justified."""
         sim = self._sim
-        if outcome.kind not in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN) or outcome.moved or txn in self.exempt:
+        if (
+            outcome.kind not in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN)
+            or outcome.moved
+            or txn in self.exempt
+        ):
             return
         if answered_at - submitted_at >= sim.timing.limit_s - sim.timing.prepare_s:
             return
         troubles = [
-            each for each in self._troubles if each.began_at <= answered_at and submitted_at <= each.ends_at + RECOVERY_S
+            each
+            for each in self._troubles
+            if each.began_at <= answered_at and submitted_at <= each.ends_at + RECOVERY_S
         ]
         if any(node in each.nodes and not each.silence for each in troubles):
             return
@@ -72,4 +83,7 @@ class Refusals:
             if len(set(voters.nodes) - troubled) < voters.quorum(sim.quorum):
                 return
         waited = f"{outcome.kind.value} after {answered_at - submitted_at:.3f} s ({outcome.reason})"
-        raise Broken(f"{txn} of {node} was answered {waited}, and only {sorted(troubled) or 'nobody'} had trouble")
+        raise Broken(
+            f"{txn} of {node} was answered {waited}, "
+            f"and only {sorted(troubled) or 'nobody'} had trouble"
+        )

@@ -1,7 +1,8 @@
-"""Restores the repository on a test node that has rejoined. The repository has no state machine until it is restored (P6, P14).
+"""Restores the repository on a test node that has rejoined. The repository has no state machine
+until it is restored (P6, P14).
 
-The decision logic is the real one (``node/protocol/recovery/rejoin_repository.py``). Peers answer at different times, and any
-answer may be lost.
+The decision logic is the real one (``node/protocol/recovery/rejoin_repository.py``). Peers answer
+at different times, and any answer may be lost.
 """
 
 from typing import TYPE_CHECKING
@@ -33,7 +34,12 @@ class Restorer:
         pages: dict[NodeId, AcceptorPage] = {}
         for peer in sim.nodes.values():
             if peer is not node:
-                node.after(sim.conditions.direct_delay() + sim.conditions.answer_delay(), self._on_query, peer, pages)
+                node.after(
+                    sim.conditions.direct_delay() + sim.conditions.answer_delay(),
+                    self._on_query,
+                    peer,
+                    pages,
+                )
         node.after(ROUND_S, self.query)
 
     def _on_query(self, peer: "Node", pages: dict[NodeId, AcceptorPage]) -> None:
@@ -43,7 +49,9 @@ class Restorer:
             page = peer.membership.page(node.name, question)
             node.after(node.sim.conditions.answer_delay(), self._answered, peer, page, pages)
 
-    def _answered(self, peer: "Node", page: AcceptorPage, pages: dict[NodeId, AcceptorPage]) -> None:
+    def _answered(
+        self, peer: "Node", page: AcceptorPage, pages: dict[NodeId, AcceptorPage]
+    ) -> None:
         node = self._node
         sim = self._node.sim
         if not (node.disk.unrestored and page.granted and node.membership.believes(peer, page)):

@@ -1,32 +1,47 @@
-"""Golden transcripts: files of commands and expected results. Tests rerun and compare them, or rewrite them on request.
+"""Golden transcripts: files of commands and expected results. Tests rerun and compare them, or
+rewrite them on request.
 
-A file consists of blocks: commands, a line ``----``, then the results, up to an empty line. Lines that begin with ``#`` are
-comments. A message takes 10 ms, a journal write 1 ms, and a direct query 5 ms. Nothing is random.
+A file consists of blocks: commands, a line ``----``, then the results, up to an empty line. Lines
+that begin with ``#`` are comments. A message takes 10 ms, a journal write 1 ms, and a direct query
+5 ms. Nothing is random.
 
-    cluster 3 [all] [amnesia]     three voters at version 1, no owner; "all" sets the quorum, "amnesia" allows disk loss
-    placed 5 3 [all] [amnesia]    like "cluster", but with five members, of which the first three vote
+    cluster 3 [all] [amnesia]     three voters at version 1, no owner; "all" sets the quorum,
+                                  "amnesia" allows disk loss
+    placed 5 3 [all] [amnesia]    like "cluster", but with five members, of which the first three
+                                  vote
     handover NODE TXN 1 2 4       make node-1, node-2 and node-4 the voters
     leave NODE                    the node drops its copy, if that is allowed (P13)
-    handing                       from now on, pushes may be delegated to the owner of the round (C9)
+    handing                       from now on, pushes may be delegated to the owner of the round
+                                  (C9)
     quiet                         from now on, nodes send no keepalives, as below level 5 (C14)
-    lookup NODE                   ask the node for the outcome of all pushes that were delegated (C12)
-    wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin (R4)
-    snapshot NODE / restore NODE  copy the node's disk / kill the node and roll its disk back to that copy
+    lookup NODE                   ask the node for the outcome of all pushes that were delegated
+                                  (C12)
+    wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin
+                                  (R4)
+    snapshot NODE / restore NODE  copy the node's disk / kill the node and roll its disk back to
+                                  that copy
     push NODE TXN BRANCH OLD NEW [pack]     a, b … stand for git commits, and - stands for no commit
     branches NODE TXN COUNT       one push that creates COUNT branches
     join NODE TXN                 replace all packs that the node lists with one pack (K1)
-    sweep NODE TXN                submit a sweep if the node knows of a pending mark, and otherwise a mark (K3)
-    revive NODE TXN PUSH          create a branch at the object that the earlier push PUSH added, without sending a pack
+    sweep NODE TXN                submit a sweep if the node knows of a pending mark, and otherwise
+                                  a mark (K3)
+    revive NODE TXN PUSH          create a branch at the object that the earlier push PUSH added,
+                                  without sending a pack
     delete|create NODE TXN        delete or create the repository
-    spoil NODE                    corrupt the value in the node's memory by adding a branch that is not in the history
+    spoil NODE                    corrupt the value in the node's memory by adding a branch that is
+                                  not in the history
     run SECONDS                   let time pass
-    drop|hold|double KIND FROM TO [COUNT]   lose, hold back or duplicate the next COUNT (default 1) messages of that kind
+    drop|hold|double KIND FROM TO [COUNT]   lose, hold back or duplicate the next COUNT (default 1)
+                                            messages of that kind
                                   TO may be a list, such as node-2,node-3
     echo KIND FROM TO             deliver the next message of that kind, and hold back a duplicate
     release [reversed]            deliver the messages that were held back
-    crash NODE [before WHAT]      crash now, or just before the next effect named WHAT (decide, send commit, reply vote …)
-    start NODE / cut NODE / heal  start a crashed node / cut a node off from all others / reconnect all nodes
-    suspect NODE [NODE …]         the first node suspects that the others are dead; with no others, it suspects no node
+    crash NODE [before WHAT]      crash now, or just before the next effect named WHAT (decide, send
+                                  commit, reply vote …)
+    start NODE / cut NODE / heal  start a crashed node / cut a node off from all others / reconnect
+                                  all nodes
+    suspect NODE [NODE …]         the first node suspects that the others are dead; with no others,
+                                  it suspects no node
     calm                          drop all rules and reconnect all nodes
     withhold NODE / supply NODE   block / unblock the node's object downloads from its peers
     read NODE                     make a linearizable read
@@ -55,7 +70,8 @@ from tests.simulation.scenarios.values import REPOSITORY, creation, oid, pack, u
 
 @dataclass(slots=True)
 class Rule:
-    """A fault to apply to the next messages of one kind between two nodes. ``left`` is the number of messages remaining."""
+    """A fault to apply to the next messages of one kind between two nodes.
+    ``left`` is the number of messages remaining."""
 
     what: str
     kind: str
@@ -74,7 +90,9 @@ class ScriptedConditions(Conditions):
         self.without_objects: set[NodeId] = set()
         self.crash_before: dict[NodeId, str] = {}
 
-    def deliveries(self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+    def deliveries(
+        self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope
+    ) -> list[float]:
         (message,) = envelope.messages
         kind = type(message).__name__.lower()
         for rule in self.rules:
@@ -102,7 +120,8 @@ class ScriptedConditions(Conditions):
 
 
 def effect_name(effect: Effect | Written) -> str:
-    """Returns the effect's name in scripts, such as ``decide``, ``send commit`` or ``reply vote``."""
+    """Returns the effect's name in scripts, such as ``decide``, ``send commit`` or
+    ``reply vote``."""
     name = type(effect).__name__.lower()
     if isinstance(effect, Send | Reply):
         return f"{name} {type(effect.message).__name__.lower()}"
@@ -177,7 +196,9 @@ class Script:
 
     def _do_handover(self, node: str, txn: str, *numbers: str) -> None:
         self._record(self.sim.now, NodeId(node), f"handover {txn}: to {', '.join(numbers)}")
-        self.sim.nodes[NodeId(node)].mover.hand_over(TxnId(txn), (NodeId(f"node-{n}") for n in numbers))
+        self.sim.nodes[NodeId(node)].mover.hand_over(
+            TxnId(txn), (NodeId(f"node-{n}") for n in numbers)
+        )
 
     def _do_handing(self) -> None:
         self.sim.delegations = True
@@ -199,7 +220,11 @@ class Script:
             node.crash()
         sim.invariants.destroyed(node.name, node.disk)
         epoch = new_epoch(f"{name} of {sim.now}")
-        node.disk = Disk(Register(REPOSITORY, sim.voters), epoch=epoch, member_record=MemberRecord(MemberState.NEW))
+        node.disk = Disk(
+            Register(REPOSITORY, sim.voters),
+            epoch=epoch,
+            member_record=MemberRecord(MemberState.NEW),
+        )
         sim.log(node.name, "DISK LOST")
 
     def _do_snapshot(self, name: str) -> None:
@@ -213,10 +238,14 @@ class Script:
         node.disk = self._snapshots.pop(node.name)
         self.sim.log(node.name, "DISK SET BACK")
 
-    def _do_push(self, node: str, txn: str, branch: str, old: str, new: str, packed: str = "") -> None:
+    def _do_push(
+        self, node: str, txn: str, branch: str, old: str, new: str, packed: str = ""
+    ) -> None:
         self._record(self.sim.now, NodeId(node), f"push {txn}: {branch} {old} → {new}")
         packs = (pack(txn),) if packed else ()
-        self.sim.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, (update(branch, old, new),), packs)
+        self.sim.nodes[NodeId(node)].submit(
+            TxnId(txn), ChangeKind.UPDATE, (update(branch, old, new),), packs
+        )
 
     def _do_branches(self, node: str, txn: str, count: str) -> None:
         self._record(self.sim.now, NodeId(node), f"push {txn}: {count} branches")
@@ -243,14 +272,18 @@ class Script:
     def _do_spoil(self, name: str) -> None:
         node = self.sim.nodes[NodeId(name)]
         refs = node.register.refs.changed({RefName("refs/heads/spoilt"): Ref(oid("x"), None)})
-        node.replica.register = node.voter.register = node.coordinator.register = replace(node.register, refs=refs)
+        node.replica.register = node.voter.register = node.coordinator.register = replace(
+            node.register, refs=refs
+        )
         self.sim.invariants.spoilt = True
 
     def _do_run(self, seconds: str) -> None:
         self.sim.run(round(self.sim.now + float(seconds), 6))
 
     def _rule(self, what: str, kind: str, sender: str, to: str, count: str) -> None:
-        self._conditions.rules += (Rule(what, kind, sender, each, int(count)) for each in to.split(","))
+        self._conditions.rules += (
+            Rule(what, kind, sender, each, int(count)) for each in to.split(",")
+        )
 
     def _do_drop(self, kind: str, sender: str, to: str, count: str = "1") -> None:
         self._rule("drop", kind, sender, to, count)
@@ -305,9 +338,16 @@ class Script:
         name = NodeId(node)
         self._record(self.sim.now, name, "read")
         self.sim.nodes[name].read(
-            4.0, lambda value: self._record(self.sim.now, name, f"READ serves version {value.position.version}")
+            4.0,
+            lambda value: self._record(
+                self.sim.now, name, f"READ serves version {value.position.version}"
+            ),
         )
 
     def _do_state(self) -> None:
         for node in self.sim.nodes.values():
-            self._record(self.sim.now, node.name, ("" if node.up else "(down) ") + describe_record(node.disk.record))
+            self._record(
+                self.sim.now,
+                node.name,
+                ("" if node.up else "(down) ") + describe_record(node.disk.record),
+            )

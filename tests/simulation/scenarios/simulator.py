@@ -1,8 +1,9 @@
 """A whole cluster without I/O: nodes, a network and virtual time.
 
-All variation comes from ``Conditions``: delays, losses, and crashes before any effect. ``Invariants`` checks every step.
-Nothing here is random, so a seed or a script determines a schedule. Two pure functions are cached, because every node calls
-them with the same objects: one computes the value after a change, and the other verifies a certificate.
+All variation comes from ``Conditions``: delays, losses, and crashes before any effect.
+``Invariants`` checks every step. Nothing here is random, so a seed or a script determines a
+schedule. Two pure functions are cached, because every node calls them with the same objects: one
+computes the value after a change, and the other verifies a certificate.
 """
 
 import heapq
@@ -45,7 +46,8 @@ class Simulator:
         amnesia: bool = False,
         voters: int = 0,
     ) -> None:
-        """If ``voters`` is given, only that many members vote at first. Then handovers and restores (P14) are possible."""
+        """If ``voters`` is given, only that many members vote at first.
+        Then handovers and restores (P14) are possible."""
         self.now = 0.0
         self.conditions = conditions
         self.timing = timing or Timing()
@@ -61,13 +63,17 @@ class Simulator:
         self.keepalives = True
         """Whether nodes send keepalives (C14). Real clusters do so from level 5."""
         self.delegations = False
-        """Whether a node may delegate a push to the owner of the round (C9). Real clusters allow this from level 3."""
+        """Whether a node may delegate a push to the owner of the round (C9).
+        Real clusters allow this from level 3."""
         self.forgers = False
-        """True if the test forges messages. An invalid certificate is then refused, and does not fail the test."""
+        """True if the test forges messages.
+        An invalid certificate is then refused, and does not fail the test."""
         self.amnesia = amnesia
-        """True if disks may be lost. A starting node then asks its peers for its last known epoch (R4)."""
+        """True if disks may be lost.
+        A starting node then asks its peers for its last known epoch (R4)."""
         self.unnoticed = self.rejoined = self.attempts = 0
-        """These count the disk rollbacks that no reachable node noticed, the completed rejoins, and the rejoin attempts."""
+        """These count the disk rollbacks that no reachable node noticed, the completed rejoins, and
+        the rejoin attempts."""
         self._heap: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
         self._count = 0
         self._values: dict[tuple[int, int], tuple[Register, Change, Register]] = {}
@@ -77,7 +83,9 @@ class Simulator:
             for node in map(self.nodes.__getitem__, self.voters.nodes):
                 node.disk.record, _ = CommitOp(REPOSITORY, change).on(node.disk.record)
                 node.disk.register = self.value(node.disk.register, change)
-                node.disk.history.append(HistoryEntry(change, founding_certificate(change, self.voters), 0))
+                node.disk.history.append(
+                    HistoryEntry(change, founding_certificate(change, self.voters), 0)
+                )
             self.invariants.decided(change)
             self.invariants.committed(change)
         founders = tuple(sorted(node.disk.epoch.journal for node in self.nodes.values()))
@@ -89,10 +97,13 @@ class Simulator:
         self.at(self.now + delay_s, what, *args)
 
     def at(self, when: float, what: Callable[..., object], *args: Any) -> None:
-        """Schedules a call. Calls that are due at the same time run in the order in which they were scheduled."""
+        """Schedules a call.
+        Calls that are due at the same time run in the order in which they were scheduled."""
         self._count += 1
         if self._count > EVENTS_MAX:
-            raise Broken(f"{EVENTS_MAX} events: something spins, last {getattr(what, '__qualname__', what)}")
+            raise Broken(
+                f"{EVENTS_MAX} events: something spins, last {getattr(what, '__qualname__', what)}"
+            )
         heapq.heappush(self._heap, (when, self._count, what, args))
 
     def run(self, until: float) -> None:
@@ -113,16 +124,28 @@ class Simulator:
         return known[2]
 
     def flaw(self, certificate: Certificate, voters: VoterSet) -> str | None:
-        """Returns the cached result of ``certificate.flaw(voters, …)``. The simulated signatures need no key."""
+        """Returns the cached result of ``certificate.flaw(voters, …)``.
+        The simulated signatures need no key."""
         known = self._flaws.get(id(certificate))
         if known is None or known[1] != voters:
-            known = self._flaws[id(certificate)] = (certificate, voters, certificate.flaw(voters, genuine))
+            known = self._flaws[id(certificate)] = (
+                certificate,
+                voters,
+                certificate.flaw(voters, genuine),
+            )
         return known[2]
 
-    def steps(self, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
+    def steps(
+        self, here: Register, page: HistoryPage, known_committed: Collection[Position]
+    ) -> list[Step]:
         """Returns the verified part of a history page (R2, P12)."""
         voters = deciders(here, page.entries)
-        return steps(here.position, page, lambda change, proof: self.flaw(proof, voters[change.base]), known_committed)
+        return steps(
+            here.position,
+            page,
+            lambda change, proof: self.flaw(proof, voters[change.base]),
+            known_committed,
+        )
 
     @property
     def next_at(self) -> float:

@@ -1,6 +1,8 @@
-"""Fetches history (R2) or a snapshot (K9) for a test node from a peer that is ahead, like ``service/cluster/peer_history.py``.
+"""Fetches history (R2) or a snapshot (K9) for a test node from a peer that is ahead, like
+``service/cluster/peer_history.py``.
 
-Pages are built and verified by the real code (``protocol/recovery/snapshot.py``). A falsified snapshot must be refused.
+Pages are built and verified by the real code (``protocol/recovery/snapshot.py``). A falsified
+snapshot must be refused.
 """
 
 from collections.abc import Collection
@@ -23,18 +25,24 @@ if TYPE_CHECKING:
 
 
 def history_of(peer: "Node", since: int) -> HistoryPage:
-    """Returns a peer's history up to the first missing version. The page is empty if the caller needs a snapshot instead."""
+    """Returns a peer's history up to the first missing version.
+    The page is empty if the caller needs a snapshot instead."""
     sim = peer.sim
     register = peer.disk.register
     rows = peer.disk.history[since:]
     entries = tuple(filter(None, takewhile(bool, rows)))
     sim.occasions[Occasion.HISTORY_MISSING] += len(entries) < len(rows)
     far = len(rows) > sim.conditions.far
-    return HistoryPage(REPOSITORY, () if far else entries, register.position, register.deleted_at_version)
+    return HistoryPage(
+        REPOSITORY, () if far else entries, register.position, register.deleted_at_version
+    )
 
 
-def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Position]) -> Snapshot | None:
-    """Returns a snapshot of the peer's current value, if it passes verification and is newer than ``here``."""
+def snapshot_of(
+    peer: "Node", here: Position, known_committed: Collection[Position]
+) -> Snapshot | None:
+    """Returns a snapshot of the peer's current value, if it passes verification and is newer than
+    ``here``."""
     sim = peer.sim
     disk = peer.disk
     if disk.register.position.version <= here.version:
@@ -45,17 +53,22 @@ def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Positi
     false = _false(peer, honest)
     try:
         pages = (false or honest.page(0),)
-        return snapshot.proved(REPOSITORY, pages, lambda voters, proof: sim.flaw(proof, voters), known_committed)
+        return snapshot.proved(
+            REPOSITORY, pages, lambda voters, proof: sim.flaw(proof, voters), known_committed
+        )
     except HistoryRefused as error:
         if false is not None:
             sim.occasions[Occasion.FALSE_SNAPSHOT] += 1
-        elif entry.change.value and (entry.certificate is not None or entry.change.position in known_committed):
+        elif entry.change.value and (
+            entry.certificate is not None or entry.change.position in known_committed
+        ):
             raise Broken(f"a good snapshot of {peer.name} is refused: {error}") from error
         return None
 
 
 def _false(peer: "Node", honest: Snapshot) -> SnapshotPage | None:
-    """Returns a falsified snapshot page, or ``None`` if the peer is honest or has nothing to falsify."""
+    """Returns a falsified snapshot page, or ``None`` if the peer is honest or has nothing to
+    falsify."""
     lie = peer.sim.conditions.lie()
     doubt = peer.disk.record.in_doubt
     if lie is Lie.REF and honest.register.refs:

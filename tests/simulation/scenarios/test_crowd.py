@@ -1,4 +1,5 @@
-"""Clients push continuously to one repository through all nodes. Each node must get a turn (C7) or hand its pushes off (C9)."""
+"""Clients push continuously to one repository through all nodes.
+Each node must get a turn (C7) or hand its pushes off (C9)."""
 
 import pytest
 
@@ -7,11 +8,14 @@ from tests.support.crowd import Crowd
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("nodes", "clients", "hop_s"), [(3, 2, 0.02), (3, 9, 0.002), (3, 9, 0.02), (5, 10, 0.02)])
+@pytest.mark.parametrize(
+    ("nodes", "clients", "hop_s"), [(3, 2, 0.02), (3, 9, 0.002), (3, 9, 0.02), (5, 10, 0.02)]
+)
 def test_every_push_is_accepted_within_a_few_turns(nodes: int, clients: int, hop_s: float) -> None:
     crowd = Crowd(nodes, clients, hop_s).run()
     assert crowd.refused == 0
-    turns_s, pauses_s = 10 * nodes * hop_s, 6 * Timing().backoff_s  # on a fast network, the pauses of C7 make the longest waits
+    # On a fast network, the pauses of C7 make the longest waits.
+    turns_s, pauses_s = 10 * nodes * hop_s, 6 * Timing().backoff_s
     assert crowd.waits_s[len(crowd.waits_s) // 2] < turns_s / 2, "a turn takes five or six hops"
     assert crowd.waits_s[len(crowd.waits_s) * 95 // 100] < max(1.25 * turns_s, pauses_s)
     assert crowd.uneven.sent["Abort"] < len(crowd.waits_s) / 50

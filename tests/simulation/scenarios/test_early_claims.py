@@ -1,4 +1,5 @@
-"""A node claims a round when a client announces a push, unless that would slow another client (C13)."""
+"""A node claims a round when a client announces a push, unless that would slow another client
+(C13)."""
 
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Announced
@@ -13,7 +14,8 @@ from tests.support.crowd import Uneven
 
 HOP_S = 0.04
 PACKING_S = 2.5 * HOP_S
-"""The time between a request for refs and the push: the read's round trip, and the client's own work."""
+"""The time between a request for refs and the push: the read's round trip, and the client's own
+work."""
 OWNED, CLAIMED = 1, 2
 """How many round trips a push takes after its arrival."""
 
@@ -30,7 +32,9 @@ class Even(Uneven):
     def about(self, time_s: float) -> float:
         return time_s
 
-    def deliveries(self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+    def deliveries(
+        self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope
+    ) -> list[float]:
         kinds = [type(message).__name__ for message in envelope.messages]
         self.sent.update(kinds)
         self.senders.update((sender, kind) for kind in kinds)
@@ -43,7 +47,9 @@ class Even(Uneven):
 class Cluster:
     def __init__(self) -> None:
         self.network = Even()
-        self.sim = Simulator(3, self.network, history=[creation(VoterSet.of(NodeId(f"node-{n}") for n in (1, 2, 3)))])
+        self.sim = Simulator(
+            3, self.network, history=[creation(VoterSet.of(NodeId(f"node-{n}") for n in (1, 2, 3)))]
+        )
         self._pushes = 0
 
     @property
@@ -61,7 +67,8 @@ class Cluster:
             self.sim.after(0.03 * step, self.announce, number)
 
     def push(self, number: int, *, announced: bool = True) -> int:
-        """Pushes through a node, waits until all nodes know the outcome, and returns the round trips after the push arrived."""
+        """Pushes through a node, waits until all nodes know the outcome, and returns the round
+        trips after the push arrived."""
         if announced:
             self.announce(number)
             self.wait(PACKING_S)
@@ -69,7 +76,9 @@ class Cluster:
         txn = TxnId(f"t{self._pushes}")
         began_at = self.sim.now
         invariants = self.sim.invariants
-        self.sim.nodes[NodeId(f"node-{number}")].submit(txn, ChangeKind.UPDATE, (update(txn, "-", txn),))
+        self.sim.nodes[NodeId(f"node-{number}")].submit(
+            txn, ChangeKind.UPDATE, (update(txn, "-", txn),)
+        )
         while txn not in invariants.outcomes:
             self.wait(HOP_S / 4)
         assert invariants.outcomes[txn][-1].kind is OutcomeKind.COMMITTED
@@ -124,7 +133,13 @@ def test_a_wasted_claim_suspends_early_claims_for_a_while() -> None:
     cluster = Cluster()
     cluster.announce(1)
     cluster.wait(1.0)
-    assert [cluster.push(number) for number in (2, 1, 2, 1, 2)] == [OWNED, CLAIMED, OWNED, CLAIMED, OWNED]
+    assert [cluster.push(number) for number in (2, 1, 2, 1, 2)] == [
+        OWNED,
+        CLAIMED,
+        OWNED,
+        CLAIMED,
+        OWNED,
+    ]
     cluster.wait(Timing().wasted_claim_s)
     assert cluster.push(1) == OWNED
 

@@ -1,4 +1,5 @@
-"""A change gets an outcome even if its prepare phase exceeds the usual deadline, whatever other clients do (C1, C7)."""
+"""A change gets an outcome even if its prepare phase exceeds the usual deadline, whatever other
+clients do (C1, C7)."""
 
 import re
 from functools import partial
@@ -13,7 +14,8 @@ from tests.simulation.scenarios.script import Script, ScriptedConditions
 from tests.simulation.scenarios.simulator import Simulator
 
 LARGE = "branches node-1 large 40"
-"""This push has eight times more refs than the normal deadline allows for. It corresponds to 20,000 refs in production."""
+"""This push has eight times more refs than the normal deadline allows for.
+It corresponds to 20,000 refs in production."""
 READS = "; ".join(["run 0.5; read node-2; run 0.5; read node-3"] * 20)
 
 
@@ -22,10 +24,23 @@ class Slow(ScriptedConditions):
 
     kinds: tuple[type, ...] = (Prepare,)
 
-    def deliveries(self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+    def deliveries(
+        self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope
+    ) -> list[float]:
         (message,) = envelope.messages
-        carrier = message.accepted if isinstance(message, Promise) else message if isinstance(message, Prepare) else None
-        if isinstance(message, self.kinds) and carrier and carrier.change and carrier.change.update_count > 5:
+        carrier = (
+            message.accepted
+            if isinstance(message, Promise)
+            else message
+            if isinstance(message, Prepare)
+            else None
+        )
+        if (
+            isinstance(message, self.kinds)
+            and carrier
+            and carrier.change
+            and carrier.change.update_count > 5
+        ):
             return [3.0]
         return super().deliveries(sim, sender, to, envelope)
 
@@ -33,7 +48,9 @@ class Slow(ScriptedConditions):
 @pytest.fixture(autouse=True)
 def slow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.simulation.scenarios.script.ScriptedConditions", Slow)
-    monkeypatch.setattr("tests.simulation.scenarios.simulator.Timing", partial(Timing, updates_in_time=5))
+    monkeypatch.setattr(
+        "tests.simulation.scenarios.simulator.Timing", partial(Timing, updates_in_time=5)
+    )
 
 
 def played(commands: str) -> str:
@@ -58,16 +75,24 @@ def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> 
     assert re.search(r"ANSWER large\S* committed", transcript)
 
 
-def test_constant_reads_do_not_abort_a_large_change_if_promises_are_also_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constant_reads_do_not_abort_a_large_change_if_promises_are_also_slow(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     transcript = played(f"{LARGE}; {READS}")
-    assert re.search(r"ANSWER large committed at version 2 on 3/3\n", transcript), "the first attempt commits"
+    assert re.search(r"ANSWER large committed at version 2 on 3/3\n", transcript), (
+        "the first attempt commits"
+    )
 
 
-def test_other_nodes_finish_a_large_change_when_its_coordinator_dies(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_other_nodes_finish_a_large_change_when_its_coordinator_dies(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     assert "decided large" in played(f"{LARGE}; run 3.025; crash node-1; run 30")
 
 
 def test_a_node_accepts_pushes_again_after_its_large_change_is_decided() -> None:
-    assert "ANSWER small committed" in played(f"{LARGE}; run 0.1; read node-2; run 12; push node-1 small x - a; run 1")
+    assert "ANSWER small committed" in played(
+        f"{LARGE}; run 0.1; read node-2; run 12; push node-1 small x - a; run 1"
+    )

@@ -1,7 +1,8 @@
-"""Every ``*.txt`` in this folder is a protocol scenario that must produce the same transcript every time (see ``script.py``).
+"""Every ``*.txt`` in this folder is a protocol scenario that must produce the same transcript every
+time (see ``script.py``).
 
-After an intended change of behaviour: ``pytest tests/simulation/scenarios --rewrite-transcripts``, then read the diff line by
-line.
+After an intended change of behaviour: ``pytest tests/simulation/scenarios --rewrite-transcripts``,
+then read the diff line by line.
 """
 
 from pathlib import Path

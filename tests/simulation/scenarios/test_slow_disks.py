@@ -1,4 +1,5 @@
-"""Slow disks and distant voters make pushes slower, but cause neither refusals nor more attempts (C14, C15)."""
+"""Slow disks and distant voters make pushes slower, but cause neither refusals nor more attempts
+(C14, C15)."""
 
 import pytest
 
@@ -132,14 +133,21 @@ def test_a_hung_coordinator_that_misses_a_voter_gives_way_before_the_limit():
     submit(sim, A, "hung")
     sim.conditions.sync_s[A] = 1000.0  # its claim succeeds, and its next write hangs
     sim.run(sim.now + 1)
-    assert push(sim, B, "other") == (OutcomeKind.COMMITTED, pytest.approx(Timing().limit_s / 2, abs=2))
+    assert push(sim, B, "other") == (
+        OutcomeKind.COMMITTED,
+        pytest.approx(Timing().limit_s / 2, abs=2),
+    )
 
 
 @pytest.mark.parametrize("delegations", [True, False])
-@pytest.mark.parametrize(("hop_s", "sync_s"), [(0.002, 0.3), (0.002, 1.5), (0.15, 0.002), (0.15, 0.3)])
+@pytest.mark.parametrize(
+    ("hop_s", "sync_s"), [(0.002, 0.3), (0.002, 1.5), (0.15, 0.002), (0.15, 0.3)]
+)
 def test_a_crowd_needs_no_more_attempts_on_slow_disks_or_far_apart(hop_s, sync_s, delegations):
     round_s = sync_s + 2 * hop_s
-    crowd = Crowd(3, 9, hop_s, delegations=delegations, hops=int(25 * round_s / hop_s), sync_s=sync_s).run()
+    crowd = Crowd(
+        3, 9, hop_s, delegations=delegations, hops=int(25 * round_s / hop_s), sync_s=sync_s
+    ).run()
     pushes = len(crowd.waits_s)
     sent = crowd.uneven.sent
     assert crowd.refused == 0
@@ -150,7 +158,8 @@ def test_a_crowd_needs_no_more_attempts_on_slow_disks_or_far_apart(hop_s, sync_s
 
 
 def test_the_longer_waits_after_a_slow_round_trip_do_not_use_up_the_deadline():
-    """B loses its claim to C, which is then cut off but not suspected. A would answer at any time."""
+    """B loses its claim to C, which is then cut off but not suspected.
+    A would answer at any time."""
     sim = cluster(0.001, 0.001, 0.001)
     sim.nodes[B].feed(Delayed(Timing().prepare_s))
     sim.after(0.0005, sim.nodes[C].feed, Announced())

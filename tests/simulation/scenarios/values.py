@@ -1,4 +1,5 @@
-"""Small values for test clusters: a repository, its creation, pushes, packs, and signatures that need no key."""
+"""Small values for test clusters: a repository, its creation, pushes, packs, and signatures that
+need no key."""
 
 from hashlib import sha1, sha256
 
@@ -7,7 +8,17 @@ from node.protocol.events import Submitted
 from node.protocol.messages import Delegate
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.model.ids import ZERO_OID, Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.model.ids import (
+    ZERO_OID,
+    Ballot,
+    Digest,
+    NodeId,
+    Oid,
+    Position,
+    RefName,
+    RepoId,
+    TxnId,
+)
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
@@ -24,7 +35,8 @@ def genuine(node: NodeId, message: bytes, signature: bytes) -> bool:
 
 
 def founding_certificate(change: Change, voters: VoterSet) -> Certificate:
-    """Returns a certificate for the initial history. The first node is the coordinator, and all nodes have voted yes."""
+    """Returns a certificate for the initial history.
+    The first node is the coordinator, and all nodes have voted yes."""
     ballot = Ballot(1, voters.nodes[0], 1)
     quorum = voters.majority
 
@@ -45,7 +57,8 @@ def creation(voters: VoterSet) -> Change:
 
 
 def oid(tagged: str) -> Oid:
-    """Converts a short name to an object ID. ``a`` stands for a git commit, and ``-`` stands for no object."""
+    """Converts a short name to an object ID. ``a`` stands for a git commit, and ``-`` stands for no
+    object."""
     return ZERO_OID if tagged == "-" else Oid(sha1(tagged.encode()).hexdigest())
 
 
@@ -102,4 +115,8 @@ def from_peer(message: Delegate, deadline_at: float, patient_until: float = 0.0)
 
 
 def try_of(message: Delegate) -> TxnId:
-    return TxnId(f"{message.request.txn}.{message.tries}") if message.tries > 1 else message.request.txn
+    return (
+        TxnId(f"{message.request.txn}.{message.tries}")
+        if message.tries > 1
+        else message.request.txn
+    )

@@ -1,11 +1,20 @@
-"""The commands that change rights. Each function returns an ``Edit``: the command line, and its effect by the manual."""
+"""The commands that change rights.
+Each function returns an ``Edit``: the command line, and its effect by the manual."""
 
 from copy import deepcopy
 from functools import partial
 
 from tests.stateful.rights.decisions import ADMIN, CONTEXT, WRITE, rank_of
 from tests.stateful.rights.edits import Edit
-from tests.stateful.rights.model import OPERATOR, Owner, Repository, Rule, Token, is_literal, label_of
+from tests.stateful.rights.model import (
+    OPERATOR,
+    Owner,
+    Repository,
+    Rule,
+    Token,
+    is_literal,
+    label_of,
+)
 
 # ---------------------------------------------------------------- accounts and groups
 
@@ -63,7 +72,10 @@ def let_writers_create(group, is_allowed):
     def effect(e):
         e.administered(group, "group").writers_create = is_allowed
 
-    return Edit(("group", "edit", group, "--writers-create" if is_allowed else "--no-writers-create"), effect)
+    return Edit(
+        ("group", "edit", group, "--writers-create" if is_allowed else "--no-writers-create"),
+        effect,
+    )
 
 
 def _set_role(e, roles, name, kind, role):
@@ -82,7 +94,9 @@ def link(name, subject, *, add):
         account = e.find(name, "user")
         logins = e.model.logins
         e.require(logins.get(subject, account) == account)
-        e.model.logins = {each: holder for each, holder in logins.items() if add or holder != account} | {subject: account}
+        e.model.logins = {
+            each: holder for each, holder in logins.items() if add or holder != account
+        } | {subject: account}
 
     return Edit(("user", "link", name, "corp", subject, *["--add"] * add), effect)
 
@@ -91,7 +105,11 @@ def unlink(name, subject=None):
     def effect(e):
         account = e.find(name, "user")
         e.require_admin(account)
-        e.model.logins = {each: at for each, at in e.model.logins.items() if at != account or subject not in (None, each)}
+        e.model.logins = {
+            each: at
+            for each, at in e.model.logins.items()
+            if at != account or subject not in (None, each)
+        }
 
     return Edit(("user", "unlink", name, "corp", *filter(None, [subject])), effect)
 
@@ -103,7 +121,9 @@ def create_token(holder, name, may, refs=()):
         e.model.tokens[name] = Token(number, may, refs, e.caller.holder)
 
     limits = (word for pattern in refs for word in ("--refs", pattern))
-    return Edit(("token", "create", name, *_holder(holder), "--may", may, *limits), effect, token=name)
+    return Edit(
+        ("token", "create", name, *_holder(holder), "--may", may, *limits), effect, token=name
+    )
 
 
 def revoke_token(holder, name):
@@ -141,23 +161,39 @@ def archive(repository, is_archived):
     def effect(e):
         e.administered(repository).archived = is_archived
 
-    return Edit(("repo", "edit", repository, "--archived" if is_archived else "--no-archived"), effect)
+    return Edit(
+        ("repo", "edit", repository, "--archived" if is_archived else "--no-archived"), effect
+    )
 
 
 def protect(target, pattern, *, status=False, strict=None, **lists):
-    """``lists`` has the names for ``push``, ``force``, ``bypass`` and ``reporters``. What is not given stays as it is."""
+    """``lists`` has the names for ``push``, ``force``, ``bypass`` and ``reporters``.
+    What is not given stays as it is."""
 
     def effect(e):
         rules = e.administered(target).rules
-        tokens = {f"token:{name}" for name, token in e.model.tokens.items() if token.holder == e.model.names[target]}
+        tokens = {
+            f"token:{name}"
+            for name, token in e.model.tokens.items()
+            if token.holder == e.model.names[target]
+        }
         known = tokens | rules.get(pattern, Rule()).reporters
-        e.require(all(name in known for name in lists.get("reporters", ()) if name.startswith("token:")))
-        changes = {field: frozenset(name if is_literal(name) else e.find(name) for name in lists[field]) for field in lists}
+        e.require(
+            all(name in known for name in lists.get("reporters", ()) if name.startswith("token:"))
+        )
+        changes = {
+            field: frozenset(name if is_literal(name) else e.find(name) for name in lists[field])
+            for field in lists
+        }
         changes |= {"statuses": frozenset({CONTEXT})} if status else {}
         changes |= {} if strict is None else {"strict": strict}
         rules[pattern] = rules.get(pattern, Rule())._replace(**changes)
 
-    options = ["--status", CONTEXT] * status + {None: [], True: ["--strict"], False: ["--no-strict"]}[strict]
+    options = ["--status", CONTEXT] * status + {
+        None: [],
+        True: ["--strict"],
+        False: ["--no-strict"],
+    }[strict]
     for field, names in lists.items():
         option = "reporter" if field == "reporters" else field
         options += [word for name in names for word in (f"--{option}", name)] or [f"--no-{option}"]
@@ -185,7 +221,8 @@ def fork(parent, name, number, refs):
 
 
 def fork_as_member(parent, name, number):
-    """Forks to a name that was never used. If it is the name of a wiki, its repository must exist."""
+    """Forks to a name that was never used.
+    If it is the name of a wiki, its repository must exist."""
 
     def effect(e):
         original = e.find(parent)
@@ -208,7 +245,11 @@ def rename_repository(old, new, *, keep_access=False):
         e.require_admin(repository.owner)
         _move(e, number, new, keep_access)
 
-    return Edit(("repo", "rename", old, new, *["--keep-access"] * keep_access), effect, move=partial(effect, keep_access=True))
+    return Edit(
+        ("repo", "rename", old, new, *["--keep-access"] * keep_access),
+        effect,
+        move=partial(effect, keep_access=True),
+    )
 
 
 def delete(name, *, permanent=False):
@@ -229,12 +270,14 @@ def undelete(words, number, new):
         _move(e, number, new, keep_access)
         e.model[number].state = "live"
 
-    return Edit(("repo", "undelete", *words, "--as", new), effect, move=partial(effect, keep_access=True))
+    return Edit(
+        ("repo", "undelete", *words, "--as", new), effect, move=partial(effect, keep_access=True)
+    )
 
 
 def restored(e, number, saved, name):
-    """Adds a copy of a saved repository to the model. It has the saved rules, but is private and has no grants or tokens.
-    A repository that has the name stays as it is."""
+    """Adds a copy of a saved repository to the model. It has the saved rules, but is private and
+    has no grants or tokens. A repository that has the name stays as it is."""
     if e.model.is_taken(name):
         return
     copy = deepcopy(saved)
@@ -264,7 +307,12 @@ def _name(e, number, repository, name):
     model = e.model
     owner = _owner_in(e, name, repository)
     short = name.partition("/")[2]
-    e.require(all(each == number or (model[each].owner, model[each].name) != (owner, short) for each in model.having()))
+    e.require(
+        all(
+            each == number or (model[each].owner, model[each].name) != (owner, short)
+            for each in model.having()
+        )
+    )
     repository.owner = owner
     repository.name = short
     model.repositories[number] = repository

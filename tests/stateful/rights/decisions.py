@@ -18,7 +18,8 @@ HIDDEN_BRANCHES = {
     "refs/origin/main": MAIN,
     "refs/tags/origin/release/1": "refs/heads/release/1",
 }
-"""Maps refs to the branches that their short names mean in a clone. The test creates these refs, and never moves them."""
+"""Maps refs to the branches that their short names mean in a clone.
+The test creates these refs, and never moves them."""
 CONTEXT = "ci"
 """The only status that the test reports and requires."""
 
@@ -38,7 +39,8 @@ class Request(NamedTuple):
     repository: int
     ref: str = ""
     commit: Commit | None = None
-    """The commit to report on, or the new value of the ref. An update without one deletes the ref."""
+    """The commit to report on, or the new value of the ref.
+    An update without one deletes the ref."""
 
 
 def allows(model, credential, request):
@@ -59,7 +61,11 @@ def kind_of(model, request):
     if request.commit is None:
         return "delete"
     old = model[request.repository].refs.get(request.ref)
-    return "force-push" if old and (old not in request.commit.history or request.ref.startswith("refs/tags/")) else "push"
+    return (
+        "force-push"
+        if old and (old not in request.commit.history or request.ref.startswith("refs/tags/"))
+        else "push"
+    )
 
 
 # ---------------------------------------------------------------- tokens and company login
@@ -67,7 +73,11 @@ def kind_of(model, request):
 
 def caller_of(model, credential):
     if credential.kind in ("guest", "operator"):
-        return Caller(None, READ) if credential.kind == "guest" else Caller(None, ADMIN, is_operator=True)
+        return (
+            Caller(None, READ)
+            if credential.kind == "guest"
+            else Caller(None, ADMIN, is_operator=True)
+        )
     if credential.kind == "login":
         caller = Caller(model.logins.get(credential.name), ADMIN)
     elif token := model.tokens.get(credential.name):
@@ -75,7 +85,9 @@ def caller_of(model, credential):
     else:
         caller = Caller(None, NONE)
     is_valid = (
-        caller.holder is not None and model.exists(caller.holder) and not getattr(model[caller.holder], "disabled", False)
+        caller.holder is not None
+        and model.exists(caller.holder)
+        and not getattr(model[caller.holder], "disabled", False)
     )
     return caller if is_valid else Caller(None, NONE)
 
@@ -84,7 +96,8 @@ def caller_of(model, credential):
 
 
 def rank_of(model, caller, target=None):
-    """Returns the caller's role in a repository, an owner or, by default, the cluster. Its credential limits the role."""
+    """Returns the caller's role in a repository, an owner or, by default, the cluster.
+    Its credential limits the role."""
     if caller.is_operator or (caller.holder in model.owners and model[caller.holder].admin):
         return caller.may
     return NONE if target is None else min(caller.may, max(roles_of(model, caller.holder, target)))
@@ -96,8 +109,14 @@ def roles_of(model, holder, target):
     owner = repository.owner if repository else target
     yield ADMIN if holder in (target, owner) else RANKS[model[owner].members.get(holder)]
     if repository:
-        yield from (RANKS[role] for grantee, role in repository.grants.items() if includes(model, grantee, holder))
-        if repository.visibility == "public" or (repository.visibility == "internal" and holder in model.owners):
+        yield from (
+            RANKS[role]
+            for grantee, role in repository.grants.items()
+            if includes(model, grantee, holder)
+        )
+        if repository.visibility == "public" or (
+            repository.visibility == "internal" and holder in model.owners
+        ):
             yield READ
 
 
@@ -116,12 +135,18 @@ def rules_of(model, number):
 
 
 def matches(pattern, ref):
-    return ref.startswith(pattern[:-1]) if pattern.endswith("*") else ref == (MAIN if pattern == "HEAD" else pattern)
+    return (
+        ref.startswith(pattern[:-1])
+        if pattern.endswith("*")
+        else ref == (MAIN if pattern == "HEAD" else pattern)
+    )
 
 
 def is_listed(model, caller, target, names):
     return any(
-        rank_of(model, caller, target) >= RANKS[name] if name in ROLES else includes(model, name, caller.holder)
+        rank_of(model, caller, target) >= RANKS[name]
+        if name in ROLES
+        else includes(model, name, caller.holder)
         for name in names
         if name in ROLES or not is_literal(name)
     )
@@ -130,19 +155,27 @@ def is_listed(model, caller, target, names):
 def _may_update(model, caller, request):
     if caller.refs and not any(matches(pattern, request.ref) for pattern in caller.refs):
         return False
-    rules = (rule for _, pattern, rule in rules_of(model, request.repository) if matches(pattern, request.ref))
-    return all(_satisfies(model, caller, request, rule) for rule in rules) and _may_hide(model, caller, request)
+    rules = (
+        rule
+        for _, pattern, rule in rules_of(model, request.repository)
+        if matches(pattern, request.ref)
+    )
+    return all(_satisfies(model, caller, request, rule) for rule in rules) and _may_hide(
+        model, caller, request
+    )
 
 
 def _may_hide(model, caller, request):
-    """Writing a name of a branch counts as a force push to that branch, except for those who could lift the rule."""
+    """Writing a name of a branch counts as a force push to that branch, except for those who could
+    lift the rule."""
     branch = HIDDEN_BRANCHES.get(request.ref)
     if branch is None or request.commit is None:
         return True
     if caller.refs and not any(matches(pattern, branch) for pattern in caller.refs):
         return False
     return all(
-        rank_of(model, caller, record) >= ADMIN or _satisfies(model, caller, request, rule, hides=True)
+        rank_of(model, caller, record) >= ADMIN
+        or _satisfies(model, caller, request, rule, hides=True)
         for record, pattern, rule in rules_of(model, request.repository)
         if matches(pattern, branch)
     )
@@ -166,11 +199,14 @@ def reporter_names(model, caller, repository):
     """Returns every entry of a rule's reporters that lists the caller at present."""
     if caller.holder in model.repositories:
         return frozenset({"write", f"token:{caller.token}"})
-    return frozenset(name for name in (*ROLES, *model.owners) if is_listed(model, caller, repository, [name]))
+    return frozenset(
+        name for name in (*ROLES, *model.owners) if is_listed(model, caller, repository, [name])
+    )
 
 
 def _has_passed(model, request, rule):
-    """The newest report of one of the rule's reporters counts. So does a failure under a name that was removed since."""
+    """The newest report of one of the rule's reporters counts.
+    So does a failure under a name that was removed since."""
 
     def counts(names, state):
         was_removed = any(not is_literal(name) and not model.exists(name) for name in names)

@@ -1,13 +1,23 @@
-"""What ``user disable``, ``user remove`` and ``group remove`` do, as the section *When someone leaves* describes it.
+"""What ``user disable``, ``user remove`` and ``group remove`` do, as the section *When someone
+leaves* describes it.
 
-The manual does not say by which grant or list a successor gets her rights. So the model takes those from the command's list of
-changes, and requires that each one was needed, and that nothing that the departure left without an admin still lacks one.
+The manual does not say by which grant or list a successor gets her rights. So the model takes those
+from the command's list of changes, and requires that each one was needed, and that nothing that the
+departure left without an admin still lacks one.
 """
 
 from copy import deepcopy
 from itertools import product
 
-from tests.stateful.rights.decisions import ADMIN, Caller, includes, is_listed, matches, roles_of, rules_of
+from tests.stateful.rights.decisions import (
+    ADMIN,
+    Caller,
+    includes,
+    is_listed,
+    matches,
+    roles_of,
+    rules_of,
+)
 from tests.stateful.rights.edits import Edit
 from tests.stateful.rights.model import OPERATOR, ROLES, Rule
 from tests.stateful.rights.probes import REFS
@@ -22,7 +32,9 @@ def depart(kind, action, name, *, revoke=False, successor=""):
             e.find(name, kind)
         heir = successor and e.find(successor, "user")
         e.require(not heir or (heir != leaver and not model[heir].disabled))
-        administered = [each for each in (*model.living("group"), *model.having()) if _has_admin(model, each)]
+        administered = [
+            each for each in (*model.living("group"), *model.having()) if _has_admin(model, each)
+        ]
         before = deepcopy(model)
         _leave(model, leaver, action)
         for label, token in list(model.tokens.items()):
@@ -33,7 +45,11 @@ def depart(kind, action, name, *, revoke=False, successor=""):
         if heir and e.result:
             _hand_over(model, heir, e.result.json["changes"])
             _check_lists(before, model, leaver, heir)
-            orphans = [model.name_of(each) for each in administered if model.exists(each) and not _has_admin(model, each)]
+            orphans = [
+                model.name_of(each)
+                for each in administered
+                if model.exists(each) and not _has_admin(model, each)
+            ]
             require(not orphans, f"after the hand-over, {orphans} have no admin")
 
     options = *["--revoke"] * revoke, *["--hand-over", successor] * bool(successor)
@@ -50,32 +66,53 @@ def _leave(model, leaver, action):
 
 def _hand_over(model, heir, changes):
     name = model.name_of(heir)
-    gains = [each for each in changes if each["after"] and each["setting"] in ("members", "grants", "protect")]
+    gains = [
+        each
+        for each in changes
+        if each["after"] and each["setting"] in ("members", "grants", "protect")
+    ]
     for change in gains:
-        require(change["record"] in model.names, f"the hand-over changes what does not exist: {change['text']}")
+        require(
+            change["record"] in model.names,
+            f"the hand-over changes what does not exist: {change['text']}",
+        )
         target = model.names[change["record"]]
         setting = change["setting"]
-        is_due = _lacks_pusher(model, target, change["name"]) if setting == "protect" else not _has_admin(model, target)
+        is_due = (
+            _lacks_pusher(model, target, change["name"])
+            if setting == "protect"
+            else not _has_admin(model, target)
+        )
         is_due &= setting == "protect" or (change["name"], change["after"]) == (name, "admin")
-        require(is_due, f"the hand-over gives a right that the manual does not name: {change['text']}")
+        require(
+            is_due, f"the hand-over gives a right that the manual does not name: {change['text']}"
+        )
     for change in gains:
         found = model[model.names[change["record"]]]
         if change["setting"] == "protect":
             rule = found.rules.get(change["name"], Rule())
-            joined = (field for field in ("push", "force") if name in change["after"].get(field, ()))
-            found.rules[change["name"]] = rule._replace(**{field: getattr(rule, field) | {heir} for field in joined})
+            joined = (
+                field for field in ("push", "force") if name in change["after"].get(field, ())
+            )
+            found.rules[change["name"]] = rule._replace(
+                **{field: getattr(rule, field) | {heir} for field in joined}
+            )
         else:
             getattr(found, change["setting"])[heir] = "admin"
 
 
 def _check_lists(before, model, leaver, heir):
-    """The successor takes the place of the one who leaves. So she does not join a list that admitted it only by a role."""
+    """The successor takes the place of the one who leaves.
+    So she does not join a list that admitted it only by a role."""
     for number in (*model.living(), *model.having()):
         for (pattern, rule), field in product(model[number].rules.items(), ("push", "force")):
             names = getattr(before[number].rules.get(pattern, Rule()), field)
             was_named = any(includes(before, each, leaver) for each in names - {*ROLES})
             is_due = heir in names or was_named or names.isdisjoint(ROLES)
-            require(is_due or heir not in getattr(rule, field), f"the successor has gained the right to {field} {pattern}")
+            require(
+                is_due or heir not in getattr(rule, field),
+                f"the successor has gained the right to {field} {pattern}",
+            )
 
 
 def _enabled(model):
@@ -88,9 +125,16 @@ def _has_admin(model, target):
 
 
 def _lacks_pusher(model, record, pattern):
-    """Whether the pattern covers a ref that nobody may both push and rewind, for the record or a repository that it owns."""
-    scopes = [(each, rules_of(model, each)) for each in model.having() if record in (each, model[each].owner)]
-    scopes += [(record, [(record, *each) for each in model[record].rules.items()])] * (record in model.owners)
+    """Whether the pattern covers a ref that nobody may both push and rewind, for the record or a
+    repository that it owns."""
+    scopes = [
+        (each, rules_of(model, each))
+        for each in model.having()
+        if record in (each, model[each].owner)
+    ]
+    scopes += [(record, [(record, *each) for each in model[record].rules.items()])] * (
+        record in model.owners
+    )
 
     def is_pusher(account, target, lists):
         caller = Caller(account, ADMIN)
@@ -99,7 +143,12 @@ def _lacks_pusher(model, record, pattern):
 
     for target, rules in scopes:
         for ref in (ref for ref in REFS if matches(pattern, ref)):
-            lists = [names for _, each, rule in rules if matches(each, ref) for names in (rule.push, rule.force)]
+            lists = [
+                names
+                for _, each, rule in rules
+                if matches(each, ref)
+                for names in (rule.push, rule.force)
+            ]
             if not any(is_pusher(account, target, lists) for account in _enabled(model)):
                 return True
     return False

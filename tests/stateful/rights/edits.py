@@ -1,4 +1,5 @@
-"""Runs commands that change rights, and requires that their outcome is one that the model has for some order of them."""
+"""Runs commands that change rights, and requires that their outcome is one that the model has for
+some order of them."""
 
 from collections.abc import Callable
 from copy import deepcopy
@@ -18,7 +19,8 @@ from tests.stateful.scenario import require
 class Edit(NamedTuple):
     words: tuple[str, ...]
     effect: Callable[["Editing"], None]
-    """Does to the model what the manual says about the command. It raises ``Refused`` if the command must fail."""
+    """Does to the model what the manual says about the command.
+    It raises ``Refused`` if the command must fail."""
     by: Credential | None = None
     """Who runs the command. By default, ``perform`` chooses."""
     token: str = ""
@@ -28,11 +30,13 @@ class Edit(NamedTuple):
     changes: list | None = None
     """The changes that a preview has listed."""
     move: Callable[["Editing"], None] | None = None
-    """The part of the effect that only changes a name, and is therefore not among the listed changes."""
+    """The part of the effect that only changes a name, and is therefore not among the listed
+    changes."""
 
 
 class Editing:
-    """One command's access to the model. Like the command, it knows only names, whose meaning another command may change."""
+    """One command's access to the model.
+    Like the command, it knows only names, whose meaning another command may change."""
 
     def __init__(self, model, by, result=None):
         self.model = model
@@ -46,7 +50,11 @@ class Editing:
         """Returns the number of an existing repository or owner."""
         model = self.model
         number = self.model.names.get(name)
-        self.require(number is not None and model.exists(number) and kind in (None, getattr(model[number], "kind", None)))
+        self.require(
+            number is not None
+            and model.exists(number)
+            and kind in (None, getattr(model[number], "kind", None))
+        )
         if model.name_of(number) != name:
             self.renamed.append(model.name_of(number))
         return number
@@ -71,10 +79,15 @@ def perform(s, *edits):
     A command is repeated if the other one has got in its way, and it asks for that.
     """
     edits = [edit._replace(by=edit.by or _caller_for(s, edit)) for edit in edits]
-    calls = [partial(_run, s, edit, node) for edit, node in zip(edits, s.rng.sample(NODES, len(edits)), strict=True)]
+    calls = [
+        partial(_run, s, edit, node)
+        for edit, node in zip(edits, s.rng.sample(NODES, len(edits)), strict=True)
+    ]
     results = s.cluster.at_once(calls, s.rng) if len(calls) > 1 else [calls[0]()]
     for number, result in enumerate(results):
-        if len(calls) > 1 and (result.code == Exit.UNAVAILABLE or (result.code and edits[number].words[0] == "restore")):
+        if len(calls) > 1 and (
+            result.code == Exit.UNAVAILABLE or (result.code and edits[number].words[0] == "restore")
+        ):
             s.counts["(commands that had to be repeated)"] += 1
             results[number] = calls[number]()
     for edit, result in zip(edits, results, strict=True):
@@ -83,30 +96,50 @@ def perform(s, *edits):
     shown = s.shown()
     possible = []
     problems = []
-    variants = product(*([edit, *[edit._replace(effect=edit.alternative)] * bool(edit.alternative)] for edit in edits))
-    for order in (order for each in variants for order in permutations(zip(each, results, strict=True))):
+    variants = product(
+        *(
+            [edit, *[edit._replace(effect=edit.alternative)] * bool(edit.alternative)]
+            for edit in edits
+        )
+    )
+    for order in (
+        order for each in variants for order in permutations(zip(each, results, strict=True))
+    ):
         try:
             model = s.model
             for edit, result in order:
-                model = model if _has_lost_its_name(s.model, model, edit, result) else _outcome(model, edit, result)
+                model = (
+                    model
+                    if _has_lost_its_name(s.model, model, edit, result)
+                    else _outcome(model, edit, result)
+                )
             problem = facts.difference(shown, facts.of_model(model))
             if problem:
                 raise Violation(f"the cluster {problem}")
         except Violation as violation:
-            problems.append(f"after {', then '.join(repr(' '.join(edit.words)) for edit, _ in order)}: {violation}")
+            problems.append(
+                f"after {', then '.join(repr(' '.join(edit.words)) for edit, _ in order)}: "
+                f"{violation}"
+            )
         else:
             possible.append(model)
     require(possible, "; and ".join(dict.fromkeys(problems)))
     if len(edits) == 1 and not results[0].code:
         _check_changes(s, edits[0], results[0].json, shown)
     s.model, *others = possible
-    for other in others:  # a former name that only one of the possible orders leaves behind is not used
-        s.model.names = {name: number for name, number in s.model.names.items() if other.names.get(name) == number}
+    # A former name that only one of the possible orders leaves behind is not used.
+    for other in others:
+        s.model.names = {
+            name: number
+            for name, number in s.model.names.items()
+            if other.names.get(name) == number
+        }
     return [not result.code for result in results]
 
 
 def preview(s, edit, *words):
-    """Runs the command that previews an edit, and returns what it prints. Returns ``None`` if it is rightly refused."""
+    """Runs the command that previews an edit, and returns what it prints.
+    Returns ``None`` if it is rightly refused."""
     result = s.cluster.command(s.pick(NODES), "", *words, "--json")
     s.require_as_modeled("after a preview")
     if result.code:
@@ -118,9 +151,17 @@ def _check_changes(s, edit, printed, shown):
     """The rights must have changed by exactly what the preview and the result list."""
     for what, changes in ("preview", edit.changes), ("result", printed.get("changes")):
         if changes is not None:
-            before = _applied(s.model, edit._replace(effect=edit.move), OPERATOR).model if edit.move else s.model
+            before = (
+                _applied(s.model, edit._replace(effect=edit.move), OPERATOR).model
+                if edit.move
+                else s.model
+            )
             problem = facts.difference(shown, facts.changed(facts.of_model(before), changes))
-            require(not problem, f"beyond the changes that the {what} of {' '.join(edit.words)} lists, the cluster {problem}")
+            require(
+                not problem,
+                f"beyond the changes that the {what} of {' '.join(edit.words)} lists, "
+                f"the cluster {problem}",
+            )
             s.counts[f"(the changes of a {what} are compared)"] += 1
 
 
@@ -139,7 +180,8 @@ def _caller_for(s, edit):
 
 
 def _applied(model, edit, by, result=None):
-    """Returns the ``Editing`` of a changed copy of the model, or ``None`` if the command must be refused."""
+    """Returns the ``Editing`` of a changed copy of the model, or ``None`` if the command must be
+    refused."""
     try:
         editing = Editing(deepcopy(model), by, result)
         edit.effect(editing)
@@ -149,21 +191,35 @@ def _applied(model, edit, by, result=None):
 
 
 def _has_lost_its_name(before, model, edit, result):
-    """Whether the command has failed while the other one gave a name in it to another repository. It may then be refused."""
-    return result.code and any(before.names[word] != model.names[word] for word in edit.words if word in before.names)
+    """Whether the command has failed while the other one gave a name in it to another repository.
+    It may then be refused."""
+    return result.code and any(
+        before.names[word] != model.names[word] for word in edit.words if word in before.names
+    )
 
 
 def _outcome(model, edit, result):
     """Returns the model after the command. Raises ``Violation`` if the exit code is wrong.
 
-    A command that has nothing to change may end either way. One that gets a former name may fail, if it gives the present one.
+    A command that has nothing to change may end either way. One that gets a former name may fail,
+    if it gives the present one.
     """
     editing = _applied(model, edit, edit.by, result)
     if result.code:
-        is_justified = not editing or editing.model == model or any(name in result.err for name in editing.renamed)
+        is_justified = (
+            not editing
+            or editing.model == model
+            or any(name in result.err for name in editing.renamed)
+        )
         if not is_justified:
-            raise Violation(f"{edit.by} may run {' '.join(edit.words)}, but it failed: {result.err.strip()}")
+            raise Violation(
+                f"{edit.by} may run {' '.join(edit.words)}, but it failed: {result.err.strip()}"
+            )
         return model
-    if not editing and not ((unchecked := _applied(model, edit, OPERATOR)) and unchecked.model == model):
-        raise Violation(f"{edit.by} ran {' '.join(edit.words)} with exit code 0, but it must be refused")
+    if not editing and not (
+        (unchecked := _applied(model, edit, OPERATOR)) and unchecked.model == model
+    ):
+        raise Violation(
+            f"{edit.by} ran {' '.join(edit.words)} with exit code 0, but it must be refused"
+        )
     return editing.model if editing else model

@@ -1,5 +1,6 @@
-"""Describes the model and the cluster's records alike: as a set of tuples with present names, such as
-``("grant", "acme/web", "bob", "write")``. What a removed name has left in a record is no fact."""
+"""Describes the model and the cluster's records alike: as a set of tuples with present names, such
+as ``("grant", "acme/web", "bob", "write")``. What a removed name has left in a record is no
+fact."""
 
 from tests.stateful.rights.model import ADA, NAME_LISTS, Rule, is_literal, label_of
 
@@ -18,18 +19,24 @@ def _of_entity(model, number):
     if getattr(found, "visibility", "private") != "private":
         yield found.visibility, name
     for kind in ("members", "grants"):
-        yield from ((kind, name, model.name_of(each), role) for each, role in getattr(found, kind, {}).items())
+        yield from (
+            (kind, name, model.name_of(each), role)
+            for each, role in getattr(found, kind, {}).items()
+        )
     yield from (
         ("token", name, label_of(label), each.may, each.refs)
         for label, each in model.tokens.items()
         if each.holder == number != ADA
     )
-    yield from (("login", name, subject) for subject, account in model.logins.items() if account == number)
+    yield from (
+        ("login", name, subject) for subject, account in model.logins.items() if account == number
+    )
     for pattern, rule in found.rules.items():
         yield "rule", name, pattern, tuple(sorted(rule.statuses)), rule.strict
         for names in NAME_LISTS:
             yield from (
-                (names, name, pattern, each if is_literal(each) else model.name_of(each)) for each in getattr(rule, names)
+                (names, name, pattern, each if is_literal(each) else model.name_of(each))
+                for each in getattr(rule, names)
             )
 
 
@@ -52,23 +59,44 @@ def _of_record(name, record, present):
         yield record["kind"], name
     yield from ((flag, name) for flag in (*_FLAGS, "public", "internal") if record.get(flag))
     for kind in ("members", "grants"):
-        yield from ((kind, name, each, role) for old, role in record.get(kind, {}).items() for each in present([old]))
+        yield from (
+            (kind, name, each, role)
+            for old, role in record.get(kind, {}).items()
+            for each in present([old])
+        )
     for label, token in record.get("tokens", {}).items():
         yield "token", name, label, token.get("may", "write"), tuple(token.get("refs", ()))
     yield from (("login", name, subject) for subject in record.get("links", {}).values())
     for pattern, rule in record.get("protect", {}).items():
-        yield "rule", name, pattern, tuple(sorted(rule.get("statuses") or ())), rule.get("strict", False)
+        yield (
+            "rule",
+            name,
+            pattern,
+            tuple(sorted(rule.get("statuses") or ())),
+            rule.get("strict", False),
+        )
         for names in NAME_LISTS:
-            yield from ((names, name, pattern, each) for each in present(rule.get(names, getattr(Rule(), names))))
+            yield from (
+                (names, name, pattern, each)
+                for each in present(rule.get(names, getattr(Rule(), names)))
+            )
 
 
 def changed(facts, changes):
     """Returns the facts after the ``changes`` that a command has listed."""
     facts = set(facts)
-    gone = {each["record"] for each in changes if (each["setting"], each["after"]) == ("kind", "removed")}
+    gone = {
+        each["record"]
+        for each in changes
+        if (each["setting"], each["after"]) == ("kind", "removed")
+    }
     for change in (each for each in changes if not each.get("trashed")):
-        before, after = (set(_of_record(change["record"], _record(change, change[side]), list)) for side in ("before", "after"))
-        facts = facts - (before - after) | (after - before)  # both sides may still have a removed name
+        before, after = (
+            set(_of_record(change["record"], _record(change, change[side]), list))
+            for side in ("before", "after")
+        )
+        # Both sides may still have a removed name.
+        facts = facts - (before - after) | (after - before)
     return {fact for fact in facts if gone.isdisjoint(fact[1:])}
 
 

@@ -1,4 +1,5 @@
-"""Removes one bug fix at a time, to show that the test detects the bug. ``Mutation.scenario`` is the rule that does."""
+"""Removes one bug fix at a time, to show that the test detects the bug.
+``Mutation.scenario`` is the rule that does."""
 
 from api.rest import access as access_routes
 from node.access import log, protect
@@ -44,7 +45,10 @@ _FIXES = (
             "_without_pusher",
             (
                 "right < Right.WRITE:",
-                'right < Right.WRITE and patch.setdefault(record, {}).setdefault("grants", {successor: "write"}):',
+                (
+                    'right < Right.WRITE and patch.setdefault(record, {}).setdefault("grants", '
+                    '{successor: "write"}):'
+                ),
             ),
         ),
     ),
@@ -58,7 +62,9 @@ _FIXES = (
         "preview",
         "hand_over_a_rule",
         "A preview lists what the hand-over changes.",
-        rewritten(Departures, "page", ("*_remedies(departure, page.effects, in_trash=False).items()", "")),
+        rewritten(
+            Departures, "page", ("*_remedies(departure, page.effects, in_trash=False).items()", "")
+        ),
     ),
     _fix(
         "result",
@@ -107,7 +113,11 @@ _FIXES = (
         "admin-after-token",
         "add_an_account_twice",
         "Of two runs of user add, only the one that succeeds makes a cluster admin.",
-        rewritten(users, "add", ("token, failure = ", "admin and set_admin(url, account, True)\n    token, failure = ")),
+        rewritten(
+            users,
+            "add",
+            ("token, failure = ", "admin and set_admin(url, account, True)\n    token, failure = "),
+        ),
     ),
     _fix(
         "reporters",
@@ -234,7 +244,11 @@ _FIXES = (
         "rename-during-edit",
         "edit_during_a_rename",
         "An edit follows a repository that is renamed before the edit is written.",
-        rewritten(access_edits.AccessEdits, "_under_present_names", ("except RepositoryAbsent:", "except ():")),
+        rewritten(
+            access_edits.AccessEdits,
+            "_under_present_names",
+            ("except RepositoryAbsent:", "except ():"),
+        ),
     ),
     _fix(
         "former-owner-url",

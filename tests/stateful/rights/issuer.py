@@ -26,5 +26,13 @@ def published_key():
 def login(subject):
     now = int(time.time())
     return jwt.encode(
-        {"iss": ISSUER["url"], "aud": ISSUER["audience"], "sub": subject, "iat": now, "exp": now + 3600}, _KEY, "EdDSA"
+        {
+            "iss": ISSUER["url"],
+            "aud": ISSUER["audience"],
+            "sub": subject,
+            "iat": now,
+            "exp": now + 3600,
+        },
+        _KEY,
+        "EdDSA",
     )

@@ -1,4 +1,5 @@
-"""Who has which right. Accounts, groups and repositories are referred to by number, so a rename changes only names."""
+"""Who has which right.
+Accounts, groups and repositories are referred to by number, so a rename changes only names."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -56,7 +57,8 @@ def is_literal(name):
 
 
 def label_of(name):
-    """Returns the label that a token has in the cluster. ``user add`` gives every account a token ``first``."""
+    """Returns the label that a token has in the cluster.
+    ``user add`` gives every account a token ``first``."""
     return "first" if name.startswith("first-") else name
 
 
@@ -86,12 +88,15 @@ class Repository:
     rules: dict[str, Rule] = field(default_factory=dict)
     refs: dict[str, Commit] = field(default_factory=dict)
     statuses: dict[Commit, tuple] = field(default_factory=dict)
-    """The reports on each commit, oldest first. Each pairs the names that listed its reporter at the time with the state."""
+    """The reports on each commit, oldest first.
+    Each pairs the names that listed its reporter at the time with the state."""
 
 
 @dataclass
 class Model:
-    owners: dict[int, Owner] = field(default_factory=lambda: {ADA: Owner("ada", "user", admin=True)})
+    owners: dict[int, Owner] = field(
+        default_factory=lambda: {ADA: Owner("ada", "user", admin=True)}
+    )
     repositories: dict[int, Repository] = field(default_factory=dict)
     tokens: dict[str, Token] = field(default_factory=lambda: {ADAS_TOKEN.name: Token(ADA, "all")})
     logins: dict[str, int] = field(default_factory=dict)
@@ -103,7 +108,9 @@ class Model:
 
     def name_of(self, number):
         found = self[number]
-        return found.name if number in self.owners else f"{self.owners[found.owner].name}/{found.name}"
+        return (
+            found.name if number in self.owners else f"{self.owners[found.owner].name}/{found.name}"
+        )
 
     def names_of(self, number):
         return [name for name, each in self.names.items() if each == number]
@@ -113,7 +120,11 @@ class Model:
 
     def living(self, kind=None):
         """Returns the accounts or the groups, or both, without ``ADA``."""
-        return [each for each, owner in self.owners.items() if each != ADA and not owner.removed and kind in (None, owner.kind)]
+        return [
+            each
+            for each, owner in self.owners.items()
+            if each != ADA and not owner.removed and kind in (None, owner.kind)
+        ]
 
     def having(self, state="live"):
         return [each for each, repository in self.repositories.items() if repository.state == state]
@@ -122,14 +133,19 @@ class Model:
         return name in map(self.name_of, self.having())
 
     def register(self, number):
-        """Makes the present name of an owner or a repository lead to it. Its former names keep doing so."""
+        """Makes the present name of an owner or a repository lead to it.
+        Its former names keep doing so."""
         self.names[self.name_of(number)] = number
 
     def forget_removed(self):
         """Drops all that belonged to removed owners, or named them. Their repositories stay."""
         gone = {number for number, owner in self.owners.items() if owner.removed}
-        self.tokens = {name: token for name, token in self.tokens.items() if token.holder not in gone}
-        self.logins = {subject: account for subject, account in self.logins.items() if account not in gone}
+        self.tokens = {
+            name: token for name, token in self.tokens.items() if token.holder not in gone
+        }
+        self.logins = {
+            subject: account for subject, account in self.logins.items() if account not in gone
+        }
         for number in gone:
             self.owners[number] = Owner(self[number].name, self[number].kind, removed=True)
         for each in (*self.owners.values(), *self.repositories.values()):
@@ -137,7 +153,9 @@ class Model:
             for number in gone:
                 roles.pop(number, None)
             for pattern, rule in each.rules.items():
-                each.rules[pattern] = rule._replace(**{names: getattr(rule, names) - gone for names in NAME_LISTS})
+                each.rules[pattern] = rule._replace(
+                    **{names: getattr(rule, names) - gone for names in NAME_LISTS}
+                )
 
     def drop_tokens(self, holder):
         self.tokens = {name: token for name, token in self.tokens.items() if token.holder != holder}

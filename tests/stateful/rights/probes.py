@@ -1,15 +1,31 @@
-"""Tests the model's decisions with real requests. It prefers those decisions that the last step has changed."""
+"""Tests the model's decisions with real requests.
+It prefers those decisions that the last step has changed."""
 
 from collections import defaultdict
 
 from tests.stateful.commits import Commit, push_request
-from tests.stateful.rights.decisions import CONTEXT, MAIN, WRITE, Request, allows, caller_of, kind_of, rank_of, reporter_names
+from tests.stateful.rights.decisions import (
+    CONTEXT,
+    MAIN,
+    WRITE,
+    Request,
+    allows,
+    caller_of,
+    kind_of,
+    rank_of,
+    reporter_names,
+)
 from tests.stateful.rights.model import GUEST
 from tests.stateful.scenario import require
 
 FIRST = Commit(1, None, b"first", False, "")
 SECOND = Commit(2, FIRST, b"second", False, "")
-COMMITS = FIRST, SECOND, Commit(3, SECOND, b"third", False, ""), Commit(4, FIRST, b"aside", False, "")
+COMMITS = (
+    FIRST,
+    SECOND,
+    Commit(3, SECOND, b"third", False, ""),
+    Commit(4, FIRST, b"aside", False, ""),
+)
 """Every repository has these commits, so a push needs no objects."""
 RELEASE = "refs/heads/release/1"
 BOT = "refs/heads/bot/update"
@@ -33,10 +49,12 @@ def sample(s, before):
     for credential in (GUEST, *s.credentials(revoked=True)):
         for request in _requests(model, before, credential):
             is_allowed = allows(model, credential, request)
-            was_allowed = request.repository in before.repositories and allows(before, credential, request)
-            (unchanged if is_allowed == was_allowed else changed)[kind_of(model, request), is_allowed].append(
-                (credential, request)
+            was_allowed = request.repository in before.repositories and allows(
+                before, credential, request
             )
+            (unchanged if is_allowed == was_allowed else changed)[
+                kind_of(model, request), is_allowed
+            ].append((credential, request))
     for found, count in (changed, CHANGED), (unchanged, UNCHANGED + max(0, 2 - len(changed))):
         rarest = sorted(found, key=lambda key: (key in s.probed, s.rng.random()))
         for key in rarest[:count]:
@@ -44,11 +62,18 @@ def sample(s, before):
 
 
 def _requests(model, before, credential):
-    """Yields the possible requests. Of those of a caller who is no writer and was none, a few suffice."""
+    """Yields the possible requests.
+    Of those of a caller who is no writer and was none, a few suffice."""
     for number in model.having():
-        yield from (Request("read", number), Request("administer", number), Request("report", number, commit=SECOND))
+        yield from (
+            Request("read", number),
+            Request("administer", number),
+            Request("report", number, commit=SECOND),
+        )
         versions = (each for each in (model, before) if number in each.repositories)
-        writes = any(rank_of(each, caller_of(each, credential), number) >= WRITE for each in versions)
+        writes = any(
+            rank_of(each, caller_of(each, credential), number) >= WRITE for each in versions
+        )
         for ref in REFS if writes else (BOT,):
             for commit in (*COMMITS, None) if writes else (SECOND,):
                 if commit != model[number].refs.get(ref) and (commit or ref != MAIN):
@@ -65,7 +90,10 @@ def probe(s, credential, request, state=None):
     is_allowed = allows(model, credential, request)
     state = state or s.pick(("success", "success", "failure"))
     name, was_allowed, answer = send(s, credential, request, state)
-    said = f"{credential} may{'' if is_allowed else ' not'} {kind} {request.ref} {request.commit or ''} in {name}"
+    said = (
+        f"{credential} may{'' if is_allowed else ' not'} {kind} {request.ref} "
+        f"{request.commit or ''} in {name}"
+    )
     said = " ".join(said.split())
     s.cluster.record(said)
     require(was_allowed == is_allowed, f"{said}, but the answer is {answer}")
@@ -78,7 +106,8 @@ def probe(s, credential, request, state=None):
 
 
 def send(s, credential, request, state=""):
-    """Returns the name that was used, whether the request succeeded, and the answer. The model follows a ref that has moved."""
+    """Returns the name that was used, whether the request succeeded, and the answer.
+    The model follows a ref that has moved."""
     name = s.name(request.repository)
     repository = s.model[request.repository]
     ref = request.ref
@@ -89,14 +118,23 @@ def send(s, credential, request, state=""):
         answer = s.send("PATCH", "/access", {name: {"about": "Administered"}}, headers)
     elif request.action == "report":
         body = {"context": CONTEXT, "state": state}
-        answer = s.send("POST", f"/api/v3/repos/{name}/statuses/{request.commit.oid}", body, headers)
+        answer = s.send(
+            "POST", f"/api/v3/repos/{name}/statuses/{request.commit.oid}", body, headers
+        )
     else:
         headers["Content-Type"] = "application/x-git-receive-pack-request"
         body = push_request(ref, repository.refs.get(ref), request.commit, ())
         answer = s.send("POST", f"/{name}.git/git-receive-pack", body, headers)
-    require(answer.ok or answer.status in REFUSALS, f"a request to {request.action} {name} is answered with {answer}")
+    require(
+        answer.ok or answer.status in REFUSALS,
+        f"a request to {request.action} {name} is answered with {answer}",
+    )
     succeeded = answer.ok and (request.action != "update" or f"ok {ref}\n".encode() in answer.body)
     if succeeded and request.action == "update":
-        repository.refs = {each: commit for each, commit in (repository.refs | {ref: request.commit}).items() if commit}
+        repository.refs = {
+            each: commit
+            for each, commit in (repository.refs | {ref: request.commit}).items()
+            if commit
+        }
         s.pushes.append((s.holder_of(credential), request.repository, ref))
     return name, succeeded, answer

@@ -1,4 +1,5 @@
-"""One sequence of changes of rights. It begins with a few accounts, groups and repositories, so that rights overlap."""
+"""One sequence of changes of rights.
+It begins with a few accounts, groups and repositories, so that rights overlap."""
 
 from copy import deepcopy
 
@@ -35,7 +36,8 @@ class RightsScenario(Scenario):
         self.secrets = {}
         """The secret of each token that was ever created."""
         self.pushes = []
-        """The holder of the credential, the repository and the ref of each acknowledged push to this cluster."""
+        """The holder of the credential, the repository and the ref of each acknowledged push to
+        this cluster."""
         self.probed = set()
         """The kinds of requests that have been sent, each with its decision."""
         self._before = Model()
@@ -51,15 +53,23 @@ class RightsScenario(Scenario):
             name = model[account].name
             label = f"token-{next(self.numbers)}"
             model.tokens[label], self.secrets[label] = Token(account, "all"), f"gqt_{label}"
-            patch[name] = {"kind": "user", "tokens": {label: {"sha256": sha256_of(self.secrets[label]), "may": "all"}}}
+            patch[name] = {
+                "kind": "user",
+                "tokens": {label: {"sha256": sha256_of(self.secrets[label]), "may": "all"}},
+            }
         for name in ("acme", "qa"):
             members = model[self._add(name, "group")].members
             members.update(zip(self.rng.sample(accounts, 3), ROLES, strict=True))
-            patch[name] = {"kind": "group", "members": {model[each].name: role for each, role in members.items()}}
+            patch[name] = {
+                "kind": "group",
+                "members": {model[each].name: role for each, role in members.items()},
+            }
         self.must("PATCH", "/access", patch)
         for owner, name in ("acme", "web"), ("bob", "lib"):
             self.must("POST", "/repos", {"repo_id": f"{owner}/{name}", "from": TEMPLATE})
-            model.repositories[number := next(self.numbers)] = Repository(model.names[owner], name, refs=dict(TEMPLATE_REFS))
+            model.repositories[number := next(self.numbers)] = Repository(
+                model.names[owner], name, refs=dict(TEMPLATE_REFS)
+            )
             model.register(number)
 
     def _push_template(self):
@@ -70,7 +80,10 @@ class RightsScenario(Scenario):
             body = push_request(ref, None, commit, objects)
             objects = ()
             self.must(
-                "POST", f"/{TEMPLATE}.git/git-receive-pack", body, {"Content-Type": "application/x-git-receive-pack-request"}
+                "POST",
+                f"/{TEMPLATE}.git/git-receive-pack",
+                body,
+                {"Content-Type": "application/x-git-receive-pack-request"},
             )
 
     def _add(self, name, kind):
@@ -89,8 +102,16 @@ class RightsScenario(Scenario):
         """Keeps enough accounts, groups and repositories for the rules to work with."""
         model = self.model
         enabled = [each for each in model.living("user") if not model[each].disabled]
-        writable = [each for each in model.having() if not model[each].archived and model.exists(model[each].owner)]
-        lacking = {"add_account": len(enabled) < 3, "add_group": not model.living("group"), "create_repository": not writable}
+        writable = [
+            each
+            for each in model.having()
+            if not model[each].archived and model.exists(model[each].owner)
+        ]
+        lacking = {
+            "add_account": len(enabled) < 3,
+            "add_group": not model.living("group"),
+            "create_repository": not writable,
+        }
         for name in filter(lacking.get, lacking):
             self.attempt(RULES[name].action)
 
@@ -104,7 +125,9 @@ class RightsScenario(Scenario):
         """Returns the cluster's facts."""
         repositories = self.listed().keys() - {TEMPLATE}
         records = self.read("/access")["records"]
-        return facts.of_cluster({name: each for name, each in records.items() if name != TEMPLATE}, repositories)
+        return facts.of_cluster(
+            {name: each for name, each in records.items() if name != TEMPLATE}, repositories
+        )
 
     def require_as_modeled(self, when):
         problem = facts.difference(self.shown(), facts.of_model(self.model))
@@ -127,7 +150,11 @@ class RightsScenario(Scenario):
     def writable_repository(self):
         """Returns a repository that is not archived, and whose owner exists."""
         model = self.model
-        return self.pick(each for each in model.having() if not model[each].archived and model.exists(model[each].owner))
+        return self.pick(
+            each
+            for each in model.having()
+            if not model[each].archived and model.exists(model[each].owner)
+        )
 
     def prefer(self, repository):
         self._chosen["repository"] = repository
@@ -139,7 +166,11 @@ class RightsScenario(Scenario):
 
     def name(self, number):
         """Returns the present name of an owner or a repository, or sometimes a former one."""
-        return self.pick(self.model.names_of(number)) if self.chance(0.3) else self.model.name_of(number)
+        return (
+            self.pick(self.model.names_of(number))
+            if self.chance(0.3)
+            else self.model.name_of(number)
+        )
 
     def credentials(self, *, revoked=False):
         """Returns the valid tokens and logins, and with ``revoked`` some others too."""
@@ -160,4 +191,8 @@ class RightsScenario(Scenario):
     def secret_of(self, credential):
         if credential.kind == "login":
             return issuer.login(credential.name)
-        return {"test": self.cluster.token, **self.secrets}[credential.name] if credential.kind == "token" else ""
+        return (
+            {"test": self.cluster.token, **self.secrets}[credential.name]
+            if credential.kind == "token"
+            else ""
+        )

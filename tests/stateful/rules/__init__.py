@@ -1,7 +1,9 @@
-"""The rules and checks of each feature. Every module of this package is loaded, and registers them with these decorators.
+"""The rules and checks of each feature. Every module of this package is loaded, and registers them
+with these decorators.
 
-A rule is a function of a ``Scenario``. It changes the model once the cluster has acknowledged its request, and raises
-``NoEffect`` if it cannot apply. A rule may apply other rules, to reach a situation that chance alone would rarely produce.
+A rule is a function of a ``Scenario``. It changes the model once the cluster has acknowledged its
+request, and raises ``NoEffect`` if it cannot apply. A rule may apply other rules, to reach a
+situation that chance alone would rarely produce.
 """
 
 from collections.abc import Callable
@@ -12,7 +14,8 @@ class Rule(NamedTuple):
     action: Callable
     weight: int
     writes: bool
-    """Whether the rule is a small write to one repository. Other rules apply such rules at random."""
+    """Whether the rule is a small write to one repository.
+    Other rules apply such rules at random."""
 
 
 RULES = {}
@@ -34,7 +37,8 @@ def writing_rules():
 
 
 def situation(name, reached_by=None):
-    """Declares an entry of ``Scenario.counts`` that every run must reach. Until then, it prefers the rule ``reached_by``."""
+    """Declares an entry of ``Scenario.counts`` that every run must reach.
+    Until then, it prefers the rule ``reached_by``."""
     SITUATIONS[name] = reached_by
     return name
 
@@ -46,6 +50,7 @@ def cluster_check(check):
 
 
 def repository_check(check):
-    """Registers ``check(scenario, name, repository)``, which runs after each step that may have affected the repository."""
+    """Registers ``check(scenario, name, repository)``, which runs after each step that may have
+    affected the repository."""
     REPOSITORY_CHECKS.append(check)
     return check

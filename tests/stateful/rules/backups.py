@@ -1,4 +1,5 @@
-"""Making and pruning backups. A backup that has the only copy of writes that the cluster has lost must not be removed."""
+"""Making and pruning backups.
+A backup that has the only copy of writes that the cluster has lost must not be removed."""
 
 import re
 import shlex
@@ -17,7 +18,10 @@ PROTECTED = situation("an old backup is kept, because it has the only copy")
 def back_up(s, keep=None):
     keep = keep or s.pick((1, 2, 30))
     result = _run(s, "backup", folder_of(s), "--keep", keep, keep=keep)
-    require(not result.code or s.backups.cluster_replaced or s.model.unfinished, f"the backup failed: {result.err}")
+    require(
+        not result.code or s.backups.cluster_replaced or s.model.unfinished,
+        f"the backup failed: {result.err}",
+    )
     return result
 
 
@@ -29,12 +33,20 @@ def prune(s):
         back_up(s, 30)
     keep = s.pick((1, 1, 2))
     before = _files(s)
-    planned = s.cluster.operate("backup", "prune", folder_of(s), "--keep", keep, "--dry-run", "--json")
-    require(not planned.code and _files(s) == before, f"the dry run failed, or changed the folder: {planned.err}")
+    planned = s.cluster.operate(
+        "backup", "prune", folder_of(s), "--keep", keep, "--dry-run", "--json"
+    )
+    require(
+        not planned.code and _files(s) == before,
+        f"the dry run failed, or changed the folder: {planned.err}",
+    )
     numbers = set(s.backups.saved)
     result = _run(s, "backup", "prune", folder_of(s), "--keep", keep, keep=keep)
     require(not result.code, f"pruning failed: {result.err}")
-    require(numbers - s.backups.saved.keys() == set(planned.json["removed"]), "the dry run named other backups")
+    require(
+        numbers - s.backups.saved.keys() == set(planned.json["removed"]),
+        "the dry run named other backups",
+    )
 
 
 @rule(2)
@@ -44,7 +56,10 @@ def interrupt_backup(s):
     command = ("backup", "prune") if len(s.backups.saved) > 1 and s.chance(0.4) else ("backup",)
     step = s.rng.randrange(s.pick((4, 12, 40)))
     was_killed = killed_before(step, lambda: s.cluster.operate(*command, folder_of(s), "--keep", 1))
-    s.cluster.record(f"{' '.join(command)} --keep 1 {'was killed before' if was_killed else 'ended before'} step {step}")
+    s.cluster.record(
+        f"{' '.join(command)} --keep 1 "
+        f"{'was killed before' if was_killed else 'ended before'} step {step}"
+    )
     _follow_folder(s)
     if not was_killed:
         raise NoEffect
@@ -52,7 +67,8 @@ def interrupt_backup(s):
 
 @rule(1)
 def fill_backup_disk(s):
-    """Old backups hold an erased repository. When the disk is full, the operator can still make room."""
+    """Old backups hold an erased repository.
+    When the disk is full, the operator can still make room."""
     s.attempt(refs.push_large_file)
     back_up(s, 30)
     repositories.delete_permanently(s)
@@ -78,7 +94,10 @@ def folder_of(s):
 
 def printed_commands(text):
     """Returns the arguments of each command that an error message suggests."""
-    return [shlex.split(line) for line in re.findall(r"(?m)(?:: |^ +)gitquorum ((?:backup|restore|repo) [^;\n]+)", text)]
+    return [
+        shlex.split(line)
+        for line in re.findall(r"(?m)(?:: |^ +)gitquorum ((?:backup|restore|repo) [^;\n]+)", text)
+    ]
 
 
 def is_copy_of(s, name, repository):
@@ -103,7 +122,10 @@ def _run(s, *arguments, keep=None):
     result = s.cluster.operate(*arguments)
     _follow_folder(s)
     if keep and not result.code and len(s.backups.saved) > keep:
-        require(s.backups.cluster_replaced or s.backups.restore_interrupted, f"--keep {keep} kept {sorted(s.backups.saved)}")
+        require(
+            s.backups.cluster_replaced or s.backups.restore_interrupted,
+            f"--keep {keep} kept {sorted(s.backups.saved)}",
+        )
     s.counts[PROTECTED] += bool(keep) and len(s.backups.saved) > keep
     return result
 
@@ -115,7 +137,9 @@ def _follow_folder(s):
     note_recovered(s)
     for number in numbers - backups.saved.keys():
         saved = backups.saved[number] = deepcopy(s.model)
-        for name in [name for name, repository in saved.unfinished.items() if is_copy_of(s, name, repository)]:
+        for name in [
+            name for name, repository in saved.unfinished.items() if is_copy_of(s, name, repository)
+        ]:
             saved.live[name] = saved.unfinished.pop(name)  # only its settings were missing
             saved.live[name].settings = {}
             saved.live[name].set_at = {}
@@ -124,7 +148,11 @@ def _follow_folder(s):
     for number in removed:
         del backups.saved[number]
     only_copies = (before - backups.writes) & backups.lost
-    require(not only_copies, f"the backups {sorted(removed)} were removed, with the only copy of {len(only_copies)} writes")
+    require(
+        not only_copies,
+        f"the backups {sorted(removed)} were removed, "
+        f"with the only copy of {len(only_copies)} writes",
+    )
     if removed:
         s.counts[REMOVED] += 1
         s.cluster.must("backup", "verify", folder_of(s))

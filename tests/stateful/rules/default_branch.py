@@ -1,10 +1,16 @@
-"""The first pushes to a repository. The first branch of a person becomes the default, and a tool's branch never does."""
+"""The first pushes to a repository.
+The first branch of a person becomes the default, and a tool's branch never does."""
 
 from tests.stateful.commits import Commit
 from tests.stateful.model import Repository
 from tests.stateful.rules import refs, repositories, rule
 
-OF_TOOLS = ("refs/heads/git-annex", "refs/heads/synced/git-annex", "refs/heads/synced/main", "refs/heads/pristine-tar")
+OF_TOOLS = (
+    "refs/heads/git-annex",
+    "refs/heads/synced/git-annex",
+    "refs/heads/synced/main",
+    "refs/heads/pristine-tar",
+)
 
 
 @rule(1)

@@ -1,4 +1,5 @@
-"""An account joins, works and is removed. The check of the settings then shows that it has left no grant or token behind."""
+"""An account joins, works and is removed.
+The check of the settings then shows that it has left no grant or token behind."""
 
 import time
 from datetime import UTC, datetime
@@ -14,7 +15,9 @@ def join_and_leave(s):
     s.cluster.start_node()
     s.doubt()
     s.must("PATCH", "/access", {account: {"kind": "user"}, name: {"grants": {account: "admin"}}})
-    secret = s.must("POST", "/tokens", {"for": account, "name": "laptop", "may": "all", "days": None}).json["token"]
+    secret = s.must(
+        "POST", "/tokens", {"for": account, "name": "laptop", "may": "all", "days": None}
+    ).json["token"]
     earliest = _today()
     s.must("POST", "/tokens", {"for": name, "name": account}, {"Authorization": f"Bearer {secret}"})
     latest = _today()
@@ -23,7 +26,10 @@ def join_and_leave(s):
     if s.chance(0.5):
         faults.let_time_pass(s, s.pick(faults.PERIODS_S[:3]))
     (use,) = s.read(f"/-/last-use?for={account}")["credentials"]
-    require((use["last_used"] or "") <= latest and earliest <= (use["unused_after"] or earliest), f"{use} excludes {earliest}")
+    require(
+        (use["last_used"] or "") <= latest and earliest <= (use["unused_after"] or earliest),
+        f"{use} excludes {earliest}",
+    )
 
     s.must("PATCH", "/access", {name: {"grants": {account: "write"}}})
     for _ in range(2):
@@ -31,7 +37,10 @@ def join_and_leave(s):
         require(not result.code, f"user remove failed: {result.err}")
     left = s.read("/-/departures")["removed"]
     require(not left, f"removed names have left {left}")
-    require(s.send("PATCH", "/access", {account: {"kind": "user"}}).status == 422, "a removed name was used again")
+    require(
+        s.send("PATCH", "/access", {account: {"kind": "user"}}).status == 422,
+        "a removed name was used again",
+    )
 
 
 def _today():

@@ -18,7 +18,8 @@ def make_cold_copy(s):
 
 @rule(5)
 def roll_back(s):
-    """Loses a few writes. The cluster may then take more writes than it has lost, before the operator notices."""
+    """Loses a few writes.
+    The cluster may then take more writes than it has lost, before the operator notices."""
     if not s.backups.cold_copy or s.chance(0.7):
         make_cold_copy(s)
         s.write_randomly(s.pick((0, 1, 2)))
@@ -63,4 +64,6 @@ def back_up_and_keep_one(s):
 
 
 def restore_after_loss(s):
-    restores.restore_fully(s, *(("--number", s.pick(s.backups.saved)) if not s.backups.saved or s.chance(0.3) else ()))
+    restores.restore_fully(
+        s, *(("--number", s.pick(s.backups.saved)) if not s.backups.saved or s.chance(0.3) else ())
+    )

@@ -1,4 +1,5 @@
-"""Time, wrong clocks and stopped nodes. A fault lasts until another rule ends it, so every rule also runs during faults."""
+"""Time, wrong clocks and stopped nodes.
+A fault lasts until another rule ends it, so every rule also runs during faults."""
 
 import time
 
@@ -53,7 +54,8 @@ def start_node(s):
 
 @rule(3)
 def skew_clock(s):
-    """Makes one clock wrong, in one direction and then perhaps in the other, and sends writes through its node."""
+    """Makes one clock wrong, in one direction and then perhaps in the other, and sends writes
+    through its node."""
     cluster = s.cluster
     node = s.pick(NODES)
     if s.chance(0.75) or cluster.stopped == node:

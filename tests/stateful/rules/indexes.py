@@ -1,4 +1,5 @@
-"""The index of names and rights. It is derived from the journal and the packs, so losing it must change no answer."""
+"""The index of names and rights.
+It is derived from the journal and the packs, so losing it must change no answer."""
 
 import shutil
 

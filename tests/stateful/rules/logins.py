@@ -27,7 +27,10 @@ def check_restored(s, saved, left_out):
     """A restore must bring each saved login back, or list it."""
     s.model.logins = _shown(s)
     for subject in saved.logins - s.model.logins:
-        require(any(f"({subject})" in each for each in left_out), f"the login {subject} is left out silently")
+        require(
+            any(f"({subject})" in each for each in left_out),
+            f"the login {subject} is left out silently",
+        )
 
 
 @cluster_check

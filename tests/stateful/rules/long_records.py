@@ -1,4 +1,5 @@
-"""Repositories with so many tokens that these are stored outside their record. ``settings`` compares them with the model."""
+"""Repositories with so many tokens that these are stored outside their record.
+``settings`` compares them with the model."""
 
 import time
 
@@ -16,9 +17,13 @@ def change_many_tokens(s):
         patch = None
     else:
         labels = (f"job-{next(s.numbers)}" for _ in range(2 if old else INLINE_MAX + 1))
-        patch = dict.fromkeys(sorted(old)[:2]) | {label: {"sha256": sha256_of(label)} for label in labels}
+        patch = dict.fromkeys(sorted(old)[:2]) | {
+            label: {"sha256": sha256_of(label)} for label in labels
+        }
     s.must("PATCH", "/access", {name: {"tokens": patch}})
-    repository.settings["tokens"] = {label: token for label, token in (old | (patch or {})).items() if token}
+    repository.settings["tokens"] = {
+        label: token for label, token in (old | (patch or {})).items() if token
+    }
     repository.set_at["tokens"] = time.time()
     if patch is None:
         del repository.settings["tokens"]

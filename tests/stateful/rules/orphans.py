@@ -1,5 +1,5 @@
-"""Large files without a pointer, as another repository stores them through ``lfs.url``. They stay until an admin asks to delete
-them, and a sweep deletes exactly the files that its dry run lists."""
+"""Large files without a pointer, as another repository stores them through ``lfs.url``. They stay
+until an admin asks to delete them, and a sweep deletes exactly the files that its dry run lists."""
 
 import hashlib
 import time
@@ -24,14 +24,17 @@ def upload_orphan(s):
 
 @rule(1)
 def collect_automatically(s):
-    """Leaves so much garbage that a node collects it unasked. The large file of the deleted branch goes with it."""
+    """Leaves so much garbage that a node collects it unasked.
+    The large file of the deleted branch goes with it."""
     s.cluster.start_node()
     s.cluster.correct_clock()
     name, _ = refs.with_commits(s)
     upload_orphan(s)
     before = s.read(f"/repos/{name}/sweep")
     pointing = Commit(next(s.numbers), None, s.rng.randbytes(40), is_large=True, prefix="")
-    bulky = Commit(next(s.numbers), pointing, s.rng.randbytes(before["size"]), is_large=False, prefix="")
+    bulky = Commit(
+        next(s.numbers), pointing, s.rng.randbytes(before["size"]), is_large=False, prefix=""
+    )
     _upload(s, name, pointing.content)
     refs.push(s, name, DRAFT, bulky, (*pointing.objects, *bulky.objects))
     refs.push(s, name, DRAFT, None)
@@ -58,15 +61,24 @@ def sweep_as_previewed(s, options=None):
     listed = preview["large_files"]["files"]
     if options == ("--now",):
         listed += preview["orphans"]["files"]
-        require(set(map(_sha256, repository.orphans)) <= set(listed), f"the dry run omits an orphan of {name}")
+        require(
+            set(map(_sha256, repository.orphans)) <= set(listed),
+            f"the dry run omits an orphan of {name}",
+        )
         repository.orphans.clear()
     if "--now" in options:
         repository.unreferenced.clear()
     result = _sweep(s, name, *options, "--yes")
     s.doubt(name)
     deleted = count_before - s.read(f"/repos/{name}")["large_files"]
-    require(deleted == len(listed), f"the sweep of {name} has deleted {deleted} files, but announced {len(listed)}")
-    require(deleted == result["large_files_deleted"], f"the sweep of {name} has deleted {deleted} files, but reports {result}")
+    require(
+        deleted == len(listed),
+        f"the sweep of {name} has deleted {deleted} files, but announced {len(listed)}",
+    )
+    require(
+        deleted == result["large_files_deleted"],
+        f"the sweep of {name} has deleted {deleted} files, but reports {result}",
+    )
     _require_deleted(s, name, listed)
 
 
@@ -88,7 +100,10 @@ def check_orphans(s, name, repository):
         sha256 = _sha256(content)
         if s.is_unverified(name, sha256):
             answer = s.send("GET", _path(name, sha256))
-            require(answer.body == content, f"{name} has lost the large file {sha256}, which nobody deleted: {answer}")
+            require(
+                answer.body == content,
+                f"{name} has lost the large file {sha256}, which nobody deleted: {answer}",
+            )
 
 
 def _sweep(s, name, *options):
@@ -111,7 +126,10 @@ def _require_deleted(s, name, files):
     if any(each.parent for each in s.model.live.values()):
         return
     for sha256 in files:
-        require(s.send("GET", _path(name, sha256)).status == 404, f"{name} still has the large file {sha256}")
+        require(
+            s.send("GET", _path(name, sha256)).status == 404,
+            f"{name} still has the large file {sha256}",
+        )
 
 
 def _upload(s, name, content):

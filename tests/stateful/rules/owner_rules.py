@@ -1,4 +1,5 @@
-"""A group's rule holds for its repository, also after a rename of the group, and does not obstruct a restore."""
+"""A group's rule holds for its repository, also after a rename of the group, and does not obstruct
+a restore."""
 
 from contextlib import suppress
 

@@ -1,4 +1,5 @@
-"""Renaming an account that owns a repository and has a grant. The command may be killed, and is then run again."""
+"""Renaming an account that owns a repository and has a grant.
+The command may be killed, and is then run again."""
 
 import time
 
@@ -20,7 +21,12 @@ def rename_account(s):
     s.must("PATCH", "/access", {old: {"kind": "user"}, shared: {"grants": {old: "write"}}})
     token = s.must("POST", "/tokens", {"for": old, "name": "laptop"}).json["token"]
     s.must("POST", "/repos", {"repo_id": f"{old}/own"})
-    if killed_before(s.pick((0, 1)), lambda: s.cluster.operate("user", "rename", old, new), files=False, processes=False):
+    if killed_before(
+        s.pick((0, 1)),
+        lambda: s.cluster.operate("user", "rename", old, new),
+        files=False,
+        processes=False,
+    ):
         s.counts[KILLED] += 1
     result = s.cluster.operate("user", "rename", old, new)
     require(not result.code, f"the rename has failed: {result.err}")

@@ -1,4 +1,5 @@
-"""Pushes of branches, tags and large files. A fetch must return every reachable object, and a download every large file."""
+"""Pushes of branches, tags and large files.
+A fetch must return every reachable object, and a download every large file."""
 
 import time
 
@@ -15,7 +16,13 @@ COMMIT_BYTES = 300
 def push_commit(s, *, is_large=False, main=False):
     name, repository = s.repository()
     ref = s.pick(BRANCHES) if repository.refs and not main else repository.head
-    return _push_onto(s, name, ref, repository.refs.get(ref) or repository.refs.get(repository.head), is_large=is_large)
+    return _push_onto(
+        s,
+        name,
+        ref,
+        repository.refs.get(ref) or repository.refs.get(repository.head),
+        is_large=is_large,
+    )
 
 
 @rule(3, writes=True)
@@ -51,7 +58,9 @@ def change_default_branch(s):
     head = s.pick(ref for ref in BRANCHES if ref in repository.refs and ref != repository.head)
     s.write(name, "PATCH", f"/repos/{name}", {"head": head})
     repository.head = head
-    time.sleep(0.1)  # a node learns the new value from the read with which git begins a push, and these clients skip it
+    # A node learns the new value from the read with which git begins a push, and these clients skip
+    # it.
+    time.sleep(0.1)
 
 
 def with_commits(s):
@@ -63,7 +72,9 @@ def with_commits(s):
 
 def _push_onto(s, name, ref, parent, *, is_large):
     content = s.rng.randbytes(s.pick((40, 2000, 20_000)))
-    commit = Commit(next(s.numbers), parent, content, is_large, prefix="aa" if s.chance(0.9) else "")
+    commit = Commit(
+        next(s.numbers), parent, content, is_large, prefix="aa" if s.chance(0.9) else ""
+    )
     if is_large:
         kind = {"Content-Type": "application/octet-stream"}
         s.write(name, "PUT", _large_file_path(name, commit), content, kind, size_bytes=len(content))
@@ -72,7 +83,8 @@ def _push_onto(s, name, ref, parent, *, is_large):
 
 
 def push(s, name, ref, new, objects=(), *, invalid=False, forbidden=False):
-    """An ``invalid`` push is stale: it expects a value that the ref does not have. A ``forbidden`` one breaks a rule."""
+    """An ``invalid`` push is stale: it expects a value that the ref does not have.
+    A ``forbidden`` one breaks a rule."""
     repository = s.model.live[name]
     old = repository.refs.get(ref)
     s.write(
@@ -102,7 +114,11 @@ def _large_file_path(name, commit):
 def check_refs(s, name, repository):
     shown = s.read(f"/repos/{name}/refs")
     refs = {each["name"]: each["oid"] for each in shown["refs"]} | {"HEAD": shown["head"]}
-    require_equal(refs, {ref: target.oid for ref, target in repository.refs.items()} | {"HEAD": repository.head}, name)
+    require_equal(
+        refs,
+        {ref: target.oid for ref, target in repository.refs.items()} | {"HEAD": repository.head},
+        name,
+    )
     targets = [target for target in repository.refs.values() if s.is_unverified(name, target.oid)]
     if targets:
         check_content(s, name, targets)
@@ -114,8 +130,13 @@ def check_content(s, name, targets):
     require(b"PACK" in answer.body, f"{targets} cannot be fetched from {name}: {answer}")
     commits = list(dict.fromkeys(commit for target in targets for commit in target.commit.history))
     stored = {each.id for target in (*targets, *commits) for each in target.objects}
-    require(fetched_oids(answer.body) == stored, f"a fetch of {targets} from {name} returns other objects than were pushed")
+    require(
+        fetched_oids(answer.body) == stored,
+        f"a fetch of {targets} from {name} returns other objects than were pushed",
+    )
     for commit in commits:
         if commit.is_large and s.is_unverified(name, commit.sha256):
             content = s.must("GET", _large_file_path(name, commit)).body
-            require(content == commit.content, f"the large file {commit.sha256} of {name} has changed")
+            require(
+                content == commit.content, f"the large file {commit.sha256} of {name} has changed"
+            )

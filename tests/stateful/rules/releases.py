@@ -20,7 +20,11 @@ ORIGIN_BYTES = 100
 @rule(5, writes=True)
 def create_release(s, *, draft=None, length=None):
     name, _ = refs.with_commits(s)
-    fields = {"tag_name": s.pick(refs.TAGS), "name": s.text(10), "body": s.text(length or s.pick((10, 3000)))}
+    fields = {
+        "tag_name": s.pick(refs.TAGS),
+        "name": s.text(10),
+        "body": s.text(length or s.pick((10, 3000))),
+    }
     fields |= {"draft": s.chance(0.3) if draft is None else draft, "prerelease": s.chance(0.2)}
     return _save(s, name, None, fields, len(fields["body"]) + OVERHEAD_BYTES)
 
@@ -56,10 +60,15 @@ def upload_asset(s, key=None, file_name=None, label=""):
     name, key, release = _some_release(s, key)
     file_name = file_name or s.pick(ASSET_NAMES)
     content = s.rng.randbytes(10 if label else s.pick((10, 500, 20_000)))
-    path = f"/api/v3/repos/{name}/releases/{key}/assets?name={quote(file_name)}&label={quote(label)}"
+    path = (
+        f"/api/v3/repos/{name}/releases/{key}/assets?name={quote(file_name)}&label={quote(label)}"
+    )
     size_bytes = len(content) + len(file_name) + len(label) + OVERHEAD_BYTES
     kind = {"Content-Type": "application/octet-stream"}
-    checks = {"invalid": file_name in release.assets, "too_large": _is_nearly_full(s.model.live[name], 1000)}
+    checks = {
+        "invalid": file_name in release.assets,
+        "too_large": _is_nearly_full(s.model.live[name], 1000),
+    }
     asset = s.write(name, "POST", path, content, kind, size_bytes=size_bytes, **checks).json
     release.assets[file_name] = asset["id"], content
 
@@ -77,12 +86,32 @@ def delete_asset(s):
 def import_release(s):
     """An imported release keeps its author and its dates, and creates no tag."""
     name, repository = refs.with_commits(s)
-    fields = {"tag_name": s.pick(refs.TAGS), "body": s.text(10), "draft": s.chance(0.3), "prerelease": False}
-    taken = {each.fields["tag_name"] for each in repository.releases.values() if not each.fields["draft"]}
+    fields = {
+        "tag_name": s.pick(refs.TAGS),
+        "body": s.text(10),
+        "draft": s.chance(0.3),
+        "prerelease": False,
+    }
+    taken = {
+        each.fields["tag_name"] for each in repository.releases.values() if not each.fields["draft"]
+    }
     imported, shown = _origin(s, "author")
-    body = fields | {"make_latest": "false", "imported": imported | {"published_ms": imported["created_ms"]}}
-    checks = {"invalid": not fields["draft"] and fields["tag_name"] in taken, "too_large": _is_nearly_full(repository, 1000)}
-    saved = s.write(name, "POST", f"/api/v3/repos/{name}/releases", body, size_bytes=2 * OVERHEAD_BYTES, **checks).json
+    body = fields | {
+        "make_latest": "false",
+        "imported": imported | {"published_ms": imported["created_ms"]},
+    }
+    checks = {
+        "invalid": not fields["draft"] and fields["tag_name"] in taken,
+        "too_large": _is_nearly_full(repository, 1000),
+    }
+    saved = s.write(
+        name,
+        "POST",
+        f"/api/v3/repos/{name}/releases",
+        body,
+        size_bytes=2 * OVERHEAD_BYTES,
+        **checks,
+    ).json
     published = {} if fields["draft"] else {"published_at": shown["created_at"]}
     repository.releases[saved["id"]] = Release(fields | shown | published)
 
@@ -94,13 +123,19 @@ def import_asset(s):
     file_name = s.pick([*release.assets] or ASSET_NAMES)
     content = s.rng.randbytes(s.pick((10, 20_000)))
     imported, shown = _origin(s, "uploader")
-    query = {"name": file_name, "imported": json.dumps(imported), "digest": f"sha256:{sha256(content).hexdigest()}"}
+    query = {
+        "name": file_name,
+        "imported": json.dumps(imported),
+        "digest": f"sha256:{sha256(content).hexdigest()}",
+    }
     query |= {"replaces": release.assets[file_name][0]} if file_name in release.assets else {}
     path = f"/api/v3/repos/{name}/releases/{key}/assets?{urlencode(query)}"
     kind = {"Content-Type": "application/octet-stream"}
     size_bytes = len(content) + len(file_name) + 2 * OVERHEAD_BYTES
     too_large = _is_nearly_full(s.model.live[name], 1000)
-    asset = s.write(name, "POST", path, content, kind, size_bytes=size_bytes, too_large=too_large).json
+    asset = s.write(
+        name, "POST", path, content, kind, size_bytes=size_bytes, too_large=too_large
+    ).json
     release.assets[file_name] = (asset["id"], content)
     release.origins[asset["id"]] = shown
 
@@ -124,12 +159,14 @@ def upload_many_assets(s):
     for _ in range(4):
         s.attempt(delete_asset)
     name = s.focus
-    s.write(name, "DELETE", f"/api/v3/repos/{name}/releases/{key}")  # its assets would slow down every check
+    # Its assets would slow down every check.
+    s.write(name, "DELETE", f"/api/v3/repos/{name}/releases/{key}")
     del s.model.live[name].releases[key]
 
 
 def _origin(s, role):
-    """Returns the field ``imported`` of a request, and the fields that the API must show from then on."""
+    """Returns the field ``imported`` of a request, and the fields that the API must show from then
+    on."""
     created_s = s.rng.randrange(1, 2**32)
     login = f"old-{s.rng.randrange(100)}"
     origin = {"id": s.text(8), "version": s.text(20), "created_ms": created_s * 1000}
@@ -153,14 +190,24 @@ def _save(s, name, key, changes, size_bytes):
     new = old | changes
     publishes = old["draft"] and not new["draft"]
     others = (each.fields for each in repository.releases.values())
-    is_duplicate = publishes and any(each["tag_name"] == new["tag_name"] and not each["draft"] for each in others)
+    is_duplicate = publishes and any(
+        each["tag_name"] == new["tag_name"] and not each["draft"] for each in others
+    )
     make_latest = s.pick(("true", "false", "legacy")) if publishes else None
     body = changes | (
-        {"target_commitish": repository.refs[repository.head].oid, "make_latest": make_latest} if publishes else {}
+        {"target_commitish": repository.refs[repository.head].oid, "make_latest": make_latest}
+        if publishes
+        else {}
     )
-    method, path = ("PATCH", f"/api/v3/repos/{name}/releases/{key}") if key else ("POST", f"/api/v3/repos/{name}/releases")
+    method, path = (
+        ("PATCH", f"/api/v3/repos/{name}/releases/{key}")
+        if key
+        else ("POST", f"/api/v3/repos/{name}/releases")
+    )
     too_large = size_bytes and _is_nearly_full(repository, size_bytes)
-    saved = s.write(name, method, path, body, size_bytes=size_bytes, invalid=is_duplicate, too_large=too_large).json
+    saved = s.write(
+        name, method, path, body, size_bytes=size_bytes, invalid=is_duplicate, too_large=too_large
+    ).json
     s.require_present(saved["updated_at"], f"a new change to a release of {name}")
     key = saved["id"]
     repository.releases.setdefault(key, Release(new)).fields = new
@@ -171,7 +218,10 @@ def _save(s, name, key, changes, size_bytes):
 
 
 def _is_nearly_full(repository, more_bytes):
-    sizes = (len(each.fields["body"]) + 1000 * (1 + len(each.assets)) for each in repository.releases.values())
+    sizes = (
+        len(each.fields["body"]) + 1000 * (1 + len(each.assets))
+        for each in repository.releases.values()
+    )
     return sum(sizes) + more_bytes > RELEASE_BYTES
 
 
@@ -185,17 +235,27 @@ def check_releases(s, name, repository):
     path = f"/api/v3/repos/{name}/releases"
     stored = repository.releases
     shown = {each["id"]: each for each in s.read(f"{path}?per_page=100")}
-    require(shown.keys() == stored.keys(), f"{name} has the releases {sorted(shown)}, but {sorted(stored)} were stored")
+    require(
+        shown.keys() == stored.keys(),
+        f"{name} has the releases {sorted(shown)}, but {sorted(stored)} were stored",
+    )
     for key, release in stored.items():
         _require_fields(shown[key], release.fields, f"release {key} of {name}")
         for asset in shown[key]["assets"]:
-            _require_fields(asset, release.origins.get(asset["id"], {}), f"the asset {asset['id']} of {name}")
+            _require_fields(
+                asset, release.origins.get(asset["id"], {}), f"the asset {asset['id']} of {name}"
+            )
         assets = {each["name"]: (each["id"], each["size"]) for each in shown[key]["assets"]}
-        wanted = {file_name: (number, len(content)) for file_name, (number, content) in release.assets.items()}
+        wanted = {
+            file_name: (number, len(content))
+            for file_name, (number, content) in release.assets.items()
+        }
         require_equal(assets, wanted, f"the assets of release {key} of {name}")
         for number, content in release.assets.values():
             if s.is_unverified(name, number):
-                answer = s.must("GET", f"{path}/assets/{number}", headers={"Accept": "application/octet-stream"})
+                answer = s.must(
+                    "GET", f"{path}/assets/{number}", headers={"Accept": "application/octet-stream"}
+                )
                 require(answer.body == content, f"the asset {number} of {name} has changed")
     if repository.latest_release:
         latest = s.read(f"{path}/latest")["id"]

@@ -1,4 +1,5 @@
-"""Creating, forking, renaming and deleting repositories. There are few names, so they are often reused."""
+"""Creating, forking, renaming and deleting repositories.
+There are few names, so they are often reused."""
 
 import time
 
@@ -45,7 +46,10 @@ def rename(s):
     if old == new:
         raise NoEffect
     answer = s.send("POST", f"/repos/{old}/rename", {"to": new})
-    require(answer.status == (409 if _is_taken(s, new) else 200), f"renaming {old} to {new} is answered with {answer}")
+    require(
+        answer.status == (409 if _is_taken(s, new) else 200),
+        f"renaming {old} to {new} is answered with {answer}",
+    )
     if not answer.ok:
         raise NoEffect
     del s.model.live[old]
@@ -61,7 +65,11 @@ def delete(s, name=None):
     hooks = _give_up(s, name)
     if days := s.model.trash_days:
         time.sleep(0.1)  # the trash is a local read
-        new = [each["id"] for each in s.read("/-/trash")["repositories"] if each["id"] not in s.model.trash]
+        new = [
+            each["id"]
+            for each in s.read("/-/trash")["repositories"]
+            if each["id"] not in s.model.trash
+        ]
         require(len(new) == 1, f"{name} was deleted, but the new entries of the trash are {new}")
         s.model.trash[new[0]] = Trashed(name, repository, days * DAY_S, time.time(), hooks=hooks)
 
@@ -114,11 +122,21 @@ def set_retention(s):
 
 
 def _give_up(s, name):
-    """Removes a repository and its webhooks from the model, and returns those. Its user no longer wants its lost writes."""
+    """Removes a repository and its webhooks from the model, and returns those.
+    Its user no longer wants its lost writes."""
     writes = s.model.live.pop(name).writes
-    for saved in (each for model in s.backups.saved.values() for each in model.live.values() if each.writes & writes):
+    for saved in (
+        each
+        for model in s.backups.saved.values()
+        for each in model.live.values()
+        if each.writes & writes
+    ):
         s.backups.lost -= saved.writes
-    return {each: s.model.hooks.pop(each) for each, hook in list(s.model.hooks.items()) if hook["repos"] == [name]}
+    return {
+        each: s.model.hooks.pop(each)
+        for each, hook in list(s.model.hooks.items())
+        if hook["repos"] == [name]
+    }
 
 
 def _kept(s):
@@ -147,22 +165,32 @@ def _add(s, name, repository):
 
 
 def check_expiry(s):
-    """Call this when all nodes have run for a minute with right clocks. The trash must then have nothing overdue."""
+    """Call this when all nodes have run for a minute with right clocks.
+    The trash must then have nothing overdue."""
     listed = {each["id"] for each in s.read("/-/trash")["repositories"]}
     for key, each in s.model.trash.items():
         each.counted_from = each.counted_from or time.time()
         late_s = time.time() - each.counted_from - each.kept_s
-        require(key not in listed or late_s < 3600, f"{key} is still in the trash, {late_s / DAY_S:.2f} days late")
+        require(
+            key not in listed or late_s < 3600,
+            f"{key} is still in the trash, {late_s / DAY_S:.2f} days late",
+        )
 
 
 @cluster_check
 def check_trash(s):
     trash = s.model.trash
     shown = s.read("/-/trash")
-    require(shown["days"] == s.model.trash_days, f"the trash keeps repositories for {shown['days']} days")
+    require(
+        shown["days"] == s.model.trash_days,
+        f"the trash keeps repositories for {shown['days']} days",
+    )
     listed = {each["id"]: each["repo_id"] for each in shown["repositories"]}
     for key in [key for key in trash if key not in listed]:
         early_s = _left_s(trash.pop(key))
         require(early_s <= 0, f"{key} has left the trash {early_s / DAY_S:.2f} days early")
         s.counts[EXPIRED] += 1
-    require(listed == {key: each.name for key, each in trash.items()}, f"the trash has {listed} instead of {list(trash)}")
+    require(
+        listed == {key: each.name for key, each in trash.items()},
+        f"the trash has {listed} instead of {list(trash)}",
+    )

@@ -1,4 +1,5 @@
-"""A branch whose rule requires a status moves only to commits that have it, also after restores, forks and expiry."""
+"""A branch whose rule requires a status moves only to commits that have it, also after restores,
+forks and expiry."""
 
 from tests.stateful.model import Statuses
 from tests.stateful.rules import refs, rule, settings, situation, statuses

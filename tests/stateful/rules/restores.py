@@ -1,4 +1,5 @@
-"""Restoring backups. Exit code 0 means that the cluster has everything, and a failure prints commands that achieve this."""
+"""Restoring backups. Exit code 0 means that the cluster has everything, and a failure prints
+commands that achieve this."""
 
 import time
 from copy import deepcopy
@@ -32,7 +33,9 @@ def restore(s):
     if not s.backups.saved:
         backups.back_up(s)
     if s.model.live and s.chance(0.5):
-        s.attempt(s.pick((repositories.delete, repositories.delete_permanently, repositories.reuse_name)))
+        s.attempt(
+            s.pick((repositories.delete, repositories.delete_permanently, repositories.reuse_name))
+        )
     restore_fully(s, *(("--number", s.pick(s.backups.saved)) if s.chance(0.4) else ()))
 
 
@@ -62,12 +65,15 @@ def describe_an_interrupted_restore(s):
     shown = s.read("/access")["records"].get(name, {})
     if name in s.model.live:  # it may have been erased to stay within LIVE_MAX
         require_equal(shown.get("protect", {}), settings.RULES, f"the restored rules of {name}")
-        require(shown.get("about") == "Back soon", f"the rerun has changed the description of {name}")
+        require(
+            shown.get("about") == "Back soon", f"the rerun has changed the description of {name}"
+        )
         require("transfer" not in shown, f"the restore of {name} is still recorded as unfinished")
 
 
 def _interrupt_restore(s, about=""):
-    """Kills the restore of an erased repository. Before the operator runs it again, the nightly backup may run."""
+    """Kills the restore of an erased repository.
+    Before the operator runs it again, the nightly backup may run."""
     s.attempt(refs.push_large_file if s.chance(0.6) else refs.push_commit)
     if backups.back_up(s).code:
         raise NoEffect
@@ -96,30 +102,44 @@ def _interrupt_restore(s, about=""):
         backups.back_up(s, s.pick((1, 1, 1, 30)))
     restore_fully(s, *options)
     s.backups.left_out = []
-    require(any(each.holds(repository) for each in s.model.live.values()), f"the rerun has not brought {name} back")
+    require(
+        any(each.holds(repository) for each in s.model.live.values()),
+        f"the rerun has not brought {name} back",
+    )
     return name
 
 
 def restore_fully(s, *options):
-    """Restores, and runs the commands that a failure prints. Afterwards the cluster must have what the backup has."""
+    """Restores, and runs the commands that a failure prints.
+    Afterwards the cluster must have what the backup has."""
     arguments = "restore", str(backups.folder_of(s)), *map(str, options)
     number = int(_option(arguments, "--number") or max(s.backups.saved))
     only = _option(arguments, "--only")
-    wanted = {name: each for name, each in s.backups.saved[number].live.items() if only in (None, name)}
+    wanted = {
+        name: each for name, each in s.backups.saved[number].live.items() if only in (None, name)
+    }
     result = _restore(s, arguments)
-    require(not s.model.unfinished, f"the rerun exited with {result.code}, but {list(s.model.unfinished)} are incomplete")
+    require(
+        not s.model.unfinished,
+        f"the rerun exited with {result.code}, but {list(s.model.unfinished)} are incomplete",
+    )
     if not (result.code or only):
         _check_settings_kept(s, wanted)
     if result.code:
         commands = backups.printed_commands(result.err)
         require(commands, f"the restore failed, and suggests no command: {result.err}")
-        for command in (each for each in commands if each[0] == "restore"):  # other commands are alternatives
+        # Other commands are alternatives.
+        for command in (each for each in commands if each[0] == "restore"):
             followed = _restore(s, command)
             require(not followed.code, f"the suggested command failed: {followed.err}")
         s.counts[ADVISED] += 1
     for name, saved in wanted.items():
         held = any(repository.holds(saved) for repository in s.model.live.values())
-        require(held, f"the restore exited with {result.code}, but the cluster lacks writes of {name} in backup {number}")
+        require(
+            held,
+            f"the restore exited with {result.code}, "
+            f"but the cluster lacks writes of {name} in backup {number}",
+        )
     s.check()
     for name in sorted(s.model.live, key=lambda name: name in repositories.NAMES)[:-LIVE_MAX]:
         repositories.delete_permanently(s, name)
@@ -133,20 +153,26 @@ def _restore(s, arguments):
     report = result.json
     model = s.model
     records, hooks = settings.shown_settings(s)
-    failed = report["failed"].keys() - report["restored"]  # two backups may have different repositories under one name
+    # Two backups may have different repositories under one name.
+    failed = report["failed"].keys() - report["restored"]
     for name in sorted(s.listed().keys() - model.live.keys() - failed):
         saved = _original_of(s, name, arguments, report)
         if saved:
             shown = records.get(name, {})
             _check_omissions(s, name, saved, shown, report["left_out"] + s.backups.left_out)
-            model.live[name] = replace(deepcopy(saved), number=next(s.numbers), parent=0, unreferenced={}, settings=shown)
+            model.live[name] = replace(
+                deepcopy(saved), number=next(s.numbers), parent=0, unreferenced={}, settings=shown
+            )
             model.unfinished.pop(name, None)
             s.counts[RESTORED] += 1
         else:
             s.must("DELETE", f"/repos/{name}?permanent=true")
     if "--accounts" in arguments:
         for name, repository in model.live.items():
-            repository.settings, repository.set_at = records.get(name, {}), dict.fromkeys(LEFT_OUT_AS, time.time())
+            repository.settings, repository.set_at = (
+                records.get(name, {}),
+                dict.fromkeys(LEFT_OUT_AS, time.time()),
+            )
     if "--only" not in arguments:
         for name, hook in s.backups.saved[report["number"]].hooks.items():
             told = any(each.partition(":")[0] == f"webhook {name}" for each in report["left_out"])
@@ -159,7 +185,8 @@ def _restore(s, arguments):
 
 
 def _original_of(s, name, arguments, report):
-    """Returns the saved repository that a restored one equals, or ``None`` if it was saved in the middle of a restore.
+    """Returns the saved repository that a restored one equals, or ``None`` if it was saved in the
+    middle of a restore.
 
     Without ``--number``, a restore may use any backup.
     """
@@ -169,10 +196,15 @@ def _original_of(s, name, arguments, report):
         if backups.is_copy_of(s, name, each):
             return each
     difference = s.cluster.trace[-1].strip()
-    was_partial = name not in s.model.unfinished and source in s.backups.saved[report["number"]].unfinished
+    was_partial = (
+        name not in s.model.unfinished and source in s.backups.saved[report["number"]].unfinished
+    )
     require(was_partial, f"the restore reports no failure for {name}, but {difference}")
     is_refused = s.send("GET", f"/repos/{name}/refs").status == 409
-    require(not is_refused or "incomplete" in str(report["left_out"]), f"{name} is restored as incomplete, silently")
+    require(
+        not is_refused or "incomplete" in str(report["left_out"]),
+        f"{name} is restored as incomplete, silently",
+    )
     return None
 
 
@@ -186,20 +218,30 @@ def _saved_as(s, name, number=None):
 def _check_omissions(s, name, saved, shown, left_out):
     listed = " ".join(line for line in left_out if line.startswith(f"{name}:"))
     for key, value in saved.settings.items():
-        require(shown.get(key) == value or LEFT_OUT_AS[key] in listed, f"the setting {key} of {name} is left out silently")
+        require(
+            shown.get(key) == value or LEFT_OUT_AS[key] in listed,
+            f"the setting {key} of {name} is left out silently",
+        )
     if saved.parent:
         require("fork" in listed, f"{name} was a fork, and that is left out silently")
         s.counts[FORK] += 1
 
 
 def _check_settings_kept(s, wanted):
-    """A restore must not succeed while a rollback has left a repository with an older setting than the backup has."""
+    """A restore must not succeed while a rollback has left a repository with an older setting than
+    the backup has."""
     present = {repository.number: repository for repository in s.model.live.values()}
     for name, saved in wanted.items():
         for key, at in saved.set_at.items() if saved.number in present else ():
             now = present[saved.number]
-            is_kept = now.set_at.get(key, 0) >= at or now.settings.get(key) == saved.settings.get(key)
-            require(is_kept, f"the restore exited with 0, but the setting {key} of {name} is older than in the backup")
+            is_kept = now.set_at.get(key, 0) >= at or now.settings.get(key) == saved.settings.get(
+                key
+            )
+            require(
+                is_kept,
+                f"the restore exited with 0, but the setting {key} of {name} is older "
+                "than in the backup",
+            )
 
 
 def _option(arguments, name):

@@ -44,9 +44,15 @@ def lift_restrictions(s):
 
 @rule(2)
 def add_hook(s):
-    taken = {*s.model.hooks, *(name for trashed in s.model.trash.values() for name in trashed.hooks)}
+    taken = {
+        *s.model.hooks,
+        *(name for trashed in s.model.trash.values() for name in trashed.hooks),
+    }
     name = s.pick(name for name in HOOKS if name not in taken)
-    hook = {"url": f"{HOOK_ORIGIN}/{next(s.numbers)}", "repos": [s.pick(("acme/*", s.repository()[0]))]}
+    hook = {
+        "url": f"{HOOK_ORIGIN}/{next(s.numbers)}",
+        "repos": [s.pick(("acme/*", s.repository()[0]))],
+    }
     s.must("POST", "/hooks", {"name": name, **hook})
     s.model.hooks[name] = hook
 
@@ -74,9 +80,14 @@ def set_setting(s, name, key, value):
 
 
 def shown_settings(s):
-    """Returns the settings of each repository, and the webhooks whose repositories are not deleted."""
+    """Returns the settings of each repository, and the webhooks whose repositories are not
+    deleted."""
     records = s.read("/access")["records"]
-    hooks = {key[5:]: {"url": each["url"], "repos": each["repos"]} for key, each in records.items() if each.get("repos")}
+    hooks = {
+        key[5:]: {"url": each["url"], "repos": each["repos"]}
+        for key, each in records.items()
+        if each.get("repos")
+    }
     return records, hooks
 
 

@@ -1,14 +1,22 @@
 """Quotas, garbage collection, and the bound on storage.
 
-After a garbage collection that keeps nothing unreachable, a repository may use ``MULTIPLE`` times the size of its content. Each
-write may then add ``MULTIPLE`` times its size, plus ``REQUEST_BYTES``. Unused allowance is kept for compaction, but only up to
-the size of the content.
+After a garbage collection that keeps nothing unreachable, a repository may use ``MULTIPLE`` times
+the size of its content. Each write may then add ``MULTIPLE`` times its size, plus
+``REQUEST_BYTES``. Unused allowance is kept for compaction, but only up to the size of the content.
 """
 
 import time
 
 from tests.stateful.model import DAY_S, REQUEST_BYTES
-from tests.stateful.rules import refs, releases, repository_check, rule, settings, situation, writing_rules
+from tests.stateful.rules import (
+    refs,
+    releases,
+    repository_check,
+    rule,
+    settings,
+    situation,
+    writing_rules,
+)
 from tests.stateful.scenario import NoEffect, require
 
 SWEEP_S = 14 * DAY_S - 60
@@ -23,7 +31,9 @@ def fill_quota(s):
     rules = writing_rules()
     for each in s.rng.sample(rules, len(rules)):
         time.sleep(1.1)  # a node reuses its count for a second
-        settings.set_setting(s, name, "quota_bytes", max(1, _used_bytes(s, name) + s.pick((-1000, 600, 600, 1000))))
+        settings.set_setting(
+            s, name, "quota_bytes", max(1, _used_bytes(s, name) + s.pick((-1000, 600, 600, 1000)))
+        )
         s.attempt(each.action)
         s.attempt(each.action)
     if s.chance(0.9):
@@ -32,7 +42,8 @@ def fill_quota(s):
 
 @rule(3)
 def collect_garbage(s, now=None):
-    """With ``now``, nothing unreachable stays. Otherwise everything stays that was reachable in the last 14 days."""
+    """With ``now``, nothing unreachable stays.
+    Otherwise everything stays that was reachable in the last 14 days."""
     name, repository = refs.with_commits(s)
     now = s.chance(0.6) if now is None else now
     if s.chance(0.7):
@@ -54,7 +65,9 @@ def collect_garbage(s, now=None):
         repository.orphans.clear()
         repository.allowed_bytes = 0
         repository.allow(content_bytes(repository), requests=2)
-    elif recent := [commit for commit, at in repository.unreferenced.items() if time.time() - at < SWEEP_S]:
+    elif recent := [
+        commit for commit, at in repository.unreferenced.items() if time.time() - at < SWEEP_S
+    ]:
         refs.check_content(s, name, recent)
 
 
@@ -64,8 +77,13 @@ def content_bytes(repository):
     size_bytes += sum(map(len, repository.orphans))
     for release in repository.releases.values():
         size_bytes += len(release.fields["body"]) + releases.OVERHEAD_BYTES
-        size_bytes += sum(len(name) + len(content) + releases.OVERHEAD_BYTES for name, (_, content) in release.assets.items())
-        imported = ("imported" in release.fields) + sum(number in release.origins for number, _ in release.assets.values())
+        size_bytes += sum(
+            len(name) + len(content) + releases.OVERHEAD_BYTES
+            for name, (_, content) in release.assets.items()
+        )
+        imported = ("imported" in release.fields) + sum(
+            number in release.origins for number, _ in release.assets.values()
+        )
         size_bytes += imported * releases.ORIGIN_BYTES
     return size_bytes
 

@@ -1,4 +1,5 @@
-"""Commit statuses. Those of a tip never expire and are never evicted. Neither may improve the state of another commit."""
+"""Commit statuses. Those of a tip never expire and are never evicted.
+Neither may improve the state of another commit."""
 
 import time
 
@@ -24,7 +25,9 @@ def post_status(s, commit=None, context=None, length=20, states=STATES):
     state = s.pick(states)
     body = {"context": context, "state": state, "description": s.text(length)}
     size_bytes = length + STATUS_OVERHEAD_BYTES
-    posted = s.write(name, "POST", f"/api/v3/repos/{name}/statuses/{commit.oid}", body, size_bytes=size_bytes).json
+    posted = s.write(
+        name, "POST", f"/api/v3/repos/{name}/statuses/{commit.oid}", body, size_bytes=size_bytes
+    ).json
     s.require_present(posted["created_at"], f"a new status in {name}")
     statuses = repository.statuses.setdefault(commit, Statuses())
     statuses.latest[context], statuses.posted_at = (state, body["description"]), time.time()
@@ -46,7 +49,8 @@ def build_commits(s):
 
 @rule(2)
 def post_many_statuses(s, length=None):
-    """Reports often on one commit. That makes the storage compact its statuses, and long ones make it evict some."""
+    """Reports often on one commit.
+    That makes the storage compact its statuses, and long ones make it evict some."""
     _, repository = refs.with_commits(s)
     if len(repository.statuses) < 3:
         build_commits(s)
@@ -59,7 +63,10 @@ def post_many_statuses(s, length=None):
 
 @cluster_check
 def note_removable(s):
-    for repository in (*s.model.live.values(), *(each.repository for each in s.model.trash.values())):
+    for repository in (
+        *s.model.live.values(),
+        *(each.repository for each in s.model.trash.values()),
+    ):
         is_full = sum(each.size_bytes for each in repository.statuses.values()) > STATUS_BYTES
         tips = repository.tips
         for commit, statuses in repository.statuses.items():
@@ -72,14 +79,26 @@ def check_statuses(s, name, repository):
     for commit in repository.commits:
         if statuses := repository.statuses.get(commit):
             combined = s.read(f"/api/v3/repos/{name}/commits/{commit.oid}/status?per_page=100")
-            shown = {each["context"]: (each["state"], each["description"]) for each in combined["statuses"]}
-            kept = {key: value for key, value in statuses.latest.items() if key in shown or key not in statuses.removable}
+            shown = {
+                each["context"]: (each["state"], each["description"])
+                for each in combined["statuses"]
+            }
+            kept = {
+                key: value
+                for key, value in statuses.latest.items()
+                if key in shown or key not in statuses.removable
+            }
             require_equal(shown, kept, f"the statuses of {commit} in {name}")
             worst = min(RANKS[state] for state, _ in statuses.latest.values())
             state = combined["state"]
             if len(kept) < len(statuses.latest):
                 s.counts[REMOVED] += not statuses.were_removed
                 statuses.were_removed = True
-                require(RANKS[state] <= worst, f"the removal of statuses has improved {commit} in {name} to {state}")
+                require(
+                    RANKS[state] <= worst,
+                    f"the removal of statuses has improved {commit} in {name} to {state}",
+                )
             else:
-                require(RANKS[state] == worst, f"the combined status of {commit} in {name} is {state}")
+                require(
+                    RANKS[state] == worst, f"the combined status of {commit} in {name} is {state}"
+                )

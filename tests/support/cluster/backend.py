@@ -1,4 +1,5 @@
-"""The baseline server for comparisons: ``git http-backend`` behind nginx and fcgiwrap, with git's default settings."""
+"""The baseline server for comparisons: ``git http-backend`` behind nginx and fcgiwrap, with git's
+default settings."""
 
 import os
 import shutil
@@ -52,7 +53,9 @@ http {{
   }}
 }}
 """
-CERTIFICATE = "ssl_protocols TLSv1.3; ssl_certificate {0}/cert.pem; ssl_certificate_key {0}/tls.pem;"
+CERTIFICATE = (
+    "ssl_protocols TLSv1.3; ssl_certificate {0}/cert.pem; ssl_certificate_key {0}/tls.pem;"
+)
 
 SSHD = """
 ListenAddress 127.0.0.1:{port}
@@ -81,22 +84,40 @@ class Backend:
 
     def create(self, name: str) -> str:
         """Creates a repository, and returns its URL."""
-        git(self.root, self.root, "init", "--quiet", "--bare", "--initial-branch=main", f"{name}.git")
+        git(
+            self.root,
+            self.root,
+            "init",
+            "--quiet",
+            "--bare",
+            "--initial-branch=main",
+            f"{name}.git",
+        )
         return f"{self.url}/{name}.git"
 
 
 @contextmanager
 def http_backend(root: Path, workers: int, tls: Path | None = None) -> Iterator[Backend]:
-    """Creates ``root`` and runs the server, which handles ``workers`` requests at once. With ``tls``, it serves HTTPS with
-    that folder's ``cert.pem`` and ``tls.pem``."""
+    """Creates ``root`` and runs the server, which handles ``workers`` requests at once. With
+    ``tls``, it serves HTTPS with that folder's ``cert.pem`` and ``tls.pem``."""
     root.mkdir()
     port, password_port = free_ports(2)
-    programs = subprocess.run(["git", "--exec-path"], check=True, capture_output=True, text=True).stdout.strip()
+    programs = subprocess.run(
+        ["git", "--exec-path"], check=True, capture_output=True, text=True
+    ).stdout.strip()
     user = "user root;" if os.geteuid() == 0 else ""
-    scheme, ssl, certificate = ("https", "ssl", CERTIFICATE.format(tls)) if tls else ("http", "", "")
+    scheme, ssl, certificate = (
+        ("https", "ssl", CERTIFICATE.format(tls)) if tls else ("http", "", "")
+    )
     (root / "nginx.conf").write_text(
         NGINX.format(
-            user=user, port=port, password_port=password_port, root=root, programs=programs, ssl=ssl, certificate=certificate
+            user=user,
+            port=port,
+            password_port=password_port,
+            root=root,
+            programs=programs,
+            ssl=ssl,
+            certificate=certificate,
         )
     )
     (root / "passwords").write_text(f"bench:{{PLAIN}}{PASSWORD}\n")
@@ -105,13 +126,18 @@ def http_backend(root: Path, workers: int, tls: Path | None = None) -> Iterator[
         _running(root, "fcgiwrap", "-c", str(workers), "-s", f"unix:{root}/socket"),
         _running(root, "nginx", "-p", str(root), "-c", "nginx.conf", "-e", "stderr"),
     ):
-        wait(lambda: (root / "socket").exists() and connects("127.0.0.1", port), 10, "nginx and fcgiwrap listen")
+        wait(
+            lambda: (root / "socket").exists() and connects("127.0.0.1", port),
+            10,
+            "nginx and fcgiwrap listen",
+        )
         yield Backend(root, f"{scheme}://127.0.0.1:{port}", f"{scheme}://127.0.0.1:{password_port}")
 
 
 @contextmanager
 def sshd(backend: Backend, public_key: str) -> Iterator[str]:
-    """Runs OpenSSH's server on loopback, for the current user and this key. Yields the URL of the backend's root."""
+    """Runs OpenSSH's server on loopback, for the current user and this key.
+    Yields the URL of the backend's root."""
     root = backend.root
     (port,) = free_ports(1)
     new_key(root / "host_key")
@@ -129,8 +155,12 @@ def _running(home: Path, name: str, *arguments: str) -> Iterator[None]:
     """Runs a program in a new process session, because nodes also run that way."""
     binary = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
     if binary is None:
-        raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install {PACKAGES[name]}")
-    with subprocess.Popen([binary, *arguments], env=git_environment(home), start_new_session=True) as process:
+        raise SystemExit(
+            f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install {PACKAGES[name]}"
+        )
+    with subprocess.Popen(
+        [binary, *arguments], env=git_environment(home), start_new_session=True
+    ) as process:
         try:
             yield
         finally:

@@ -26,7 +26,8 @@ class Management:
         return call_json(self._url, method, path, body, Authorization=self._login)
 
     def messages(self) -> list[dict[str, Any]]:
-        """Returns all messages in the queue and requeues them, as the button in the management UI does."""
+        """Returns all messages in the queue and requeues them, as the button in the management UI
+        does."""
         asked = {"count": 1000, "ackmode": "ack_requeue_true", "encoding": "auto"}
         answer = self.ask("POST", f"{QUEUE}/get", asked)
         assert answer.status == 200, answer

@@ -1,7 +1,9 @@
-"""Brokers for transport tests, with one class per way of running one. Each has the real definitions and an admin user.
+"""Brokers for transport tests, with one class per way of running one. Each has the real definitions
+and an admin user.
 
-``DockerBroker`` is testcontainers' RabbitMQ on fixed loopback ports, so that it returns at the same address after ``docker
-kill`` and ``docker start``. ``given_broker.py`` has the class for a broker given by URL.
+``DockerBroker`` is testcontainers' RabbitMQ on fixed loopback ports, so that it returns at the same
+address after ``docker kill`` and ``docker start``. ``given_broker.py`` has the class for a broker
+given by URL.
 """
 
 import gc
@@ -24,25 +26,34 @@ from tests.support.cluster.management import Management, word
 
 ONE, TWO, THREE, GHOST = (NodeId(name) for name in ("node-1", "node.2", "node-3", "ghost"))
 MEMBERS = (ONE, TWO, THREE, GHOST)
-"""``GHOST`` is a member that never starts, so it has no listener and no queues. ``node.2`` tests a dot in a node id."""
+"""``GHOST`` is a member that never starts, so it has no listener and no queues.
+``node.2`` tests a dot in a node id."""
 ADMIN = "gitquorum-test-admin"
-PASSWORDS = {**{str(node): f"password of {node}" for node in MEMBERS}, OPERATOR: "look", ADMIN: "admin"}
+PASSWORDS = {
+    **{str(node): f"password of {node}" for node in MEMBERS},
+    OPERATOR: "look",
+    ADMIN: "admin",
+}
 START_TIMEOUT_S = 180.0
 
 
 def broker_definitions(queue_type: QueueType = "classic") -> dict[str, Any]:
-    """Returns the product's RabbitMQ definitions. Omits the queues of ``GHOST``, and adds an admin user for test cleanup."""
+    """Returns the product's RabbitMQ definitions.
+    Omits the queues of ``GHOST``, and adds an admin user for test cleanup."""
     data = definitions(MEMBERS, PASSWORDS, 1000, queue_type=queue_type)
     ghostly = {inbox(GHOST), replies(GHOST)}
     data["queues"] = [queue for queue in data["queues"] if queue["name"] not in ghostly]
     data["bindings"] = [
         binding
         for binding in data["bindings"]
-        if binding["destination"] not in ghostly and not binding["routing_key"].startswith("*.ghost.")
+        if binding["destination"] not in ghostly
+        and not binding["routing_key"].startswith("*.ghost.")
     ]
     (admin,) = definitions([NodeId(ADMIN)], {ADMIN: PASSWORDS[ADMIN]}, 0)["users"]
     data["users"].append({**admin, "tags": ["administrator"], "limits": {}})
-    data["permissions"].append({"user": ADMIN, "vhost": VHOST, "configure": ".*", "write": ".*", "read": ".*"})
+    data["permissions"].append(
+        {"user": ADMIN, "vhost": VHOST, "configure": ".*", "write": ".*", "read": ".*"}
+    )
     return data
 
 
@@ -61,7 +72,9 @@ def rabbitmqctl(folder: Path, *arguments: str) -> str:
     command = [str(script.with_name("rabbitmqctl")), "-q", "-n", place["nodename"], *arguments]
     done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
     if done.returncode:
-        raise RuntimeError(f"rabbitmqctl {' '.join(arguments)}: {done.stdout[-500:]}{done.stderr[-500:]}")
+        raise RuntimeError(
+            f"rabbitmqctl {' '.join(arguments)}: {done.stdout[-500:]}{done.stderr[-500:]}"
+        )
     return str(done.stdout)
 
 
@@ -75,7 +88,8 @@ class Broker(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Stops the broker. If the broker is external, this only removes what the tests have created on it."""
+        """Stops the broker.
+        If the broker is external, this only removes what the tests have created on it."""
 
     def kill(self) -> None:
         """Kills the broker with SIGKILL."""
@@ -104,7 +118,9 @@ class Broker(ABC):
     def look(self, queue: str, count: int = 1000, user: str = OPERATOR) -> list[dict[str, Any]]:
         """Returns the messages in a queue without removing them."""
         body = {"count": count, "ackmode": "ack_requeue_true", "encoding": "auto"}
-        found: list[dict[str, Any]] = self.api(f"queues/{VHOST}/{queue}/get", user=user, method="POST", body=body)
+        found: list[dict[str, Any]] = self.api(
+            f"queues/{VHOST}/{queue}/get", user=user, method="POST", body=body
+        )
         return found
 
     def purge(self, queue_type: QueueType = "classic") -> None:
@@ -128,11 +144,14 @@ class Broker(ABC):
             try:
                 if speaks_amqp(self.host, self.amqp_port, 1.0) and self.version:
                     return
-            except OSError as error:  # the broker is not listening yet, or has not loaded its users (HTTPError)
+            except OSError as error:
+                # The broker is not listening yet, or has not loaded its users (HTTPError).
                 last: object = error
             else:
                 last = "no AMQP"
-            assert time.monotonic() < give_up_at, f"{self!r} did not serve within {START_TIMEOUT_S:g} s: {last}"
+            assert time.monotonic() < give_up_at, (
+                f"{self!r} did not serve within {START_TIMEOUT_S:g} s: {last}"
+            )
             time.sleep(0.1)
 
 
@@ -165,7 +184,8 @@ class DockerBroker(Broker):
         self.container = _container(folder, image, amqp, management)
         try:
             with warnings.catch_warnings():
-                # testcontainers polls until the broker responds, and pika leaves those sockets to the garbage collector.
+                # testcontainers polls until the broker responds, and pika leaves those sockets to
+                # the garbage collector.
                 warnings.simplefilter("ignore", ResourceWarning)
                 self.container.start()
                 gc.collect()
@@ -186,16 +206,21 @@ class DockerBroker(Broker):
 
 
 def _container(folder: Path, image: str, amqp_port: int, management_port: int) -> Any:
-    """Returns an unstarted container. Its readiness check logs in as the administrator, since there is no guest user."""
+    """Returns an unstarted container.
+    Its readiness check logs in as the administrator, since there is no guest user."""
     with warnings.catch_warnings():
         # testcontainers' own module still uses a decorator that testcontainers deprecates.
-        warnings.filterwarnings("ignore", r"The @wait_container_is_ready decorator is deprecated", DeprecationWarning)
+        warnings.filterwarnings(
+            "ignore", r"The @wait_container_is_ready decorator is deprecated", DeprecationWarning
+        )
         from testcontainers.community.rabbitmq import RabbitMqContainer
     from testcontainers.core.config import ConnectionMode, testcontainers_config
 
-    # testcontainers' reaper would need another image. The fixtures stop their own containers, even after a failure.
+    # testcontainers' reaper would need another image. The fixtures stop their own containers, even
+    # after a failure.
     testcontainers_config.ryuk_disabled = True
-    # Inside a container, testcontainers would use the bridge's gateway, but the ports are bound only to loopback.
+    # Inside a container, testcontainers would use the bridge's gateway, but the ports are bound
+    # only to loopback.
     testcontainers_config.connection_mode_override = ConnectionMode.docker_host
     testcontainers_config.tc_host_override = "127.0.0.1"
     testcontainers_config.sleep_time = 0.2
@@ -207,5 +232,7 @@ def _container(folder: Path, image: str, amqp_port: int, management_port: int) -
     made.ports = {"5672/tcp": ("127.0.0.1", amqp_port), "15672/tcp": ("127.0.0.1", management_port)}
     made.with_kwargs(labels={"org.gitquorum.tests": "transport"})
     made.with_copy_into_container(folder / "gitquorum.json", "/etc/rabbitmq/gitquorum.json", 0o644)
-    made.with_copy_into_container(folder / "90-gitquorum.conf", "/etc/rabbitmq/conf.d/90-gitquorum.conf", 0o644)
+    made.with_copy_into_container(
+        folder / "90-gitquorum.conf", "/etc/rabbitmq/conf.d/90-gitquorum.conf", 0o644
+    )
     return made

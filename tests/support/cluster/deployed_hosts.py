@@ -13,8 +13,15 @@ PATIENCE_S = 180
 def prepare_laptop(laptop: Host) -> None:
     """Gives the laptop a user with a repository."""
     laptop.run(f"useradd --create-home {USER}; install -d -o {USER} {PROJECT}")
-    as_user(laptop, f"git config --global user.name {USER}; git config --global user.email {USER}@example.org")
-    as_user(laptop, "git init --initial-branch main; echo Hello > README.md; git add .; git commit --message Begin")
+    as_user(
+        laptop,
+        f"git config --global user.name {USER}; git config --global user.email {USER}@example.org",
+    )
+    as_user(
+        laptop,
+        "git init --initial-branch main; echo Hello > README.md; git add .; "
+        "git commit --message Begin",
+    )
 
 
 def status(host: Host) -> dict:
@@ -22,15 +29,23 @@ def status(host: Host) -> dict:
 
 
 def await_copies(hosts: dict[str, Host]) -> None:
-    """Waits until every node is ready, and has a copy of the repository that is at least as new as the newest is now."""
+    """Waits until every node is ready, and has a copy of the repository that is at least as new as
+    the newest is now."""
     newest: list[int] = []
 
     def copied() -> bool:
         state = status(hosts["git2"])
-        replicas = [replica for each in state["repositories"] if each["repo_id"] == REPOSITORY for replica in each["replicas"]]
+        replicas = [
+            replica
+            for each in state["repositories"]
+            if each["repo_id"] == REPOSITORY
+            for replica in each["replicas"]
+        ]
         versions = [replica["version"] or 0 for replica in replicas]
         newest.append(max(versions, default=0))
-        return state["ready"] and len(versions) == 3 and min(versions) >= next(filter(None, newest), 1)
+        return (
+            state["ready"] and len(versions) == 3 and min(versions) >= next(filter(None, newest), 1)
+        )
 
     wait(copied, PATIENCE_S, "all three hosts have the repository", pause_s=1)
 

@@ -1,6 +1,8 @@
-"""Adds latency between the nodes of a local cluster: each reaches the others through a relay that delays every byte.
+"""Adds latency between the nodes of a local cluster: each reaches the others through a relay that
+delays every byte.
 
-The broker is located next to node 1. A bandwidth limit applies to each relay and direction separately.
+The broker is located next to node 1. A bandwidth limit applies to each relay and direction
+separately.
 """
 
 import asyncio
@@ -40,8 +42,11 @@ class Distance:
             direction.delay_s = self._delay_s
 
     def to(self, port: int) -> int:
-        """Starts a relay that forwards traffic to ``port`` with a delay. Returns the relay's port."""
-        there, back = (Direction(delay_s=self._delay_s, bits_per_s=self._bits_per_s) for _ in range(2))
+        """Starts a relay that forwards traffic to ``port`` with a delay.
+        Returns the relay's port."""
+        there, back = (
+            Direction(delay_s=self._delay_s, bits_per_s=self._bits_per_s) for _ in range(2)
+        )
         self._directions += there, back
         self._relays.append(Relay(lambda: ("127.0.0.1", port), there, back))
         return asyncio.run_coroutine_threadsafe(self._relays[-1].listen(), self._loop).result()

@@ -1,10 +1,13 @@
-"""Starts the commands and nodes of test clusters by forking a process that has already imported them.
+"""Starts the commands and nodes of test clusters by forking a process that has already imported
+them.
 
-Importing a node and building its routes takes three seconds of CPU time, which is more than most tests use afterwards. A fork
-has its own session, folder, environment and command line, so commands and tests find and signal it like any other node.
+Importing a node and building its routes takes three seconds of CPU time, which is more than most
+tests use afterwards. A fork has its own session, folder, environment and command line, so commands
+and tests find and signal it like any other node.
 
-Forks share their hash seed, their route validators and the order of their imports. Bugs that depend on those are left to the
-tests that start new interpreters: those of machines, containers, rolling upgrades and the nemesis.
+Forks share their hash seed, their route validators and the order of their imports. Bugs that depend
+on those are left to the tests that start new interpreters: those of machines, containers, rolling
+upgrades and the nemesis.
 """
 
 import atexit
@@ -34,7 +37,8 @@ COMMAND = [sys.executable, "-P", "-m", "node"]
 REQUEST_BYTES_MAX = 1 << 17
 PROBE_TIMEOUT_S = 60
 PR_SET_MM, PR_SET_MM_MAP = 35, 14
-"""The operation of ``prctl`` that tells the kernel where a process keeps its command line and its environment."""
+"""The operation of ``prctl`` that tells the kernel where a process keeps its command line and its
+environment."""
 
 
 class ForkServer:
@@ -44,14 +48,20 @@ class ForkServer:
         self._lock = threading.Lock()
         self._process = None
         self._works = False
-        self._environment = dict(os.environ)  # a test may have patched ``os.environ`` by the time that the server starts
+        # A test may have patched ``os.environ`` by the time that the server starts.
+        self._environment = dict(os.environ)
 
     def is_ready_for(self, env):
-        """Whether a fork can stand in for a new interpreter with this environment. The first call starts the server."""
+        """Whether a fork can stand in for a new interpreter with this environment.
+        The first call starts the server."""
         with self._lock:
             if self._process is None:
                 self._start()
-            return self._works and self._process.poll() is None and _read_at_startup(env) == _read_at_startup(self._environment)
+            return (
+                self._works
+                and self._process.poll() is None
+                and _read_at_startup(env) == _read_at_startup(self._environment)
+            )
 
     def _start(self):
         self._folder = tempfile.TemporaryDirectory(prefix="gitquorum-forks-")
@@ -62,8 +72,14 @@ class ForkServer:
         )
         atexit.register(self._close)
         assert self._process.stdout.readline(), "the fork server has not started"
-        with suppress(OSError):  # some kernels cannot change a command line, or hide the exit code of another's child
-            self._works = self.run([*COMMAND, "no-such-command"], self._environment, ROOT, PROBE_TIMEOUT_S).returncode == 2
+        # Some kernels cannot change a command line, or hide the exit code of another's child.
+        with suppress(OSError):
+            self._works = (
+                self.run(
+                    [*COMMAND, "no-such-command"], self._environment, ROOT, PROBE_TIMEOUT_S
+                ).returncode
+                == 2
+            )
 
     def _close(self):
         self._process.communicate()
@@ -79,17 +95,26 @@ class ForkServer:
 
 
 def _read_at_startup(env):
-    return {name: value for name, value in env.items() if name.startswith(("LD_", "PYTHON", "SSL_", "TZ"))}
+    return {
+        name: value
+        for name, value in env.items()
+        if name.startswith(("LD_", "PYTHON", "SSL_", "TZ"))
+    }
 
 
 class _Fork:
-    """A child of the server. It is reaped only after this connection is closed, so its pid stays valid until then."""
+    """A child of the server.
+    It is reaped only after this connection is closed, so its pid stays valid until then."""
 
     def __init__(self, address, command, env, cwd, out, err):
         self._command = command
         self._line = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._line.connect(address)
-        socket.send_fds(self._line, [json.dumps([command, dict(env), str(cwd)]).encode()], [out.fileno(), err.fileno()])
+        socket.send_fds(
+            self._line,
+            [json.dumps([command, dict(env), str(cwd)]).encode()],
+            [out.fileno(), err.fileno()],
+        )
         self.pid = int(self._line.recv(16))
 
     def wait(self, timeout_s):
@@ -97,7 +122,9 @@ class _Fork:
         with self._line, ExitStack() as stack:
             stack.callback(os.kill, self.pid, signal.SIGKILL)
             waiting = select.poll()
-            waiting.register(stack.enter_context(open(os.pidfd_open(self.pid), "rb")), select.POLLIN)
+            waiting.register(
+                stack.enter_context(open(os.pidfd_open(self.pid), "rb")), select.POLLIN
+            )
             if not waiting.poll(timeout_s * 1000):
                 raise subprocess.TimeoutExpired(self._command, timeout_s)
             return os.waitstatus_to_exitcode(_stat(self.pid)[52])
@@ -105,7 +132,12 @@ class _Fork:
 
 def _stat(pid):
     """Returns the numeric fields of ``/proc/PID/stat``, by their numbers in proc(5)."""
-    return dict(enumerate(map(int, Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1:]), start=4))
+    return dict(
+        enumerate(
+            map(int, Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1:]),
+            start=4,
+        )
+    )
 
 
 # ---------------------------------------------------------------- the server
@@ -122,9 +154,23 @@ def _show_as(command, env):
         start = libc.malloc(len(text))
         ctypes.memmove(start, text, len(text))
         bounds += start, start + len(text)
-    segments = fields[26], fields[27], fields[45], fields[46], fields[47], libc.sbrk(ctypes.c_long(0)), fields[28]
+    segments = (
+        fields[26],
+        fields[27],
+        fields[45],
+        fields[46],
+        fields[47],
+        libc.sbrk(ctypes.c_long(0)),
+        fields[28],
+    )
     layout = struct.pack("12QIi", *segments, *bounds, 0, 0, -1)
-    if libc.prctl(PR_SET_MM, ctypes.c_ulong(PR_SET_MM_MAP), layout, ctypes.c_ulong(len(layout)), ctypes.c_ulong(0)):
+    if libc.prctl(
+        PR_SET_MM,
+        ctypes.c_ulong(PR_SET_MM_MAP),
+        layout,
+        ctypes.c_ulong(len(layout)),
+        ctypes.c_ulong(0),
+    ):
         raise OSError(ctypes.get_errno(), "the command line cannot be changed")
 
 
@@ -140,14 +186,18 @@ def _preload(address, patches):
     from node.command.local import processes
     from tests.support.route_fields import sharing_route_fields
 
-    commands = (module.name for module in pkgutil.walk_packages([f"{ROOT}/node/command"], "node.command."))
+    commands = (
+        module.name for module in pkgutil.walk_packages([f"{ROOT}/node/command"], "node.command.")
+    )
     for module in "node.__main__", "node.serve", *commands:
         import_module(module)
     patches.enter_context(sharing_route_fields())
     for router in bare_app().state.routers:
         for route in router.routes:
             route.methods  # noqa: B018  # this builds the route's validators, which the forks then share
-    stand_in = SimpleNamespace(**vars(subprocess) | {"Popen": partial(_start_node, address, _read_at_startup(os.environ))})
+    stand_in = SimpleNamespace(
+        **vars(subprocess) | {"Popen": partial(_start_node, address, _read_at_startup(os.environ))}
+    )
     patches.enter_context(patch.object(processes, "subprocess", stand_in))
 
 

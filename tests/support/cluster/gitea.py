@@ -1,4 +1,5 @@
-"""Runs Gitea with SQLite, for comparisons and imports. Gitea refuses to run as root, so under root it runs as ``nobody``."""
+"""Runs Gitea with SQLite, for comparisons and imports.
+Gitea refuses to run as root, so under root it runs as ``nobody``."""
 
 import os
 import shutil
@@ -44,7 +45,8 @@ class Gitea:
 
 @contextmanager
 def gitea(program: str, more: str = "") -> Iterator[Gitea]:
-    """Runs Gitea. ``more`` is appended to the ``[server]`` section of its settings. All other settings have their defaults."""
+    """Runs Gitea. ``more`` is appended to the ``[server]`` section of its settings.
+    All other settings have their defaults."""
     with tempfile.TemporaryDirectory() as folder:
         port, ssh_port = free_ports(2)
         ini = Path(folder, "app.ini")
@@ -54,15 +56,29 @@ def gitea(program: str, more: str = "") -> Iterator[Gitea]:
             shutil.chown(path, user)
         command = [program, "--work-path", folder, "--config", str(ini)]
         environment = {"HOME": folder, "PATH": os.environ["PATH"]}
-        options: dict[str, Any] = {"user": user or None, "cwd": folder, "env": environment, "text": True}
+        options: dict[str, Any] = {
+            "user": user or None,
+            "cwd": folder,
+            "env": environment,
+            "text": True,
+        }
         subprocess.check_output([*command, "migrate"], **options)
-        account = "admin user create --username bench --email bench@example.org --random-password --must-change-password=false"
+        account = (
+            "admin user create --username bench --email bench@example.org --random-password "
+            "--must-change-password=false"
+        )
         subprocess.check_output(command + account.split(), **options)
         words = "admin user generate-access-token --username bench --scopes all --raw"
         token = subprocess.check_output(command + words.split(), **options).split()[-1]
-        with subprocess.Popen([*command, "web"], stdout=subprocess.DEVNULL, start_new_session=True, **options) as process:
+        with subprocess.Popen(
+            [*command, "web"], stdout=subprocess.DEVNULL, start_new_session=True, **options
+        ) as process:
             try:
-                wait(lambda: connects("127.0.0.1", port) and connects("127.0.0.1", ssh_port), 120, "Gitea listens")
+                wait(
+                    lambda: connects("127.0.0.1", port) and connects("127.0.0.1", ssh_port),
+                    120,
+                    "Gitea listens",
+                )
                 yield Gitea(f"http://127.0.0.1:{port}", ssh_port, token)
             finally:
                 process.terminate()

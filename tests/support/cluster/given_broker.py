@@ -1,7 +1,9 @@
-"""Runs tests on an external broker at a given URL, and restores the broker's original state afterwards.
+"""Runs tests on an external broker at a given URL, and restores the broker's original state
+afterwards.
 
-``GivenBroker`` creates the vhost ``gitquorum`` and the nodes' users, and removes them afterwards. It refuses to run if they
-exist and were not created by a test. ``GivenVhost`` hosts a whole cluster, whose nodes all log in as the user in the URL.
+``GivenBroker`` creates the vhost ``gitquorum`` and the nodes' users, and removes them afterwards.
+It refuses to run if they exist and were not created by a test. ``GivenVhost`` hosts a whole
+cluster, whose nodes all log in as the user in the URL.
 """
 
 from contextlib import closing
@@ -22,7 +24,8 @@ MADE_BY_TESTS = "made by the tests of gitquorum; may be deleted"
 
 
 class GivenBroker(Broker):
-    """Creates a vhost and users on an external broker. The user in the broker's URL must be an administrator."""
+    """Creates a vhost and users on an external broker.
+    The user in the broker's URL must be an administrator."""
 
     def __init__(self, source: Source) -> None:
         assert source.management is not None
@@ -33,13 +36,18 @@ class GivenBroker(Broker):
             names = (*map(str, MEMBERS), OPERATOR, ADMIN)
             foreign = [name for name in names if self._master.exists(f"users/{word(name)}")]
             if foreign:
-                raise SourceRefused(f"{self._master.url} has users {foreign} that no test made: it is no broker for tests")
+                raise SourceRefused(
+                    f"{self._master.url} has users {foreign} that no test made: "
+                    "it is no broker for tests"
+                )
         make_vhost(self._master, VHOST)
         self.load(broker_definitions())
 
     def load(self, data: dict[str, Any]) -> None:
         # The vhost already exists. Keep its description, which marks it as created by a test.
-        self._master.api("definitions", "POST", {name: value for name, value in data.items() if name != "vhosts"})
+        self._master.api(
+            "definitions", "POST", {name: value for name, value in data.items() if name != "vhosts"}
+        )
 
     def close(self) -> None:
         for name in (*map(str, MEMBERS), OPERATOR, ADMIN):
@@ -48,8 +56,9 @@ class GivenBroker(Broker):
 
 
 class GivenVhost:
-    """The vhost for a whole cluster on an external broker. A new vhost is created if the URL's user has permission. Otherwise
-    the vhost in the URL is used. That vhost must have no gitquorum queues, and is cleaned up afterwards."""
+    """The vhost for a whole cluster on an external broker. A new vhost is created if the URL's user
+    has permission. Otherwise the vhost in the URL is used. That vhost must have no gitquorum
+    queues, and is cleaned up afterwards."""
 
     NAME = "gitquorum-test-cluster"
 
@@ -60,7 +69,9 @@ class GivenVhost:
             make_vhost(self._master, self.NAME)
             self.url = source.url.removesuffix(urlsplit(source.url).path) + f"/{self.NAME}"
         elif self._ours():
-            raise SourceRefused(f"{source.title} has queues named gitquorum already: it is no broker for tests")
+            raise SourceRefused(
+                f"{source.title} has queues named gitquorum already: it is no broker for tests"
+            )
 
     def close(self) -> None:
         if self._master is not None:
@@ -88,7 +99,8 @@ class GivenVhost:
 
 
 def make_vhost(master: Management, name: str) -> None:
-    """Creates an empty vhost. If an earlier run left a vhost with this name, deletes that vhost first.
+    """Creates an empty vhost. If an earlier run left a vhost with this name, deletes that vhost
+    first.
 
     Raises:
         SourceRefused: the vhost exists, and was not created by a test.
@@ -96,8 +108,12 @@ def make_vhost(master: Management, name: str) -> None:
     if is_ours(master, name):
         drop_vhost(master, name)
     elif master.exists(f"vhosts/{word(name)}"):
-        raise SourceRefused(f"{master.url} has a vhost {name!r} that no test made: it is no broker for tests")
-    master.api(f"vhosts/{word(name)}", "PUT", {"description": MADE_BY_TESTS, "tags": "gitquorum-tests"})
+        raise SourceRefused(
+            f"{master.url} has a vhost {name!r} that no test made: it is no broker for tests"
+        )
+    master.api(
+        f"vhosts/{word(name)}", "PUT", {"description": MADE_BY_TESTS, "tags": "gitquorum-tests"}
+    )
     everything = {"configure": ".*", "write": ".*", "read": ".*"}
     master.api(f"permissions/{word(name)}/{word(master.user)}", "PUT", everything)
 

@@ -1,8 +1,10 @@
-"""A whole cluster for tests: real node processes and a real broker, run by the command ``gitquorum``, and used with stock git.
+"""A whole cluster for tests: real node processes and a real broker, run by the command
+``gitquorum``, and used with stock git.
 
-Tests start and stop everything as a user would (``up``, ``kill``, ``start``, ``broker kill`` …), in their own folder and on
-their own ports. Every wait has a deadline, and a timeout reports what was awaited. Processes are found by the cluster's folder
-in their command line, and then tracked by pid. ``close`` stops all of them, and fails if any is left.
+Tests start and stop everything as a user would (``up``, ``kill``, ``start``, ``broker kill`` …), in
+their own folder and on their own ports. Every wait has a deadline, and a timeout reports what was
+awaited. Processes are found by the cluster's folder in their command line, and then tracked by pid.
+``close`` stops all of them, and fails if any is left.
 """
 
 import asyncio
@@ -47,9 +49,11 @@ ABORT_S = 0.6
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 60.0
 PATIENCE_S = 60.0
-"""The default timeout for waiting. Where the product guarantees a time limit, tests assert that limit separately."""
+"""The default timeout for waiting.
+Where the product guarantees a time limit, tests assert that limit separately."""
 UP_TIMEOUT_S = 300.0
-"""Longer than the internal timeouts of ``gitquorum up``, so that the command can report what went wrong."""
+"""Longer than the internal timeouts of ``gitquorum up``, so that the command can report what went
+wrong."""
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
@@ -62,8 +66,36 @@ _numbers = count(1)
 _forks = ForkServer()
 
 _CLIENT_COMMANDS = {
-    *("access", "audit", "backup", "ca", "dataloss", "doctor", "group", "hook", "init", "key", "kill", "lfs", "node"),
-    *("node-key", "quota", "repair", "repo", "restore", "ssh", "status", "token", "tx", "upgrade", "user", "verify", "whoami"),
+    *(
+        "access",
+        "audit",
+        "backup",
+        "ca",
+        "dataloss",
+        "doctor",
+        "group",
+        "hook",
+        "init",
+        "key",
+        "kill",
+        "lfs",
+        "node",
+    ),
+    *(
+        "node-key",
+        "quota",
+        "repair",
+        "repo",
+        "restore",
+        "ssh",
+        "status",
+        "token",
+        "tx",
+        "upgrade",
+        "user",
+        "verify",
+        "whoami",
+    ),
 }
 _SPAWNING_SUBCOMMANDS = {"import", "join", "mirror", "replace", "reset", "restart"}
 
@@ -93,23 +125,46 @@ class Ran:
 
 
 def run(
-    command: list[str], env: Mapping[str, str], cwd: Path, timeout_s: float = 90.0, ok: bool = True, stdin: bytes = b""
+    command: list[str],
+    env: Mapping[str, str],
+    cwd: Path,
+    timeout_s: float = 90.0,
+    ok: bool = True,
+    stdin: bytes = b"",
 ) -> Ran:
-    """Runs a program to completion. If ``ok`` is set, a nonzero exit code fails the test and shows the output."""
+    """Runs a program to completion.
+    If ``ok`` is set, a nonzero exit code fails the test and shows the output."""
     began = time.monotonic()
-    done = subprocess.run(command, env=dict(env), cwd=cwd, input=stdin, capture_output=True, check=False, timeout=timeout_s)
+    done = subprocess.run(
+        command,
+        env=dict(env),
+        cwd=cwd,
+        input=stdin,
+        capture_output=True,
+        check=False,
+        timeout=timeout_s,
+    )
     return _checked(done, time.monotonic() - began, ok)
 
 
 def _checked(done: subprocess.CompletedProcess[bytes], seconds: float, ok: bool) -> Ran:
-    ran = Ran(done.returncode, done.stdout.decode("utf-8", "replace"), done.stderr.decode("utf-8", "replace"), seconds)
-    assert not ok or ran.code == 0, f"{done.args} ended with {ran.code} after {seconds:.1f} s:\n{ran.said}"
+    ran = Ran(
+        done.returncode,
+        done.stdout.decode("utf-8", "replace"),
+        done.stderr.decode("utf-8", "replace"),
+        seconds,
+    )
+    assert not ok or ran.code == 0, (
+        f"{done.args} ended with {ran.code} after {seconds:.1f} s:\n{ran.said}"
+    )
     return ran
 
 
-def run_gitquorum(arguments: list[str], env: Mapping[str, str], cwd: Path, timeout_s: float, ok: bool) -> Ran:
-    """Like ``run``, for the ``gitquorum`` command. To save startup time, it runs in this process where that is safe, or
-    else in a fork."""
+def run_gitquorum(
+    arguments: list[str], env: Mapping[str, str], cwd: Path, timeout_s: float, ok: bool
+) -> Ran:
+    """Like ``run``, for the ``gitquorum`` command. To save startup time, it runs in this process
+    where that is safe, or else in a fork."""
     if not _may_run_in_process(arguments):
         if not _forks.is_ready_for(env):
             return run([*COMMAND, *arguments], env, cwd, timeout_s, ok)
@@ -117,24 +172,36 @@ def run_gitquorum(arguments: list[str], env: Mapping[str, str], cwd: Path, timeo
             return _checked(_forks.run([*COMMAND, *arguments], env, cwd, timeout_s), seconds(), ok)
     from node.__main__ import main
 
-    stdin, out, err = (io.TextIOWrapper(io.BytesIO(), "utf-8", "replace", write_through=True) for _ in range(3))
-    with patch.dict(os.environ, env, clear=True), patch("sys.stdin", stdin), chdir(cwd), timed() as seconds:
+    stdin, out, err = (
+        io.TextIOWrapper(io.BytesIO(), "utf-8", "replace", write_through=True) for _ in range(3)
+    )
+    with (
+        patch.dict(os.environ, env, clear=True),
+        patch("sys.stdin", stdin),
+        chdir(cwd),
+        timed() as seconds,
+    ):
         with redirect_stdout(out), redirect_stderr(err):
             code = main(arguments)
-        ran = Ran(int(code), out.buffer.getvalue().decode(), err.buffer.getvalue().decode(), seconds())
+        ran = Ran(
+            int(code), out.buffer.getvalue().decode(), err.buffer.getvalue().decode(), seconds()
+        )
     assert not ok or ran.code == 0, f"gitquorum {arguments} ended with {ran.code}:\n{ran.said}"
     return ran
 
 
 def _may_run_in_process(arguments: list[str]) -> bool:
-    """Whether the command can run in this process. Commands change global state, so no other thread or loop may be running."""
+    """Whether the command can run in this process.
+    Commands change global state, so no other thread or loop may be running."""
     while arguments[0] == "-C":
         arguments = arguments[2:]
     if arguments[0] not in _CLIENT_COMMANDS or _SPAWNING_SUBCOMMANDS.intersection(arguments):
         return False
     with suppress(RuntimeError):
         return not asyncio.get_running_loop()
-    return [thread for thread in threading.enumerate() if not thread.daemon] == [threading.current_thread()]
+    return [thread for thread in threading.enumerate() if not thread.daemon] == [
+        threading.current_thread()
+    ]
 
 
 # ---------------------------------------------------------------- git
@@ -158,14 +225,31 @@ def git_environment(**more: str) -> dict[str, str]:
     }
 
 
-def git(*arguments: str, cwd: Path, ok: bool = True, timeout_s: float = 90.0, stdin: bytes = b"", **env: str) -> Ran:
+def git(
+    *arguments: str,
+    cwd: Path,
+    ok: bool = True,
+    timeout_s: float = 90.0,
+    stdin: bytes = b"",
+    **env: str,
+) -> Ran:
     """Runs stock git in an isolated environment."""
-    settings = ("-c", "init.defaultBranch=main", "-c", "core.fsync=none", "-c", "gc.auto=0", "-c", "maintenance.auto=false")
+    settings = (
+        "-c",
+        "init.defaultBranch=main",
+        "-c",
+        "core.fsync=none",
+        "-c",
+        "gc.auto=0",
+        "-c",
+        "maintenance.auto=false",
+    )
     return run([GIT, *settings, *arguments], git_environment(**env), cwd, timeout_s, ok, stdin)
 
 
 def refs_of(listing: str) -> dict[str, str]:
-    """Parses the output of ``git ls-remote`` or ``git show-ref`` into object IDs by ref. Omits HEAD and peeled tags."""
+    """Parses the output of ``git ls-remote`` or ``git show-ref`` into object IDs by ref.
+    Omits HEAD and peeled tags."""
     pairs = (line.split() for line in listing.splitlines())
     return {ref: oid for oid, ref in pairs if ref != "HEAD" and not ref.endswith("^{}")}
 
@@ -198,14 +282,23 @@ class Work:
         return refs_of(self.git("show-ref", ok=False).out)
 
     def pack(self, new: str, old: str) -> bytes:
-        """Returns a pack of the objects in ``new`` but not in ``old``. It may contain deltas against the objects in ``old``."""
+        """Returns a pack of the objects in ``new`` but not in ``old``.
+        It may contain deltas against the objects in ``old``."""
         command = [GIT, "pack-objects", "--quiet", "--thin", "--revs", "--stdout"]
         wanted = f"{new}\n^{old}\n".encode()
-        done = subprocess.run(command, cwd=self.path, env=git_environment(), input=wanted, capture_output=True, check=True)
+        done = subprocess.run(
+            command,
+            cwd=self.path,
+            env=git_environment(),
+            input=wanted,
+            capture_output=True,
+            check=True,
+        )
         return done.stdout
 
     def hook(self, name: str, script: str) -> None:
-        """Installs a client hook. ``pre-push`` runs after the refs were read and before anything is sent."""
+        """Installs a client hook.
+        ``pre-push`` runs after the refs were read and before anything is sent."""
         path = self.path / ".git" / "hooks" / name
         path.write_text(f"#!/bin/sh\n{script}\n")
         path.chmod(0o755)
@@ -216,7 +309,8 @@ class Work:
 
 @dataclass
 class Cluster:
-    """A cluster of three nodes in ``folder/.gitquorum``. Methods identify a node by its number: 1, 2 or 3."""
+    """A cluster of three nodes in ``folder/.gitquorum``.
+    Methods identify a node by its number: 1, 2 or 3."""
 
     folder: Path
     broker: str
@@ -237,13 +331,21 @@ class Cluster:
     # ------------------------------------------------------------ start and end
 
     def up(self) -> Ran:
-        """Starts the cluster, or the parts of it that are not running. Tries port ranges until it finds a free one."""
+        """Starts the cluster, or the parts of it that are not running.
+        Tries port ranges until it finds a free one."""
         if (self.home / "cluster.json").exists():
             return self.cli("up", *self._broker_options(), timeout_s=UP_TIMEOUT_S)
         self.folder.mkdir(parents=True, exist_ok=True)
         for _ in range(5):
             self.base_port = free_port_range(len(NODES))
-            ran = self.cli("up", "--base-port", str(self.base_port), *self._broker_options(), ok=False, timeout_s=UP_TIMEOUT_S)
+            ran = self.cli(
+                "up",
+                "--base-port",
+                str(self.base_port),
+                *self._broker_options(),
+                ok=False,
+                timeout_s=UP_TIMEOUT_S,
+            )
             if ran.code == 0 or "is in use by" not in ran.err:
                 break
             self.cli("down", "--purge")
@@ -251,20 +353,26 @@ class Cluster:
         return ran
 
     def _broker_options(self) -> tuple[str, ...]:
-        """Returns explicit broker options for ``up``, so that the command never falls back to another broker."""
+        """Returns explicit broker options for ``up``, so that the command never falls back to
+        another broker."""
         if self.source is None:
             return ("--broker", "direct")
         if self.source.kind == "url":
             self._vhost = self._vhost or GivenVhost(self.source)
             return ("--broker", self._vhost.url)
-        return ("--broker", self.source.kind, *(("--image", self.source.image) if self.source.image else ()))
+        return (
+            "--broker",
+            self.source.kind,
+            *(("--image", self.source.image) if self.source.image else ()),
+        )
 
     @property
     def _container(self) -> docker.Container:
         return docker.Container(self.home / "broker")
 
     def close(self) -> None:
-        """Stops everything. Fails if a process is left, or if a log contains a secret or a field of an unexpected type."""
+        """Stops everything. Fails if a process is left, or if a log contains a secret or a field of
+        an unexpected type."""
         try:
             self._end_processes()
         finally:
@@ -328,7 +436,8 @@ class Cluster:
         return True
 
     def wait_ready(self) -> None:
-        """Waits until no node suspects a peer. A node stays suspected for a while after it has started or resumed."""
+        """Waits until no node suspects a peer.
+        A node stays suspected for a while after it has started or resumed."""
         wait(self.ready, READY_TIMEOUT_S, "every node trusts its peers", 0.1)
 
     # ------------------------------------------------------------ the command
@@ -337,14 +446,27 @@ class Cluster:
     def home(self) -> Path:
         return self.folder / ".gitquorum"
 
-    def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 60.0, env: Mapping[str, str] | None = None) -> Ran:
-        """Runs ``gitquorum …`` on this cluster. The cluster has no access control, so that tests need no accounts."""
-        kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
-        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # allows a non-TLS remote broker
-        given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack caused by an earlier test could trigger a later test's fault point
+    def cli(
+        self,
+        *arguments: str,
+        ok: bool = True,
+        timeout_s: float = 60.0,
+        env: Mapping[str, str] | None = None,
+    ) -> Ran:
+        """Runs ``gitquorum …`` on this cluster.
+        The cluster has no access control, so that tests need no accounts."""
+        kept = {
+            name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")
+        }
+        # Allows a non-TLS remote broker.
+        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}
+        # A repack caused by an earlier test could trigger a later test's fault point.
+        given["GITQUORUM_JOIN_PACKS"] = "0"
         given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
         environment = {**kept, **given, **self.settings, **(env or {})}
-        return run_gitquorum(["-C", str(self.home), *arguments], environment, self.folder, timeout_s, ok)
+        return run_gitquorum(
+            ["-C", str(self.home), *arguments], environment, self.folder, timeout_s, ok
+        )
 
     def status(self) -> dict[str, Any]:
         found: dict[str, Any] = self.cli("status", "--json").json()
@@ -358,7 +480,8 @@ class Cluster:
     # ------------------------------------------------------------ failures
 
     def tainted(self, node: int) -> None:
-        """Marks the node as killed. Tests call this if they kill a node without using ``kill()``."""
+        """Marks the node as killed.
+        Tests call this if they kill a node without using ``kill()``."""
         self._tainted[node] = "killed"
 
     def kill(self, *nodes: int) -> None:
@@ -381,11 +504,13 @@ class Cluster:
             self._tainted.pop(node, None)
 
     def arm(self, fault: str, *nodes: int) -> None:
-        """Restarts these nodes with an armed fault point (node/common/fault_points.py), and waits until all are ready."""
+        """Restarts these nodes with an armed fault point (node/common/fault_points.py), and waits
+        until all are ready."""
         self.start_with({"GITQUORUM_FAULT_POINTS": json.dumps([fault])}, *nodes)
 
     def start_with(self, env: Mapping[str, str], *nodes: int) -> None:
-        """Restarts these nodes with settings for this test only, and waits until the cluster is ready."""
+        """Restarts these nodes with settings for this test only, and waits until the cluster is
+        ready."""
         self.kill(*nodes)
         self.cli("up", *self._broker_options(), env=env, timeout_s=UP_TIMEOUT_S)
         for node in nodes:
@@ -406,12 +531,16 @@ class Cluster:
         self._tainted.pop(node, None)
 
     def unread_connections(self, node: int) -> int:
-        """Counts the connections from this process on which the node has unread bytes. Ignores peer connections."""
+        """Counts the connections from this process on which the node has unread bytes.
+        Ignores peer connections."""
         port = self.base_port + node - 1
         mine = {each.laddr.port for each in psutil.Process().net_connections("tcp")}
         rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
         return sum(
-            local.endswith(f":{port:04X}") and int(remote[-4:], 16) in mine and state == "01" and int(queues[-8:], 16) > 0
+            local.endswith(f":{port:04X}")
+            and int(remote[-4:], 16) in mine
+            and state == "01"
+            and int(queues[-8:], 16) > 0
             for _, local, remote, state, queues, *_ in rows
         )
 
@@ -428,7 +557,8 @@ class Cluster:
         return "kill -KILL " + " ".join(str(self.pid(node)) for node in nodes)
 
     def broker_kill(self) -> None:
-        """Runs ``gitquorum broker kill``, which sends SIGKILL to the broker's process or container."""
+        """Runs ``gitquorum broker kill``, which sends SIGKILL to the broker's process or
+        container."""
         self._broker_tainted = True
         self.cli("broker", "kill")
 
@@ -441,7 +571,8 @@ class Cluster:
         config = str(self.home / f"node-{node}" / "node.toml")
         found = [process for process in psutil.process_iter() if config in command_line(process)]
         pids = {process.pid for process in found}
-        # A forked child shows the node's command line until it executes git, and may already have exited.
+        # A forked child shows the node's command line until it executes git, and may already have
+        # exited.
         own = [process.pid for process in found if _parent(process) not in {0, *pids}]
         assert len(own) == 1, f"node-{node} runs {len(own)} times"
         return own[0]
@@ -466,20 +597,35 @@ class Cluster:
         return f"http://127.0.0.1:{self.base_port + METRICS_ABOVE + node - 1}"
 
     def get(self, node: int, path: str, **headers: str) -> NodeAnswer:
-        return request(self.url(node), "GET", path, headers={k.replace("_", "-"): v for k, v in headers.items()}, timeout_s=15)
+        return request(
+            self.url(node),
+            "GET",
+            path,
+            headers={k.replace("_", "-"): v for k, v in headers.items()},
+            timeout_s=15,
+        )
 
     def local(self, node: int, path: str) -> NodeAnswer:
         """Reads ``path`` from the node's local state, without a query to its peers."""
         return request(self.url(node), "GET", path, headers=LOCAL, timeout_s=15)
 
-    def post(self, node: int, path: str, body: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> NodeAnswer:
+    def post(
+        self,
+        node: int,
+        path: str,
+        body: Mapping[str, Any],
+        headers: Mapping[str, str] | None = None,
+    ) -> NodeAnswer:
         return request(self.url(node), "POST", path, body=body, headers=headers, timeout_s=15)
 
     def create(self, node: int = 1, label: str = "r") -> str:
         """Creates an empty repository; returns its name."""
         name = f"{label}/{self.broker}-{next(_numbers)}"
         answer = self.post(
-            node, "/repos", {"repo_id": name} | ({} if OBJECT_FORMAT == "sha1" else {"object_format": OBJECT_FORMAT})
+            node,
+            "/repos",
+            {"repo_id": name}
+            | ({} if OBJECT_FORMAT == "sha1" else {"object_format": OBJECT_FORMAT}),
         )
         assert answer.status == 201, answer
         return name
@@ -500,11 +646,15 @@ class Cluster:
             answer = self.local(node, path)
             assert answer.ok, answer
             found |= {ref["name"]: ref["oid"] for ref in answer.body["refs"]}
-            path = answer.body["next"] and f"/repos/{name}/refs?limit=1000&cursor={answer.body['next']}"
+            path = (
+                answer.body["next"]
+                and f"/repos/{name}/refs?limit=1000&cursor={answer.body['next']}"
+            )
         return found
 
     def replicas(self, node: int, name: str) -> dict[int, dict[str, Any]]:
-        """Returns each replica's state as ``node`` sees it, without a majority query. An unknown repository has no replicas."""
+        """Returns each replica's state as ``node`` sees it, without a majority query.
+        An unknown repository has no replicas."""
         try:
             answer = self.local(node, f"/repos/{name}/replicas")
         except NodeSilent:
@@ -526,7 +676,8 @@ class Cluster:
         return int(self.local(node, f"/repos/{name}").body["version"])
 
     def agree(self, name: str, *nodes: int, timeout_s: float = PATIENCE_S) -> int:
-        """Waits until the replicas on ``nodes`` are up to date and have equal digests and histories. Returns their version."""
+        """Waits until the replicas on ``nodes`` are up to date and have equal digests and
+        histories. Returns their version."""
         asked = nodes or NODES
         histories: list[list[tuple[int, str, list[str]]]] = []
 
@@ -537,10 +688,14 @@ class Cluster:
             if len({seen[node]["digest"] for node in asked}) != 1:
                 return False
             histories[:] = [
-                [(change["version"], change["digest"], txns_of(change)) for change in self.history(node, name)]
+                [
+                    (change["version"], change["digest"], txns_of(change))
+                    for change in self.history(node, name)
+                ]
                 for node in asked
             ]
-            longest = max(histories, key=len)  # a change may be decided between two of these requests
+            # A change may be decided between two of these requests.
+            longest = max(histories, key=len)
             assert all(history == longest[: len(history)] for history in histories), histories
             return all(history == longest for history in histories)
 
@@ -559,7 +714,8 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
-        """Returns the repository's folder. First makes the node update the folder, which may otherwise lag by seconds (F2)."""
+        """Returns the repository's folder.
+        First makes the node update the folder, which may otherwise lag by seconds (F2)."""
         if self._tainted.get(node) != "paused":
             with suppress(NodeSilent):
                 self.local(node, f"/repos/{name}")
@@ -574,22 +730,29 @@ class Cluster:
         return refs_of(git("show-ref", cwd=self.bare(node, name), ok=False).out)
 
     def leftovers(self, node: int, *, stage: bool = True) -> set[str]:
-        """Returns files that should be gone when the node is idle: quarantines, trash, temporary files and downloads. The
-        staged packs of an applied change are deliberately kept for a minute (node/storage/git/packs/stage.py)."""
+        """Returns files that should be gone when the node is idle: quarantines, trash, temporary
+        files and downloads. The staged packs of an applied change are deliberately kept for a
+        minute (node/storage/git/packs/stage.py)."""
         data = self.home / f"node-{node}" / "data"
         places = {".quarantine", ".trash", *([".stage"] if stage else [])}
         found = set()
-        for folder, folders, files in os.walk(data):  # not rglob: the node is working, and a folder may vanish meanwhile
+        # Not rglob: the node is working, and a folder may vanish meanwhile.
+        for folder, folders, files in os.walk(data):
             here = Path(folder).relative_to(data)
-            unfinished = [name for name in (*folders, *files) if name.startswith("tmp_") or name.endswith((".lock", ".part"))]
+            unfinished = [
+                name
+                for name in (*folders, *files)
+                if name.startswith("tmp_") or name.endswith((".lock", ".part"))
+            ]
             in_place = bool(here.parts) and here.parts[0] in places
             found |= {str(here / name) for name in (*unfinished, *(files if in_place else ()))}
         return found - {".lock"}
 
     @contextmanager
     def leaving_nothing(self, *, stage: bool = True, timeout_s: float = 20.0) -> Iterator[None]:
-        """Checks that the ``with`` block leaves no stray files outside the repositories. The timeout must be under a minute,
-        because a node removes stray staged packs by itself after that time."""
+        """Checks that the ``with`` block leaves no stray files outside the repositories. The
+        timeout must be under a minute, because a node removes stray staged packs by itself after
+        that time."""
         before = {node: self.leftovers(node, stage=stage) for node in NODES}
         yield
         for node in NODES:
@@ -597,7 +760,11 @@ class Cluster:
             def gone(node: int = node) -> bool:
                 return not self.leftovers(node, stage=stage) - before[node]
 
-            wait(gone, timeout_s, f"node-{node} keeps {self.leftovers(node, stage=stage) - before[node]}")
+            wait(
+                gone,
+                timeout_s,
+                f"node-{node} keeps {self.leftovers(node, stage=stage) - before[node]}",
+            )
 
     def _log(self, node: int) -> Path:
         return self.home / f"node-{node}" / "log"
@@ -613,9 +780,13 @@ class Cluster:
         parts = [f"---- node-{node} ----\n" + tail(self._log(node), lines_max) for node in NODES]
         if self.source and self.source.kind == "docker":
             command = ["docker", "logs", "--tail", "15", self._container.name]
-            parts.append("---- broker ----\n" + run(command, os.environ, self.folder, 20, ok=False).said)
+            parts.append(
+                "---- broker ----\n" + run(command, os.environ, self.folder, 20, ok=False).said
+            )
         elif self.broker == "rabbitmq":
-            parts.append("---- broker ----\n" + tail(self.home / "broker" / "log" / "broker.log", 15))
+            parts.append(
+                "---- broker ----\n" + tail(self.home / "broker" / "log" / "broker.log", 15)
+            )
         return "\n".join(parts)
 
 
@@ -633,13 +804,20 @@ def tail(path: Path, lines_max: int) -> str:
 def free_port_range(count_: int) -> int:
     """Returns the first of ``count_`` consecutive free ports, below the kernel's ephemeral range.
 
-    Node ports have an even thousands digit (as in 20xxx), and metrics ports are 1000 higher, so the two kinds never collide.
-    This process locks each port that it hands out, because a node that is starting or killed leaves its port unbound."""
+    Node ports have an even thousands digit (as in 20xxx), and metrics ports are 1000 higher, so the
+    two kinds never collide. This process locks each port that it hands out, because a node that is
+    starting or killed leaves its port unbound."""
     chance = random.SystemRandom()
     while True:
-        first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - SSH_ABOVE - count_)
+        first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(
+            METRICS_ABOVE - SSH_ABOVE - count_
+        )
         with suppress(OSError):
-            for port in (first + above + number for above in (0, SSH_ABOVE, METRICS_ABOVE) for number in range(count_)):
+            for port in (
+                first + above + number
+                for above in (0, SSH_ABOVE, METRICS_ABOVE)
+                for number in range(count_)
+            ):
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
             for above in (0, SSH_ABOVE):

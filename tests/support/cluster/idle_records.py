@@ -1,7 +1,9 @@
-"""Adds accounts, groups and settings for the idle repositories to the data directory of a stopped node.
+"""Adds accounts, groups and settings for the idle repositories to the data directory of a stopped
+node.
 
-Every repository gets a description of its own and a grant. The records depend only on their numbers, so they match on all
-nodes, and they use no field that level 3 lacks. ``role_of`` says what they grant.
+Every repository gets a description of its own and a grant. The records depend only on their
+numbers, so they match on all nodes, and they use no field that level 3 lacks. ``role_of`` says what
+they grant.
 """
 
 import json
@@ -18,7 +20,14 @@ from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.access.tokens import sha256_of
 from node.config import Config
 from node.protocol.consensus.acceptor import CommitOp
-from node.protocol.model.change import UPDATES_PER_REQUEST_MAX, Change, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.model.change import (
+    UPDATES_PER_REQUEST_MAX,
+    Change,
+    ChangeKind,
+    PackRef,
+    RefUpdate,
+    Request,
+)
 from node.protocol.model.ids import ZERO_OID, Digest, TxnId
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.journal.journal import SqliteJournal
@@ -41,7 +50,8 @@ def is_public(number: int) -> bool:
 
 
 def role_of(person: int, number: int) -> str:
-    """Returns the role of a person in a repository, apart from its visibility: ``read``, ``write`` or nothing."""
+    """Returns the role of a person in a repository, apart from its visibility: ``read``, ``write``
+    or nothing."""
     roles = {_grant(number)} if person == number % PEOPLE else set()
     roles |= {_membership(person)} if (person + 1) % OWNERS == number % OWNERS else set()
     return max(roles, default="")
@@ -60,12 +70,20 @@ def _records(repositories: int) -> Iterator[tuple[str, bytes]]:
         return name, json.dumps(fields, separators=(",", ":")).encode()
 
     for person in range(PEOPLE):
-        tokens = {may: {"sha256": sha256_of(secret_of(person, may)), "may": may} for may in ("read", "write")}
+        tokens = {
+            may: {"sha256": sha256_of(secret_of(person, may)), "may": may}
+            for may in ("read", "write")
+        }
         yield record(f"person-{person}", kind="user", disabled=is_disabled(person), tokens=tokens)
     for owner in range(OWNERS):
-        members = {f"person-{each}": _membership(each) for each in range((owner - 1) % OWNERS, PEOPLE, OWNERS)}
+        members = {
+            f"person-{each}": _membership(each)
+            for each in range((owner - 1) % OWNERS, PEOPLE, OWNERS)
+        }
         yield record(f"team-{owner}", kind="group", members=members)
-    for number in (number for owner in range(OWNERS) for number in range(owner, repositories, OWNERS)):
+    for number in (
+        number for owner in range(OWNERS) for number in range(owner, repositories, OWNERS)
+    ):
         about = f"{_SUBJECTS[number % 7]} service {number}"
         grants = {f"person-{number % PEOPLE}": _grant(number)}
         yield record(name_of(number), about=about, public=is_public(number), grants=grants)
@@ -79,8 +97,15 @@ def write_pack(repositories: int, folder: Path) -> PackRef:
     checksum = sha1(content)
     base = folder / f"pack-{checksum.hexdigest()}"
     base.with_suffix(".pack").write_bytes(content + checksum.digest())
-    subprocess.run(["git", "index-pack", "--no-rev-index", f"{base}.pack"], cwd=folder, capture_output=True, check=True)
-    return PackRef(base.name, *_measured(base.with_suffix(".pack")), *_measured(base.with_suffix(".idx")))
+    subprocess.run(
+        ["git", "index-pack", "--no-rev-index", f"{base}.pack"],
+        cwd=folder,
+        capture_output=True,
+        check=True,
+    )
+    return PackRef(
+        base.name, *_measured(base.with_suffix(".pack")), *_measured(base.with_suffix(".idx"))
+    )
 
 
 def _measured(path: Path) -> tuple[Digest, int]:
@@ -88,8 +113,11 @@ def _measured(path: Path) -> tuple[Digest, int]:
         return Digest(file_digest(file, "sha256").hexdigest()), path.stat().st_size
 
 
-async def add_records(config: Config, repositories: int, pack: PackRef, folder: Path, *, replay: bool) -> None:
-    """Commits the records of ``write_pack``. With ``replay``, the node writes their tags to git's files when it starts."""
+async def add_records(
+    config: Config, repositories: int, pack: PackRef, folder: Path, *, replay: bool
+) -> None:
+    """Commits the records of ``write_pack``.
+    With ``replay``, the node writes their tags to git's files when it starts."""
     key = ACCESS_REPOSITORY.key
     records = _records(repositories)
     packs = [pack]
@@ -99,9 +127,14 @@ async def add_records(config: Config, repositories: int, pack: PackRef, folder: 
     try:
         position = (await journal.load(key, config.voters)).register.position
         while page := list(islice(records, UPDATES_PER_REQUEST_MAX)):
-            updates = tuple(RefUpdate(tag_of(name), ZERO_OID, ObjectFormat.SHA1.oid_of(b"blob", blob)) for name, blob in page)
+            updates = tuple(
+                RefUpdate(tag_of(name), ZERO_OID, ObjectFormat.SHA1.oid_of(b"blob", blob))
+                for name, blob in page
+            )
             txn = TxnId(f"20270115-f{position.version:019}")
-            asked = Request(txn, "bench", config.voters.nodes[0], AT_MS, updates, packs=tuple(packs))
+            asked = Request(
+                txn, "bench", config.voters.nodes[0], AT_MS, updates, packs=tuple(packs)
+            )
             change = Change(key, position, ChangeKind.UPDATE, (asked,))
             await journal.write(CommitOp(key, change), at_ms=AT_MS)
             position = change.position

@@ -1,7 +1,9 @@
-"""A cluster of any size for benchmarks and long runs. To time only the nodes, it calls the code of ``gitquorum up`` and
-``start`` directly, and pushes without running git. Other tests run the real command through ``harness.Cluster``.
+"""A cluster of any size for benchmarks and long runs. To time only the nodes, it calls the code of
+``gitquorum up`` and ``start`` directly, and pushes without running git. Other tests run the real
+command through ``harness.Cluster``.
 
-The cluster uses a temporary folder and free loopback ports. Leaving the ``with`` block stops every process.
+The cluster uses a temporary folder and free loopback ports. Leaving the ``with`` block stops every
+process.
 """
 
 import json
@@ -60,15 +62,18 @@ class Lab:
     def lost(self, number: int, repository: str, pushed: Iterable[Pushed]) -> int:
         """Counts the acknowledged pushes that are missing from this node's own history.
 
-        A push needs only a quorum, so this node may lag briefly. A strong read therefore makes the node catch up first."""
+        A push needs only a quorum, so this node may lag briefly. A strong read therefore makes the
+        node catch up first."""
         answer = request(self.node(number).url, "GET", f"/repos/{repository}")
         assert answer.ok, answer
         history = NodeHistory(self.target(number), repository)
-        wait(history.read, 60, f"node-{number} has its whole history", 0.5)  # history is backfilled after a snapshot
+        # History is backfilled after a snapshot.
+        wait(history.read, 60, f"node-{number} has its whole history", 0.5)
         return len({each.new for each in pushed if each.fate is Fate.ACKNOWLEDGED} - history.oids)
 
     def local(self, number: int, path: str) -> dict[str, Any]:
-        """Returns the response to a local read on this node, or an empty dict if the request fails."""
+        """Returns the response to a local read on this node, or an empty dict if the request
+        fails."""
         with suppress(NodeSilent):
             answer = request(self.node(number).url, "GET", path, headers=LOCAL, timeout_s=5)
             return answer.body if answer.ok else {}
@@ -84,7 +89,8 @@ class Lab:
         return at
 
     def start(self, number: int, fault: str = "") -> float:
-        """Starts the node, optionally with a fault point. Returns the start time, and does not wait until the node is ready."""
+        """Starts the node, optionally with a fault point.
+        Returns the start time, and does not wait until the node is ready."""
         before = os.environ.pop("GITQUORUM_FAULT_POINTS", None)
         try:
             if fault:
@@ -119,7 +125,11 @@ class Lab:
         for number, node in enumerate(self.nodes, start=1):
             health = self.local(number, "/health")
             peers = health.get("peers", [])
-            if why_not_ready(node) or len(peers) != len(self.nodes) - 1 or any(peer["state"] != "alive" for peer in peers):
+            if (
+                why_not_ready(node)
+                or len(peers) != len(self.nodes) - 1
+                or any(peer["state"] != "alive" for peer in peers)
+            ):
                 return False
             if health["broker"].get("fallback"):
                 return False
@@ -138,14 +148,17 @@ def lab(
     access: Literal["tokens", "open"] = "open",
     patience_s: float = READY_TIMEOUT_S,
 ) -> Iterator[Lab]:
-    """Yields a new cluster, and removes it afterwards. ``image`` is the RabbitMQ image, if the broker runs in Docker. If
-    ``tokens`` is set, requests inside the block are made as an operator."""
+    """Yields a new cluster, and removes it afterwards. ``image`` is the RabbitMQ image, if the
+    broker runs in Docker. If ``tokens`` is set, requests inside the block are made as an
+    operator."""
     with tempfile.TemporaryDirectory(prefix="gitquorum-lab-") as folder:
         home = Home(Path(folder) / "state")
         output = Output(as_json=True)
         try:
             with acting_with(CredentialStore(home)):
-                options = UpOptions(nodes, free_port_range(port_offset(nodes) + 1), broker, image, access=access)
+                options = UpOptions(
+                    nodes, free_port_range(port_offset(nodes) + 1), broker, image, access=access
+                )
                 try:
                     up(home, options, output, patience_s)
                     made = Lab(home, home.load())
@@ -184,7 +197,12 @@ def spread(values: Sequence[float]) -> dict[str, float]:
     """Returns the minimum, median, 99th percentile (nearest rank) and maximum."""
     ordered = sorted(values)
     rank = max(0, -(-99 * len(ordered) // 100) - 1)
-    named = {"min": ordered[0], "p50": statistics.median(ordered), "p99": ordered[rank], "max": ordered[-1]}
+    named = {
+        "min": ordered[0],
+        "p50": statistics.median(ordered),
+        "p99": ordered[rank],
+        "max": ordered[-1],
+    }
     return {name: round(value, 3) for name, value in named.items()}
 
 

@@ -20,16 +20,34 @@ class Machines:
         start = base_port()
         ports = range(start, start + 3)
         self.urls = [f"https://localhost:{port}" for port in ports]
-        self.folders = [folder / name for name in init_machines(folder, self.urls[:count], "machines", Recorder())["made"]]
+        self.folders = [
+            folder / name
+            for name in init_machines(folder, self.urls[:count], "machines", Recorder())["made"]
+        ]
         shutil.copy(self.folders[0] / "ca.pem", folder / "cert.pem")
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     def start(self, number: int, **settings: str) -> None:
         folder = self.folders[number]
-        command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(folder / "node.toml")]
+        command = [
+            sys.executable,
+            "-P",
+            "-m",
+            "node",
+            "serve",
+            "--config",
+            str(folder / "node.toml"),
+        ]
         with open(folder / "log", "ab") as log:
-            environment = {**os.environ, "GITQUORUM_ACCESS": self._access, "GITQUORUM_HOST": "127.0.0.1", **settings}
-            self._processes[number] = subprocess.Popen(command, stdout=log, stderr=log, cwd=folder, env=environment)
+            environment = {
+                **os.environ,
+                "GITQUORUM_ACCESS": self._access,
+                "GITQUORUM_HOST": "127.0.0.1",
+                **settings,
+            }
+            self._processes[number] = subprocess.Popen(
+                command, stdout=log, stderr=log, cwd=folder, env=environment
+            )
 
     def stop(self, number: int) -> None:
         process = self._processes.pop(number)
@@ -38,7 +56,9 @@ class Machines:
 
     def ready(self) -> bool:
         with suppress(NodeSilent):
-            return all(get(self.urls[number], "/readyz?role=write").ok for number in self._processes)
+            return all(
+                get(self.urls[number], "/readyz?role=write").ok for number in self._processes
+            )
         return False
 
     def close(self) -> None:

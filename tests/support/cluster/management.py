@@ -31,7 +31,8 @@ class Management:
             method=method,
             data=None if body is None else json.dumps(body).encode(),
             headers={
-                "Authorization": "Basic " + b64encode(f"{self.user}:{self.password}".encode()).decode(),
+                "Authorization": "Basic "
+                + b64encode(f"{self.user}:{self.password}".encode()).decode(),
                 "Content-Type": "application/json",
             },
         )
@@ -44,7 +45,8 @@ class Management:
         return json.loads(text) if text else None
 
     def tags(self) -> list[str]:
-        """Returns the user's tags. A user without tags cannot sign in. RabbitMQ 3.10 and 4.x both return a list."""
+        """Returns the user's tags. A user without tags cannot sign in.
+        RabbitMQ 3.10 and 4.x both return a list."""
         try:
             found = self.api("whoami")["tags"]
         except HTTPError as error:

@@ -1,4 +1,5 @@
-"""Creates accounts on a real cluster, and pushes histories with stock git. Used by tests, screenshots and benchmarks."""
+"""Creates accounts on a real cluster, and pushes histories with stock git.
+Used by tests, screenshots and benchmarks."""
 
 import random
 from collections.abc import Mapping
@@ -16,7 +17,8 @@ from tests.support.cluster.harness import Ran, git
 from tests.support.cluster.lab import Lab
 
 Files = Mapping[str, str | bytes | None]
-"""File contents by path; ``None`` removes the file. Surrogates in a path stand for bytes that are not UTF-8."""
+"""File contents by path; ``None`` removes the file.
+Surrogates in a path stand for bytes that are not UTF-8."""
 
 
 def edit(cluster: Lab, records: Mapping[str, object]) -> None:
@@ -34,7 +36,14 @@ class Person:
     @classmethod
     def add(cls, cluster: Lab, name: str, *, admin: bool = False) -> "Person":
         token = new_secret(random.randbytes(24))
-        edit(cluster, {name: msgspec.to_builtins(User(admin=admin, tokens={"laptop": Token(sha256_of(token), "all")}))})
+        edit(
+            cluster,
+            {
+                name: msgspec.to_builtins(
+                    User(admin=admin, tokens={"laptop": Token(sha256_of(token), "all")})
+                )
+            },
+        )
         return cls(cluster, name, token)
 
     def cookie(self) -> str:
@@ -42,16 +51,29 @@ class Person:
         url = self.cluster.node(1).url
         connection = HTTPConnection(url.removeprefix("http://"), timeout=30)
         try:
-            headers = {"Accept": "text/html", "Origin": url, "Content-Type": "application/x-www-form-urlencoded"}
+            headers = {
+                "Accept": "text/html",
+                "Origin": url,
+                "Content-Type": "application/x-www-form-urlencoded",
+            }
             connection.request("POST", "/-/sign-in", urlencode({"token": self.token}), headers)
-            return connection.getresponse().headers["Set-Cookie"].partition(";")[0].partition("=")[2]
+            return (
+                connection.getresponse().headers["Set-Cookie"].partition(";")[0].partition("=")[2]
+            )
         finally:
             connection.close()
 
     def push(self, folder: Path, repository: str, *refspecs: str, ok: bool = True) -> Ran:
         """Pushes ``refspecs``, or every ref if none is given."""
         url = self.cluster.node(1).url.replace("://", f"://{self.name}:{self.token}@")
-        return git("push", f"{url}/{repository}.git", *(refspecs or ["refs/*:refs/*"]), cwd=folder, ok=ok, timeout_s=600)
+        return git(
+            "push",
+            f"{url}/{repository}.git",
+            *(refspecs or ["refs/*:refs/*"]),
+            cwd=folder,
+            ok=ok,
+            timeout_s=600,
+        )
 
 
 class History:
@@ -62,14 +84,30 @@ class History:
         self.count = 0
 
     def commit(
-        self, message: str, files: Files, *, at: int = 1_700_000_000, by: str = "Ada", branch: str = "main", onto: int = 0
+        self,
+        message: str,
+        files: Files,
+        *,
+        at: int = 1_700_000_000,
+        by: str = "Ada",
+        branch: str = "main",
+        onto: int = 0,
     ) -> int:
         self.count += 1
-        head = f"commit refs/heads/{branch}\nmark :{self.count}\ncommitter {by} <someone@example.org> {at} +0000\n"
+        head = (
+            f"commit refs/heads/{branch}\nmark :{self.count}\n"
+            f"committer {by} <someone@example.org> {at} +0000\n"
+        )
         self._script += [head.encode(), _data(message), b"from :%d\n" % onto if onto else b""]
         for path, content in files.items():
-            quoted = b'"%b"' % b"".join(b"\\%03o" % byte for byte in path.encode(errors="surrogateescape"))
-            self._script.append(b"D %b\n" % quoted if content is None else b"M 644 inline %b\n%b" % (quoted, _data(content)))
+            quoted = b'"%b"' % b"".join(
+                b"\\%03o" % byte for byte in path.encode(errors="surrogateescape")
+            )
+            self._script.append(
+                b"D %b\n" % quoted
+                if content is None
+                else b"M 644 inline %b\n%b" % (quoted, _data(content))
+            )
         return self.count
 
     def tag(self, name: str) -> None:

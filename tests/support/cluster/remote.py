@@ -1,4 +1,5 @@
-"""Sends the requests of ``git push`` and ``git ls-remote`` without running git, so that timings measure only the server."""
+"""Sends the requests of ``git push`` and ``git ls-remote`` without running git, so that timings
+measure only the server."""
 
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -16,30 +17,44 @@ TIMEOUT_S = 120
 
 @dataclass(frozen=True, slots=True)
 class Remote:
-    """A repository on a server. Each operation sends two requests on a new connection, and raises an error on failure."""
+    """A repository on a server.
+    Each operation sends two requests on a new connection, and raises an error on failure."""
 
     url: str
     headers: Mapping[str, str]
 
     @property
     def git_options(self) -> list[str]:
-        """Returns git options that add this client's headers, including the token, to git's first request."""
-        return [word for name, value in self.headers.items() for word in ("-c", f"http.extraHeader={name}: {value}")]
+        """Returns git options that add this client's headers, including the token, to git's first
+        request."""
+        return [
+            word
+            for name, value in self.headers.items()
+            for word in ("-c", f"http.extraHeader={name}: {value}")
+        ]
 
     def push(self, refs: Sequence[str], old: str, new: str, pack: bytes) -> None:
         first, *others = (f"{old} {new} {ref}" for ref in refs)
         commands = b"".join(pkt(line.encode()) for line in (f"{first}\0{CAPABILITIES}", *others))
-        fate, said = meaning(self._ask("git-receive-pack", commands + FLUSH_PKT + pack, self.headers))
+        fate, said = meaning(
+            self._ask("git-receive-pack", commands + FLUSH_PKT + pack, self.headers)
+        )
         assert fate is Fate.ACKNOWLEDGED, f"{self.url}: {said}"
 
     def count_tags(self) -> int:
-        question = pkt(b"command=ls-refs\n") + b"0001" + pkt(b"peel\n") + pkt(b"symrefs\n") + FLUSH_PKT
-        return self._ask("git-upload-pack", question, {**self.headers, "Git-Protocol": "version=2"}).count(b" refs/tags/")
+        question = (
+            pkt(b"command=ls-refs\n") + b"0001" + pkt(b"peel\n") + pkt(b"symrefs\n") + FLUSH_PKT
+        )
+        return self._ask(
+            "git-upload-pack", question, {**self.headers, "Git-Protocol": "version=2"}
+        ).count(b" refs/tags/")
 
     def _ask(self, service: str, body: bytes, headers: Mapping[str, str]) -> bytes:
         parts = urlsplit(self.url)
         with closing(HTTPConnection(parts.netloc, timeout=TIMEOUT_S)) as connection:
-            connection.request("GET", f"{parts.path}/info/refs?service={service}", headers=dict(headers))
+            connection.request(
+                "GET", f"{parts.path}/info/refs?service={service}", headers=dict(headers)
+            )
             _answer(connection)
             kind = {"Content-Type": f"application/x-{service}-request"}
             connection.request("POST", f"{parts.path}/{service}", body, {**headers, **kind})

@@ -10,4 +10,9 @@ from tests.support.waiting import wait
 def scraped(cluster: Cluster, node: int, until: Callable[[Figures], bool]) -> Figures:
     """Scrapes a node until the condition holds. Nodes cache their metrics for a second."""
     url = cluster.metrics_url(node)
-    return wait(lambda: now if until(now := Figures.at(url)) else None, PATIENCE_S, "the metrics show it", 0.3)
+    return wait(
+        lambda: now if until(now := Figures.at(url)) else None,
+        PATIENCE_S,
+        "the metrics show it",
+        0.3,
+    )

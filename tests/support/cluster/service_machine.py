@@ -1,6 +1,8 @@
-"""A machine for ``gitquorum setup``: a temporary root, and system programs that keep their state below it.
+"""A machine for ``gitquorum setup``: a temporary root, and system programs that keep their state
+below it.
 
-Its ``systemctl`` really runs the unit's command. If the tests run as root, the service's user is ``nobody``.
+Its ``systemctl`` really runs the unit's command. If the tests run as root, the service's user is
+``nobody``.
 """
 
 import io
@@ -63,12 +65,14 @@ class Result:
 
 
 class ServiceMachine:
-    """One machine. Its commands run in the test's process, unless ``python`` selects another installation of gitquorum."""
+    """One machine. Its commands run in the test's process, unless ``python`` selects another
+    installation of gitquorum."""
 
     def __init__(self, url: str = "", python: str = sys.executable) -> None:
         self.url = url
         self._python = python
-        self.root = Path(tempfile.mkdtemp(prefix="gitquorum-machine-"))  # the service's user cannot enter pytest's folders
+        # The service's user cannot enter pytest's folders.
+        self.root = Path(tempfile.mkdtemp(prefix="gitquorum-machine-"))
         self.folder = self.root / "srv/gitquorum"
         self.unit = self.root / "etc/systemd/system/gitquorum.service"
         self.home = self.root / "root"
@@ -89,12 +93,19 @@ class ServiceMachine:
     @property
     def environment(self) -> dict[str, str]:
         path = f"{self.root}/bin:{os.environ['PATH']}"
-        return {"PATH": path, "HOME": str(self.home), "GITQUORUM_SYSTEM_ROOT": str(self.root), "GIT_CONFIG_NOSYSTEM": "1"}
+        return {
+            "PATH": path,
+            "HOME": str(self.home),
+            "GITQUORUM_SYSTEM_ROOT": str(self.root),
+            "GIT_CONFIG_NOSYSTEM": "1",
+        }
 
     def run(self, *words: str, stdin: str = "", **environment: str) -> Result:
         if self._python != sys.executable:
             command = [str(self.root / _GITQUORUM), *words]
-            ran = run(command, self.environment | environment, self.home, ok=False, stdin=stdin.encode())
+            ran = run(
+                command, self.environment | environment, self.home, ok=False, stdin=stdin.encode()
+            )
             return Result(ran.code, ran.out, ran.err)
         out = io.StringIO()
         err = io.StringIO()
@@ -112,7 +123,9 @@ class ServiceMachine:
         run(["systemctl", "enable", "--now", "gitquorum"], self.environment, self.root)
 
     def files(self) -> dict[Path, bytes | None]:
-        return {path: path.read_bytes() if path.is_file() else None for path in self.root.rglob("*")}
+        return {
+            path: path.read_bytes() if path.is_file() else None for path in self.root.rglob("*")
+        }
 
     def kill(self) -> None:
         with suppress(FileNotFoundError, psutil.NoSuchProcess):

@@ -1,6 +1,8 @@
-"""``python slow_disk.py SECONDS PROGRAM…`` runs PROGRAM, and makes the kernel delay each of its fsyncs by SECONDS.
+"""``python slow_disk.py SECONDS PROGRAM…`` runs PROGRAM, and makes the kernel delay each of its
+fsyncs by SECONDS.
 
-A child process resumes the delayed calls (``tests/longruns/crash/seccomp.py``), and exits with the program.
+A child process resumes the delayed calls (``tests/longruns/crash/seccomp.py``), and exits with the
+program.
 """
 
 import os

@@ -1,7 +1,8 @@
-"""Makes the disks of running nodes slow, with an ``LD_PRELOAD`` library that delays each sync (``slow_syncs.c``).
+"""Makes the disks of running nodes slow, with an ``LD_PRELOAD`` library that delays each sync
+(``slow_syncs.c``).
 
-The syncs of one node wait side by side, as on a volume with a high latency and a deep queue. The library can also log
-every sync, so that syncs can be counted.
+The syncs of one node wait side by side, as on a volume with a high latency and a deep queue. The
+library can also log every sync, so that syncs can be counted.
 """
 
 import subprocess
@@ -19,12 +20,17 @@ def build(folder: Path) -> Path:
     """Compiles the library into ``folder``, and returns its path."""
     library = folder / "slow_syncs.so"
     source = Path(__file__).with_suffix(".c")
-    subprocess.run([compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", library, source], check=True, capture_output=True)
+    subprocess.run(
+        [compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", library, source],
+        check=True,
+        capture_output=True,
+    )
     return library
 
 
 class SyncLog:
-    """Records the syncs of the processes that are started with ``environment``, and of their children."""
+    """Records the syncs of the processes that are started with ``environment``, and of their
+    children."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / "syncs.log"
@@ -34,7 +40,10 @@ class SyncLog:
     def count(self, folders: Iterable[Path]) -> int:
         """Counts the syncs below these folders so far."""
         prefixes = tuple(f"{folder.resolve()}/" for folder in folders)
-        return sum(line.startswith(prefixes) for line in self._path.read_text(errors="replace").splitlines())
+        return sum(
+            line.startswith(prefixes)
+            for line in self._path.read_text(errors="replace").splitlines()
+        )
 
 
 def set_delay(folder: Path, delay_s: float) -> None:
@@ -58,4 +67,6 @@ def slowed(folders: Iterable[Path], delay_s: float) -> Iterator[None]:
 
 def delayed(folders: Iterable[Path]) -> int:
     """Counts the syncs below these folders that have been delayed so far."""
-    return sum(path.stat().st_size for folder in folders if (path := folder / "sync-count").exists())
+    return sum(
+        path.stat().st_size for folder in folders if (path := folder / "sync-count").exists()
+    )

@@ -1,8 +1,10 @@
-"""Chooses the RabbitMQ for cluster tests: an external broker's URL, a Docker engine, or this machine's rabbitmq-server.
+"""Chooses the RabbitMQ for cluster tests: an external broker's URL, a Docker engine, or this
+machine's rabbitmq-server.
 
-The source is chosen once per run, in that order, and printed. An unusable URL is an error. Any other unusable source is
-skipped with a reason. Some tests kill the broker or inspect it as an administrator. If the URL does not allow that, those tests
-use the next source, which is printed too.
+The source is chosen once per run, in that order, and printed. An unusable URL is an error. Any
+other unusable source is skipped with a reason. Some tests kill the broker or inspect it as an
+administrator. If the URL does not allow that, those tests use the next source, which is printed
+too.
 
     GITQUORUM_TEST_BROKER_URL              amqp://user:password@host:port/vhost
     GITQUORUM_TEST_BROKER_MANAGEMENT_URL   its management UI, if it is not http://host:15672
@@ -30,7 +32,8 @@ URL = "GITQUORUM_TEST_BROKER_URL"
 MANAGEMENT_URL = "GITQUORUM_TEST_BROKER_MANAGEMENT_URL"
 IMAGE = "GITQUORUM_TEST_RABBITMQ_IMAGE"
 IMAGES = (docker.IMAGE, "local/rabbitmq:3-management")
-"""Images in order of preference: the product's default, then a local image for machines that cannot reach a registry."""
+"""Images in order of preference: the product's default, then a local image for machines that cannot
+reach a registry."""
 
 REGISTRY = "https://registry-1.docker.io/v2/"
 REGISTRY_TIMEOUT_S = 2.0
@@ -52,11 +55,13 @@ class Source:
     url: str = field(default="", repr=False)
     """The broker's URL, including the password."""
     management: Management | None = None
-    """A client for the management API. It is set only if the user in ``url`` is an administrator."""
+    """A client for the management API. It is set only if the user in ``url`` is an
+    administrator."""
 
     @property
     def killable(self) -> bool:
-        """Whether tests may kill brokers from this source. ``gitquorum up`` may then also create one broker user per node."""
+        """Whether tests may kill brokers from this source.
+        ``gitquorum up`` may then also create one broker user per node."""
         return self.kind != "url"
 
 
@@ -72,8 +77,13 @@ class Sources:
 
     @property
     def users(self) -> Source | None:
-        """Returns a broker source that gives tests administrator rights, so that they can create users and inspect queues."""
-        return self.first if self.first and (self.first.killable or self.first.management) else self.own
+        """Returns a broker source that gives tests administrator rights, so that they can create
+        users and inspect queues."""
+        return (
+            self.first
+            if self.first and (self.first.killable or self.first.management)
+            else self.own
+        )
 
     def missing(self) -> str:
         """Returns a skip message that explains why no source is available."""
@@ -82,10 +92,16 @@ class Sources:
     def lines(self) -> list[str]:
         """Returns the lines that describe the sources in the test run's output."""
         if self.first is None:
-            return [f"RabbitMQ: none, tests that need one are skipped ({'; '.join(self.passed_over)})"]
+            return [
+                f"RabbitMQ: none, tests that need one are skipped ({'; '.join(self.passed_over)})"
+            ]
         told = [f"RabbitMQ: {self.first.title}"]
         if not self.first.killable:
-            what = "" if self.users is self.first else ", look into queues or make users (its user is no administrator)"
+            what = (
+                ""
+                if self.users is self.first
+                else ", look into queues or make users (its user is no administrator)"
+            )
             whose = self.own.title if self.own else "none, they are skipped"
             told.append(f"RabbitMQ for tests that kill the broker{what}: {whose}")
         return [*told, *(f"RabbitMQ: passed over: {why}" for why in self.passed_over)]
@@ -124,7 +140,9 @@ def _given(environ: Mapping[str, str]) -> Source:
     if not speaks_amqp(host, port, 3.0):
         raise SourceRefused(f"{URL}: no AMQP broker answers at {host}:{port}")
     url = environ.get(MANAGEMENT_URL) or f"http://{host}:15672"
-    management: Management | None = Management(url, unquote(parts.username or "guest"), unquote(parts.password or "guest"))
+    management: Management | None = Management(
+        url, unquote(parts.username or "guest"), unquote(parts.password or "guest")
+    )
     assert management is not None
     try:
         if "administrator" not in management.tags():
@@ -134,7 +152,12 @@ def _given(environ: Mapping[str, str]) -> Source:
             raise SourceRefused(f"{MANAGEMENT_URL}: {silent}") from silent
         management = None
     what = "its user is an administrator" if management else "its user is no administrator"
-    return Source("url", f"{host}:{port}{parts.path or '/'} from {URL} ({what})", url=environ[URL], management=management)
+    return Source(
+        "url",
+        f"{host}:{port}{parts.path or '/'} from {URL} ({what})",
+        url=environ[URL],
+        management=management,
+    )
 
 
 def _docker(environ: Mapping[str, str]) -> "Source | str":
@@ -147,12 +170,20 @@ def _docker(environ: Mapping[str, str]) -> "Source | str":
         if why:
             return why
         image = wanted[0]
-    return Source("docker", f"{image} in Docker, by testcontainers and by gitquorum up --broker docker", image=image)
+    return Source(
+        "docker",
+        f"{image} in Docker, by testcontainers and by gitquorum up --broker docker",
+        image=image,
+    )
 
 
 def _local(environ: Mapping[str, str]) -> "Source | str":
     script = server_script()
-    return "rabbitmq-server is not installed" if script is None else Source("local", f"{script} of this machine, private")
+    return (
+        "rabbitmq-server is not installed"
+        if script is None
+        else Source("local", f"{script} of this machine, private")
+    )
 
 
 def _is_here(image: str) -> bool:
@@ -163,16 +194,29 @@ def _is_here(image: str) -> bool:
 def _not_pulled(image: str) -> str:
     """Pulls the image. Returns the error message, or an empty string on success."""
     if not registry_answers():
-        return f"the image {image} is not here, and no registry answers within {REGISTRY_TIMEOUT_S:g} s"
+        return (
+            f"the image {image} is not here, "
+            f"and no registry answers within {REGISTRY_TIMEOUT_S:g} s"
+        )
     try:
-        done = subprocess.run(["docker", "pull", "--quiet", image], capture_output=True, text=True, timeout=PULL_TIMEOUT_S)
+        done = subprocess.run(
+            ["docker", "pull", "--quiet", image],
+            capture_output=True,
+            text=True,
+            timeout=PULL_TIMEOUT_S,
+        )
     except subprocess.TimeoutExpired:
         return f"the image {image} was not pulled within {PULL_TIMEOUT_S:g} s"
-    return "" if done.returncode == 0 else f"the image {image} could not be pulled: {done.stderr.strip()[-200:]}"
+    return (
+        ""
+        if done.returncode == 0
+        else f"the image {image} could not be pulled: {done.stderr.strip()[-200:]}"
+    )
 
 
 def registry_answers() -> bool:
-    """Returns whether the registry is reachable. Without this check, Docker would retry a failing pull for over a minute."""
+    """Returns whether the registry is reachable.
+    Without this check, Docker would retry a failing pull for over a minute."""
     try:
         with urlopen(Request(REGISTRY, method="HEAD"), timeout=REGISTRY_TIMEOUT_S):
             return True

@@ -23,14 +23,20 @@ def run(
     folder: Path | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> None:
-    """Runs a command and returns as soon as it exits. ``subprocess.run`` with a timeout polls after 0.5, 1.5, 3.5, 7.5, 15.5,
-    31.5 and 63.5 ms, then every 50 ms, which would distort the measurements.
+    """Runs a command and returns as soon as it exits. ``subprocess.run`` with a timeout polls after
+    0.5, 1.5, 3.5, 7.5, 15.5, 31.5 and 63.5 ms, then every 50 ms, which would distort the
+    measurements.
 
     Raises:
         CalledProcessError: the command failed, or was killed because it took too long.
     """
     with subprocess.Popen(
-        command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.PIPE
+        command,
+        cwd=folder,
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        stdout=out,
+        stderr=subprocess.PIPE,
     ) as process:
         guard = threading.Timer(timeout_s, process.kill)
         guard.start()

@@ -1,4 +1,5 @@
-"""Small clusters of transports without nodes, for the contract tests. They use a real RabbitMQ or real HTTP on loopback."""
+"""Small clusters of transports without nodes, for the contract tests.
+They use a real RabbitMQ or real HTTP on loopback."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -39,7 +40,8 @@ def codec(node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None
 
 
 def yes(sender: NodeId, message: TransportRequest) -> TransportReply:
-    """Refuses every request. The reply includes the request's round, so that the sender can match it to the request."""
+    """Refuses every request.
+    The reply includes the request's round, so that the sender can match it to the request."""
     return refused(message.ballot.round if hasattr(message, "ballot") else 0)
 
 
@@ -54,7 +56,8 @@ async def nothing(sender: NodeId, message: object) -> None:
 class MessagingNode:
     """A node that only sends and answers requests. It passes each incoming request to ``handler``.
 
-    Like a real node, it answers all messages of a delivery together, in the next iteration of the event loop."""
+    Like a real node, it answers all messages of a delivery together, in the next iteration of the
+    event loop."""
 
     def __init__(self, node: NodeId, transport: Transport, handler: Handler) -> None:
         self.node = node
@@ -101,15 +104,21 @@ class MessagingNode:
         if replies:
             self.transport.post(sender, replies)
 
-    def post(self, to: NodeId, *messages: TransportRequest) -> "list[asyncio.Future[TransportReply]]":
+    def post(
+        self, to: NodeId, *messages: TransportRequest
+    ) -> "list[asyncio.Future[TransportReply]]":
         """Sends the messages in one batch. Returns a future for each reply."""
         loop = asyncio.get_running_loop()
-        batch = [TaggedMessage(f"{self.node}-{next(self._numbers)}", message) for message in messages]
+        batch = [
+            TaggedMessage(f"{self.node}-{next(self._numbers)}", message) for message in messages
+        ]
         self.transport.post(to, batch)
         self._replies |= {tagged.id: loop.create_future() for tagged in batch}
         return [self._replies[tagged.id] for tagged in batch]
 
-    async def ask(self, to: NodeId, message: TransportRequest, *, timeout_s: float = PATIENCE_S) -> TransportReply:
+    async def ask(
+        self, to: NodeId, message: TransportRequest, *, timeout_s: float = PATIENCE_S
+    ) -> TransportReply:
         """Sends a request and returns its reply. Raises ``TimeoutError``."""
         (reply,) = self.post(to, message)
         async with asyncio.timeout(timeout_s):
@@ -153,9 +162,13 @@ class DirectCluster:
 
     async def listen(self, node: NodeId) -> None:
         async def replicate(request: web.Request) -> web.StreamResponse:
-            answer = await self.servers[node].serve(request.match_info["kind"], await request.read())
+            answer = await self.servers[node].serve(
+                request.match_info["kind"], await request.read()
+            )
             if isinstance(answer.body, bytes):
-                return web.Response(status=answer.status, body=answer.body, content_type=answer.content_type)
+                return web.Response(
+                    status=answer.status, body=answer.body, content_type=answer.content_type
+                )
             response = web.StreamResponse(status=answer.status)
             await response.prepare(request)
             async for chunk in answer.body:
@@ -184,10 +197,12 @@ class DirectCluster:
 
 @asynccontextmanager
 async def direct_cluster() -> AsyncIterator[DirectCluster]:
-    """Yields a cluster whose message timeouts never expire during a test. So a slow machine cannot change a test's result, and
-    a test that depends on a timeout always fails."""
+    """Yields a cluster whose message timeouts never expire during a test. So a slow machine cannot
+    change a test's result, and a test that depends on a timeout always fails."""
     ports = free_ports(len(MEMBERS))
-    cluster = DirectCluster(urls={node: f"http://127.0.0.1:{port}" for node, port in zip(MEMBERS, ports, strict=True)})
+    cluster = DirectCluster(
+        urls={node: f"http://127.0.0.1:{port}" for node, port in zip(MEMBERS, ports, strict=True)}
+    )
     with patch.multiple("broker.direct", HOLD_S=2 * PATIENCE_S, SEND_TIMEOUT_S=3 * PATIENCE_S):
         try:
             yield cluster
@@ -240,7 +255,9 @@ class AmqpCluster:
 
 
 @asynccontextmanager
-async def amqp_cluster(broker: Broker, queue_type: QueueType = "classic") -> AsyncIterator[AmqpCluster]:
+async def amqp_cluster(
+    broker: Broker, queue_type: QueueType = "classic"
+) -> AsyncIterator[AmqpCluster]:
     await asyncio.to_thread(broker.purge, queue_type)
     cluster = AmqpCluster(broker, queue_type)
     try:
@@ -249,12 +266,16 @@ async def amqp_cluster(broker: Broker, queue_type: QueueType = "classic") -> Asy
         await cluster.stop()
 
 
-async def seen(broker: Broker, queue: str, enough: Callable[[list[dict[str, Any]]], bool]) -> list[dict[str, Any]]:
-    """Polls a queue until ``enough(messages)`` is true, and returns the messages. Copies, dead letters and requeued messages
-    appear shortly after the broker has delivered the original."""
+async def seen(
+    broker: Broker, queue: str, enough: Callable[[list[dict[str, Any]]], bool]
+) -> list[dict[str, Any]]:
+    """Polls a queue until ``enough(messages)`` is true, and returns the messages. Copies, dead
+    letters and requeued messages appear shortly after the broker has delivered the original."""
     loop = asyncio.get_running_loop()
     end = loop.time() + PATIENCE_S
     while not enough(found := await asyncio.to_thread(broker.look, queue)):
-        assert loop.time() < end, f"not within {PATIENCE_S} s, in {queue}: {[each['routing_key'] for each in found]}"
+        assert loop.time() < end, (
+            f"not within {PATIENCE_S} s, in {queue}: {[each['routing_key'] for each in found]}"
+        )
         await asyncio.sleep(0.1)
     return found

@@ -1,4 +1,5 @@
-"""Locates a C compiler and the source of an ``LD_PRELOAD`` library. The library gives a process its own wall clock."""
+"""Locates a C compiler and the source of an ``LD_PRELOAD`` library.
+The library gives a process its own wall clock."""
 
 import shutil
 from pathlib import Path

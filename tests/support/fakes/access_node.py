@@ -1,4 +1,5 @@
-"""A fake node for tests of the access commands: a small HTTP server that applies the product's own rules for edits.
+"""A fake node for tests of the access commands: a small HTTP server that applies the product's own
+rules for edits.
 
 It treats every client as a cluster admin, but ``/whoami`` reports each token's real owner.
 """
@@ -24,9 +25,12 @@ from tests.support.values.access import NOW, access
 
 
 class AccessNode(Server):
-    """Starts with the given access ``records``. ``repositories`` lists the names of the existing repositories."""
+    """Starts with the given access ``records``.
+    ``repositories`` lists the names of the existing repositories."""
 
-    def __init__(self, records: Mapping[str, Mapping[str, Any]] | None = None, *repositories: str) -> None:
+    def __init__(
+        self, records: Mapping[str, Mapping[str, Any]] | None = None, *repositories: str
+    ) -> None:
         super().__init__(otherwise=self._answer)
         self.state: AccessState = access(records or {})
         self.repositories = list(repositories)
@@ -52,30 +56,57 @@ class AccessNode(Server):
                 case "POST", "/tokens":
                     return self._token(wish)
                 case "GET", "/repos":
-                    prefix = "".join(f"{owner}/" for owner in parse_qs(urlsplit(asked.path).query).get("owner", ()))
+                    prefix = "".join(
+                        f"{owner}/"
+                        for owner in parse_qs(urlsplit(asked.path).query).get("owner", ())
+                    )
                     names = (name for name in self.repositories if name.lower().startswith(prefix))
                     return 200, {"repositories": [{"repo_id": name} for name in names]}, {}
                 case "GET", path if path.endswith("/access"):
-                    roles = roles_of(self.state, RepoId(path[len("/repos/") : -len("/access")]), NOW)
-                    return 200, {"access": [{"who": who, "may": str(may), "because": why} for _, (who, may, why) in roles]}, {}
+                    roles = roles_of(
+                        self.state, RepoId(path[len("/repos/") : -len("/access")]), NOW
+                    )
+                    return (
+                        200,
+                        {
+                            "access": [
+                                {"who": who, "may": str(may), "because": why}
+                                for _, (who, may, why) in roles
+                            ]
+                        },
+                        {},
+                    )
         except (RecordRefused, NameRefused) as error:
             return 422, {"detail": f"{error}."}, {}
         return 404, {"detail": "No such path."}, {}
 
     def _who(self, secret: str) -> dict[str, Any]:
         held = self.state.token(sha256_of(secret))
-        name = f"{held.holder}/{held.name}" if held else "operator/node-1" if secret else "anonymous"
-        return {"access": "tokens", "name": name, "account": held.holder if held else "", "cluster_admin": bool(secret)}
+        name = (
+            f"{held.holder}/{held.name}" if held else "operator/node-1" if secret else "anonymous"
+        )
+        return {
+            "access": "tokens",
+            "name": name,
+            "account": held.holder if held else "",
+            "cluster_admin": bool(secret),
+        }
 
     def _page(self, query: Mapping[str, list[str]]) -> dict[str, Any]:
         """Returns at most two records per page, to force every client to paginate."""
         names = sorted(name for name in self.state.records if name > query.get("cursor", [""])[0])
-        return {"records": {name: self.record(name) for name in names[:2]}, "next": names[1] if len(names) > 2 else None}
+        return {
+            "records": {name: self.record(name) for name in names[:2]},
+            "next": names[1] if len(names) > 2 else None,
+        }
 
     def _edit(self, patch: dict[str, Any]) -> bool:
         changed = edited(self.state, patch)
         self.state = self.state.updated(
-            {tag_of(name): encode(record) if record is not None else None for name, record in changed.items()}
+            {
+                tag_of(name): encode(record) if record is not None else None
+                for name, record in changed.items()
+            }
         )
         return bool(changed)
 
@@ -89,4 +120,13 @@ class AccessNode(Server):
         ends = NOW.date() + timedelta(days=wish["days"]) if wish["days"] else None
         token = Token(sha256_of(secret), wish["may"], ends, by="ada/first" if "/" in holder else "")
         self._edit({holder: {"tokens": msgspec.to_builtins(added(name, token, old, NOW))}})
-        return 201, {"token": secret, "name": f"{holder}/{name}", "may": token.may, "ends": ends and str(ends)}, {}
+        return (
+            201,
+            {
+                "token": secret,
+                "name": f"{holder}/{name}",
+                "may": token.may,
+                "ends": ends and str(ends),
+            },
+            {},
+        )

@@ -1,4 +1,5 @@
-"""Implements ``ports.Followed`` and ``ports.Tree`` for the in-memory journal. The stored data survives a node restart."""
+"""Implements ``ports.Followed`` and ``ports.Tree`` for the in-memory journal.
+The stored data survives a node restart."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -26,8 +27,14 @@ class MemoryFollowed:
         self.bookmarks[peer] = bookmark
 
     async def lacking(self, summaries: Sequence[Summary]) -> Sequence[Summary]:
-        pairs = [(each, await self._journal.integrity.committed(each.repository)) for each in summaries]
-        return [each for each, own in pairs if own.version <= each.position.version and own != each.position]
+        pairs = [
+            (each, await self._journal.integrity.committed(each.repository)) for each in summaries
+        ]
+        return [
+            each
+            for each, own in pairs
+            if own.version <= each.position.version and own != each.position
+        ]
 
 
 class MemoryTree:
@@ -51,12 +58,18 @@ class MemoryTree:
             self._sequence = 0
         self._sequence, page = await self._journal.changed(self._sequence, limit)
         for held in page:
-            for peer, position in leaves(held, identity.node, self._trees).items() if self.per_peer else [("", held.position)]:
+            for peer, position in (
+                leaves(held, identity.node, self._trees).items()
+                if self.per_peer
+                else [("", held.position)]
+            ):
                 self._trees[peer].put(held.repository, position)
         return self._trees[""].hash() if len(page) < limit else None
 
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
         return [self._trees[peer].subtree(prefix) for prefix in prefixes]
 
-    async def compare(self, theirs: Sequence[Subtree], peer: str = "") -> Sequence[tuple[list[str], list[Difference]]]:
+    async def compare(
+        self, theirs: Sequence[Subtree], peer: str = ""
+    ) -> Sequence[tuple[list[str], list[Difference]]]:
         return [self._trees[peer].compare(subtree) for subtree in theirs]

@@ -35,7 +35,9 @@ class Server:
     def find(self, asked: Asked) -> Answer:
         found = self.answers.get(f"{asked.method} {asked.path}")
         if found is None:
-            assert self.otherwise is not None, f"nobody has said what to answer to {asked.method} {asked.path}"
+            assert self.otherwise is not None, (
+                f"nobody has said what to answer to {asked.method} {asked.path}"
+            )
             return self.otherwise(asked)
         return found
 
@@ -62,7 +64,8 @@ def answering(told: Server) -> Iterator[Server]:
             """Suppresses the request log."""
 
         def handle(self) -> None:
-            """Ignores a client that has left. The traceback would appear in the output of a later test."""
+            """Ignores a client that has left.
+            The traceback would appear in the output of a later test."""
             with suppress(ConnectionError):
                 super().handle()
 

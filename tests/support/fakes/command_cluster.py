@@ -41,7 +41,8 @@ def base_port(count: int = 3) -> int:
 
 
 def fake_home(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
-    """Yields the folder of a cluster of fake nodes. Kills all of the cluster's processes afterwards."""
+    """Yields the folder of a cluster of fake nodes.
+    Kills all of the cluster's processes afterwards."""
     monkeypatch.setattr(processes, "node_command", fake_command)
     home = Home(folder / "state")
     yield home

@@ -1,8 +1,9 @@
 """Fakes of the ports, for tests: a network that loses and delays messages, and objects in memory.
 
-The fake journal is in ``tests.support.fakes.journal``. ``Network.rule`` decides how long each message takes or whether it is
-lost, and ``FakeObjects.failures`` injects disk errors. The fakes use no disk, socket or thread, so whole clusters run on one
-event loop, and on simulated time if the loop provides it.
+The fake journal is in ``tests.support.fakes.journal``. ``Network.rule`` decides how long each
+message takes or whether it is lost, and ``FakeObjects.failures`` injects disk errors. The fakes use
+no disk, socket or thread, so whole clusters run on one event loop, and on simulated time if the
+loop provides it.
 """
 
 import asyncio
@@ -31,7 +32,15 @@ from dulwich.object_format import DEFAULT_OBJECT_FORMAT
 from dulwich.pack import PackData
 
 from node.ports.epochs import Origin, Origins
-from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
+from node.ports.errors import (
+    DiskRefused,
+    NoAnswer,
+    NodeError,
+    PackRefused,
+    PeerUnreachable,
+    RepositoryAbsent,
+    TransportError,
+)
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.ports.objects import EMPTY_PACK, WriteOut, already_on_disk
@@ -64,7 +73,9 @@ CHUNK_BYTES = 64 * 1024
 
 
 DirectHandler = Callable[[NodeId, DirectRequest], Coroutine[None, None, DirectReply]]
-DownloadHandler = Callable[[NodeId, AnyDownload], Coroutine[None, None, AsyncIterator[bytes] | None]]
+DownloadHandler = Callable[
+    [NodeId, AnyDownload], Coroutine[None, None, AsyncIterator[bytes] | None]
+]
 
 
 @dataclass
@@ -116,7 +127,8 @@ class SeededEntropy:
 # ---------------------------------------------------------------- the network
 
 Rule = Callable[[NodeId, NodeId, Message], float | None]
-"""Maps (sender, receiver, message) to a delay in seconds. ``None`` drops the message. The rule also applies to replies."""
+"""Maps (sender, receiver, message) to a delay in seconds. ``None`` drops the message.
+The rule also applies to replies."""
 
 
 @dataclass(slots=True)
@@ -140,7 +152,8 @@ class _RunningNode:
 
 
 class Network:
-    """All traffic between nodes. ``rule`` is called for every message; ``sent`` counts messages by (sender, kind)."""
+    """All traffic between nodes.
+    ``rule`` is called for every message; ``sent`` counts messages by (sender, kind)."""
 
     def __init__(self) -> None:
         self.rule: Rule = lambda sender, to, message: LATENCY_S
@@ -154,14 +167,22 @@ class Network:
         self.places: dict[NodeId, _RunningNode] = {}
 
     def without_broker(self, *nodes: NodeId) -> None:
-        """Disconnects exactly these nodes from the broker, and reconnects all others. Direct HTTP still works."""
+        """Disconnects exactly these nodes from the broker, and reconnects all others.
+        Direct HTTP still works."""
         self.brokerless = frozenset(nodes)
         for place in self.places.values():
             if place.transport is not None:
                 place.transport.changed.set()
 
-    def attach(self, node: NodeId, direct: DirectHandler, download: DownloadHandler, origins: Origins | None = None) -> None:
-        """Registers a node's handlers. ``origins`` supplies the node's journal epoch. If omitted, epochs are not checked."""
+    def attach(
+        self,
+        node: NodeId,
+        direct: DirectHandler,
+        download: DownloadHandler,
+        origins: Origins | None = None,
+    ) -> None:
+        """Registers a node's handlers. ``origins`` supplies the node's journal epoch.
+        If omitted, epochs are not checked."""
         place = self.places.setdefault(node, _RunningNode())
         place.direct = direct
         place.download = download
@@ -272,9 +293,19 @@ class FakePeers:
             raise PeerUnreachable(f"{to} refused: {error}") from error
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {to}") from error
-        if origin and self._origins and not isinstance(reply, Pong) and not self._origins.admits(to, origin.epoch):
+        if (
+            origin
+            and self._origins
+            and not isinstance(reply, Pong)
+            and not self._origins.admits(to, origin.epoch)
+        ):
             raise NoAnswer(f"{to} belongs to another cluster")
-        if isinstance(reply, Status) and origin and self._origins and not self._origins.counts(to, origin):
+        if (
+            isinstance(reply, Status)
+            and origin
+            and self._origins
+            and not self._origins.counts(to, origin)
+        ):
             raise NoAnswer(f"the answer of {to} is outdated")
         return reply
 
@@ -285,17 +316,26 @@ class FakePeers:
         await self._network.carry(to, self._me, answer)
         return answer
 
-    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+    async def query_batch(
+        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+    ) -> Answers:
         """Sends each query separately. Raises an error only if every query fails."""
         ends = await asyncio.gather(
-            *(self.request(to, query, timeout_s=timeout_s) for query in queries), return_exceptions=True
+            *(self.request(to, query, timeout_s=timeout_s) for query in queries),
+            return_exceptions=True,
         )
-        answers = {query: end for query, end in zip(queries, ends, strict=True) if not isinstance(end, BaseException)}
+        answers = {
+            query: end
+            for query, end in zip(queries, ends, strict=True)
+            if not isinstance(end, BaseException)
+        }
         if not answers and isinstance(ends[0], BaseException):
             raise ends[0]
         return answers
 
-    async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
+    async def download(
+        self, to: NodeId, message: AnyDownload, *, stall_s: float
+    ) -> AsyncIterator[bytes]:
         try:
             async with asyncio.timeout(stall_s):
                 place = await self._network.carry(self._me, to, message)
@@ -313,7 +353,8 @@ class FakePeers:
                 raise NoAnswer(f"{to} stalled") from error
             left -= len(chunk)
             yield chunk
-        if left and isinstance(message, DownloadFile):  # files only: fake packs are shorter than their declared size
+        # Files only: fake packs are shorter than their declared size.
+        if left and isinstance(message, DownloadFile):
             raise NoAnswer(f"{to} sent {left} bytes too few")
 
     async def stop(self) -> None:
@@ -328,7 +369,11 @@ def pack_of(content: bytes) -> tuple[PackRef, InlinePack]:
     index = b"index of " + sha256(content).digest()
     digest = Digest(sha256(content).hexdigest())
     reference = PackRef(
-        f"pack-{digest[:40]}", digest, max(len(content), 32), Digest(sha256(index).hexdigest()), max(len(index), 32)
+        f"pack-{digest[:40]}",
+        digest,
+        max(len(content), 32),
+        Digest(sha256(index).hexdigest()),
+        max(len(index), 32),
     )
     return reference, InlinePack(digest, content, index)
 
@@ -353,17 +398,24 @@ class FakeQuarantine:
         self.packs = tuple(pack for pack, _ in self._pairs)
         self.inline = tuple(inline for _, inline in self._pairs if small)
 
-    async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
+    async def examine(
+        self, updates: Sequence[RefUpdate]
+    ) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         return tuple(updates), {}
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """Treats ``new`` as a descendant of ``old`` if its ID is not lower. Returns ``None`` if no ref points to ``old``."""
+        """Treats ``new`` as a descendant of ``old`` if its ID is not lower.
+        Returns ``None`` if no ref points to ``old``."""
         self._store.check("descends")
         repository = self._store.repositories.get(self._name)
         return old <= new if repository and old in repository.refs.values() else None
 
     async def run_pre_receive(
-        self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
+        self,
+        program: Path,
+        updates: Sequence[RefUpdate],
+        environment: Mapping[str, str],
+        say: Callable[[str], None],
     ) -> str:
         self._store.check("judge")
         return ""
@@ -372,7 +424,8 @@ class FakeQuarantine:
         self._store.check("complete")
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        """Returns the LFS pointers. A fake pack counts only if it consists of a single pointer and nothing else."""
+        """Returns the LFS pointers.
+        A fake pack counts only if it consists of a single pointer and nothing else."""
         named = ((pack, file_named_by(inline.pack)) for pack, inline in self._pairs)
         return {Oid(pack.sha256[:40]): file for pack, file in named if file}
 
@@ -381,7 +434,9 @@ class FakeQuarantine:
 
     async def promote(self) -> None:
         self._store.check("promote")
-        self._store.staged |= {pack.sha256: inline for pack, inline in self._pairs if not self.inline}
+        self._store.staged |= {
+            pack.sha256: inline for pack, inline in self._pairs if not self.inline
+        }
 
     async def discard(self) -> None:
         return None
@@ -390,7 +445,10 @@ class FakeQuarantine:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        value: BaseException | None,
+        trace: TracebackType | None,
     ) -> None:
         return None
 
@@ -416,7 +474,8 @@ class FakeSpool:
 
 
 class FakeObjects:
-    """Implements ``ports.ObjectStore`` in memory. Like a disk, it survives a restart. ``crash`` drops the volatile state."""
+    """Implements ``ports.ObjectStore`` in memory. Like a disk, it survives a restart.
+    ``crash`` drops the volatile state."""
 
     repacker = obsolete_packs = None
 
@@ -457,7 +516,8 @@ class FakeObjects:
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> FakeQuarantine:
-        """Receives a pack. Uses the tiny-pack size limit at all cluster levels, so that tests can make large packs cheaply."""
+        """Receives a pack. Uses the tiny-pack size limit at all cluster levels, so that tests can
+        make large packs cheaply."""
         await write_out()
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])
@@ -470,13 +530,19 @@ class FakeObjects:
         await asyncio.sleep(0)
         self.check("missing")
         here = self._of(change)
-        absent = tuple(p for p in change.packs if not {p.sha256} & (self.small.keys() | self.staged.keys() | here.keys()))
+        absent = tuple(
+            p
+            for p in change.packs
+            if not {p.sha256} & (self.small.keys() | self.staged.keys() | here.keys())
+        )
         for pack in change.packs:
             if pack not in absent:
                 self.held.setdefault(pack.sha256, set()).add(change.position.digest)
         return absent
 
-    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
+    async def stage_inline(
+        self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False
+    ) -> None:
         self.check("stage_inline")
         for pack, inline in packs:
             if sha256(inline.pack).hexdigest() != pack.sha256:
@@ -486,9 +552,14 @@ class FakeObjects:
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
         return tuple(self.small[pack.sha256] for pack in packs if pack.sha256 in self.small)
 
-    def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """The fast path for staging. On an injected failure or bad checksum it returns ``None``, and the slow path raises."""
-        if self.failures or any(sha256(inline.pack).hexdigest() != inline.sha256 for inline in along):
+    def at_hand(
+        self, change: Change, along: Sequence[InlinePack] = ()
+    ) -> tuple[InlinePack, ...] | None:
+        """The fast path for staging.
+        On an injected failure or bad checksum it returns ``None``, and the slow path raises."""
+        if self.failures or any(
+            sha256(inline.pack).hexdigest() != inline.sha256 for inline in along
+        ):
             return None
         self.small |= {inline.sha256: inline for inline in along}
         held = self.inline(change.packs)
@@ -509,12 +580,16 @@ class FakeObjects:
         self.check("read_blobs")
         found: dict[Oid, bytes] = {}
         for inline in self.repositories[name].packs.values():
-            with PackData("", DEFAULT_OBJECT_FORMAT, BytesIO(inline.pack), len(inline.pack)) as pack:
+            with PackData(
+                "", DEFAULT_OBJECT_FORMAT, BytesIO(inline.pack), len(inline.pack)
+            ) as pack:
                 for entry in pack.iter_unpacked():
                     found[Oid(entry.sha().hex())] = b"".join(entry.obj_chunks or ())
         return {oid: found[oid] for oid in oids if oid in found}
 
-    async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+    async def stage_downloaded(
+        self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]
+    ) -> None:
         self.check("stage_downloaded")
         if pack.sha256 in self.staged:
             return
@@ -534,18 +609,24 @@ class FakeObjects:
         self.check("discard")
         self._release(change)
 
-    async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
+    async def apply(
+        self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]
+    ) -> None:
         await asyncio.sleep(0)
         self.check("apply")
         if changes[0].kind is ChangeKind.DELETE:
             self.repositories.pop(after.name, None)
             self._release(changes[0])
             return
-        self._show(self._add(after, [pack for change in changes for pack in change.packs], packs), after)
+        self._show(
+            self._add(after, [pack for change in changes for pack in change.packs], packs), after
+        )
         for change in changes:
             self._release(change)
 
-    async def write_objects(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+    async def write_objects(
+        self, register: Register, needs: Needs, packs: Sequence[InlinePack]
+    ) -> None:
         await asyncio.sleep(0)
         self.check("apply")
         self._add(register, needs.packs, packs)
@@ -556,22 +637,34 @@ class FakeObjects:
         listed = {each.pack.sha256 for each in register.packs.values()}
         for name in [name for name in self.repositories if name.lower() == register.repository]:
             old = self.repositories.pop(name)
-            if name == register.name and (kept := {key: pack for key, pack in old.packs.items() if key in listed}):
+            if name == register.name and (
+                kept := {key: pack for key, pack in old.packs.items() if key in listed}
+            ):
                 self.repositories[name] = old
                 old.packs = kept
 
-    def _add(self, after: Register, wanted: Sequence[PackRef], packs: Sequence[InlinePack]) -> FakeRepository:
+    def _add(
+        self, after: Register, wanted: Sequence[PackRef], packs: Sequence[InlinePack]
+    ) -> FakeRepository:
         repository = self.repositories.setdefault(after.name, FakeRepository(after.head))
         along = {inline.sha256: inline for inline in packs}
         for pack in wanted:
-            found = along.get(pack.sha256) or self.small.get(pack.sha256) or self.staged.get(pack.sha256)
+            found = (
+                along.get(pack.sha256)
+                or self.small.get(pack.sha256)
+                or self.staged.get(pack.sha256)
+            )
             found = found or repository.packs.get(pack.sha256)
             if found is None:
-                raise DiskRefused(f"objects are missing: {pack.name} is neither staged nor in the repository")
+                raise DiskRefused(
+                    f"objects are missing: {pack.name} is neither staged nor in the repository"
+                )
             repository.packs[pack.sha256] = found
         return repository
 
-    async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+    async def write_small_packs(
+        self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]
+    ) -> None:
         self.check("apply")
         if name not in self.repositories:
             raise RepositoryAbsent(f"{name} is not on this node's disk")
@@ -583,7 +676,9 @@ class FakeObjects:
     async def write_refs(self, register: Register) -> None:
         self.check("write_refs")
         if register.exists:
-            self._show(self.repositories.setdefault(register.name, FakeRepository(register.head)), register)
+            self._show(
+                self.repositories.setdefault(register.name, FakeRepository(register.head)), register
+            )
         else:
             self.repositories.pop(register.name, None)
 
@@ -621,9 +716,13 @@ class FakeObjects:
     async def close(self) -> None:
         return None
 
-    async def open_pack(self, name: str, pack: PackRef, index: bool, offset: int) -> AsyncIterator[bytes] | None:
+    async def open_pack(
+        self, name: str, pack: PackRef, index: bool, offset: int
+    ) -> AsyncIterator[bytes] | None:
         repository = self.repositories.get(name)
-        found = self.staged.get(pack.sha256) or (repository.packs.get(pack.sha256) if repository else None)
+        found = self.staged.get(pack.sha256) or (
+            repository.packs.get(pack.sha256) if repository else None
+        )
         if found is None:
             return None
         return self._stream((found.index if index else found.pack)[offset:])
@@ -636,7 +735,9 @@ class FakeObjects:
         finally:
             self.streams_open -= 1
 
-    async def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+    async def upload_pack(
+        self, name: str, *, protocol: str, request: bytes
+    ) -> AsyncGenerator[bytes, None]:
         if name not in self.repositories:
             raise RepositoryAbsent(f"{name} is not on this node's disk")
         async with aclosing(self._stream(b"pack for " + request)) as pieces:
@@ -654,10 +755,15 @@ class FakeObjects:
 
     async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:
         here = self.repositories[name].packs if name in self.repositories else {}
-        return [Finding("pack", f"{pack.name} is not here", pack) for pack in packs if pack.sha256 not in here]
+        return [
+            Finding("pack", f"{pack.name} is not here", pack)
+            for pack in packs
+            if pack.sha256 not in here
+        ]
 
     async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Reports no pack as intact, so that every pack goes through ``verify_pack``, which the tests observe."""
+        """Reports no pack as intact, so that every pack goes through ``verify_pack``, which the
+        tests observe."""
         return frozenset()
 
     async def verify_index(self, name: str) -> Finding | None:
@@ -666,12 +772,22 @@ class FakeObjects:
     async def verify_refs(self, register: Register) -> Sequence[Finding]:
         here = self.repositories.get(register.name)
         if here is None or not register.exists:
-            return [Finding("repository", "it is not as the journal says")] if (here is not None) != register.exists else []
+            return (
+                [Finding("repository", "it is not as the journal says")]
+                if (here is not None) != register.exists
+                else []
+            )
         refs = {name: ref.oid for name, ref in register.refs.items()}
-        return [] if (here.refs, here.head) == (refs, register.head) else [Finding("refs", "not as the journal says")]
+        return (
+            []
+            if (here.refs, here.head) == (refs, register.head)
+            else [Finding("refs", "not as the journal says")]
+        )
 
     async def verify_pack(self, name: str, pack: PackRef, spend: Spend) -> Finding | None:
-        found = self.repositories[name].packs.get(pack.sha256) if name in self.repositories else None
+        found = (
+            self.repositories[name].packs.get(pack.sha256) if name in self.repositories else None
+        )
         if found is not None:
             await spend(len(found.pack))
         whole = found is not None and sha256(found.pack).hexdigest() == pack.sha256
@@ -695,14 +811,18 @@ class FakeObjects:
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         self.repositories[name].packs |= {inline.sha256: inline for _, inline in packs}
 
-    async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+    async def restage(
+        self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]
+    ) -> None:
         self.staged.pop(pack.sha256, None)
         await self.stage_downloaded(pack, read)
 
     async def restore_pack(self, name: str, pack: PackRef) -> None:
         self.repositories[name].packs[pack.sha256] = self.staged.pop(pack.sha256)
 
-    def export(self, name: str, wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
+    def export(
+        self, name: str, wanted: Export | RemoteArchive | Log
+    ) -> AsyncGenerator[bytes, None]:
         return self.upload_pack(name, protocol="", request=repr(wanted).encode())
 
     async def size_bytes(self, name: str) -> int:

@@ -13,7 +13,8 @@ PIECE_BYTES = 1024**2
 
 
 class MemoryFiles:
-    """Stores large files in a dictionary. Each write takes ``write_s`` seconds. If ``failure`` is set, writes raise it."""
+    """Stores large files in a dictionary. Each write takes ``write_s`` seconds.
+    If ``failure`` is set, writes raise it."""
 
     def __init__(self) -> None:
         self.whole: dict[str, bytes] = {}
@@ -24,8 +25,14 @@ class MemoryFiles:
         self._kept: Counter[str] = Counter()
         self._owner = ""
 
-    async def lacking(self, files: Collection[LargeFile], *, durably: bool = False) -> Sequence[LargeFile]:
-        return [file for file in files if file.sha256 not in self.whole or len(self.whole[file.sha256]) != file.size_bytes]
+    async def lacking(
+        self, files: Collection[LargeFile], *, durably: bool = False
+    ) -> Sequence[LargeFile]:
+        return [
+            file
+            for file in files
+            if file.sha256 not in self.whole or len(self.whole[file.sha256]) != file.size_bytes
+        ]
 
     @contextmanager
     def kept(self, files: Collection[LargeFile]) -> Iterator[None]:
@@ -50,10 +57,19 @@ class MemoryFiles:
         return {name[:2] for name in self.whole}
 
     async def remove_others(
-        self, prefix: str, named: Callable[[], Awaitable[Collection[str]]], older_s: float, *, rescue: bool
+        self,
+        prefix: str,
+        named: Callable[[], Awaitable[Collection[str]]],
+        older_s: float,
+        *,
+        rescue: bool,
     ) -> tuple[int, int]:
         staying = {*self._kept, *await named(), *self._kept}
-        gone = {name: self.whole.pop(name) for name in list(self.whole) if name.startswith(prefix) and name not in staying}
+        gone = {
+            name: self.whole.pop(name)
+            for name in list(self.whole)
+            if name.startswith(prefix) and name not in staying
+        }
         self.rescued |= gone if rescue else {}
         return len(gone), 0
 

@@ -1,4 +1,5 @@
-"""Two webhook receivers for tests (in memory and on a real port), and fakes of the other interfaces used by webhooks."""
+"""Two webhook receivers for tests (in memory and on a real port), and fakes of the other interfaces
+used by webhooks."""
 
 import asyncio
 import json
@@ -41,7 +42,8 @@ class Posted:
 
 
 class FakeReceiver:
-    """Stands in for all receivers of a simulated cluster. The ``status`` callback chooses each response."""
+    """Stands in for all receivers of a simulated cluster.
+    The ``status`` callback chooses each response."""
 
     def __init__(self) -> None:
         self.status: Callable[[Posted], int] = lambda posted: 200
@@ -90,7 +92,11 @@ class MemoryCursors:
         self.read_count = 0
 
     async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
-        found = list(self.cursors.values()) if keys is None else [self.cursors[key] for key in keys if key in self.cursors]
+        found = (
+            list(self.cursors.values())
+            if keys is None
+            else [self.cursors[key] for key in keys if key in self.cursors]
+        )
         self.read_count += len(self.cursors if keys is None else keys)
         return found
 
@@ -101,7 +107,9 @@ class MemoryCursors:
         return sorted({hook for hook, _ in self.cursors if hook > after})[:limit]
 
     async def remove(self, hooks: Collection[str]) -> None:
-        self.cursors = {key: cursor for key, cursor in self.cursors.items() if cursor.hook not in hooks}
+        self.cursors = {
+            key: cursor for key, cursor in self.cursors.items() if cursor.hook not in hooks
+        }
 
     async def checkpoint(self) -> Checkpoint | None:
         return self.saved
@@ -111,17 +119,30 @@ class MemoryCursors:
 
 
 class FakeHooks:
-    """Replaces ``HookService`` for tests of the REST API. It always has exactly one hook, ``ci``."""
+    """Replaces ``HookService`` for tests of the REST API. It always has exactly one hook,
+    ``ci``."""
 
     _CI = Hook("https://ci.example.org/events", ("alice/*",), "alice", 0)
     _DONE = Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2)
 
     async def add(
-        self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None, **fields: object
+        self,
+        by: Credential,
+        name: str,
+        url: str,
+        repos: Sequence[str],
+        format_: Format | None = None,
+        **fields: object,
     ) -> NewHook:
-        return NewHook("whsec_c2VjcmV0", new_hook(AccessState(), hook_name(name), url, repos, "alice", 0), self._DONE)
+        return NewHook(
+            "whsec_c2VjcmV0",
+            new_hook(AccessState(), hook_name(name), url, repos, "alice", 0),
+            self._DONE,
+        )
 
-    async def states(self, by: Credential, repository: str = "", after: str = "", limit: int = 1) -> HookStates:
+    async def states(
+        self, by: Credential, repository: str = "", after: str = "", limit: int = 1
+    ) -> HookStates:
         return HookStates([HookState("ci", self._CI)])
 
     async def adopt(self, by: Credential, name: str) -> Outcome:
@@ -138,9 +159,12 @@ class FakeHooks:
 
 
 class HttpReceiver:
-    """A receiver on a loopback port. The ``answer`` callback returns (status, headers) for a request, and may block."""
+    """A receiver on a loopback port.
+    The ``answer`` callback returns (status, headers) for a request, and may block."""
 
-    def __init__(self, answer: Callable[[Posted], tuple[int, Mapping[str, str]]] = lambda posted: (200, {})) -> None:
+    def __init__(
+        self, answer: Callable[[Posted], tuple[int, Mapping[str, str]]] = lambda posted: (200, {})
+    ) -> None:
         self.answer = answer
         self.posted: list[Posted] = []
         self.connections = 0
@@ -184,7 +208,9 @@ class HttpReceiver:
             def log_message(self, *_: object, **__: object) -> None:
                 """Suppresses the request log."""
 
-        server = self._server = ThreadingHTTPServer(("127.0.0.1", self.port), Handler, bind_and_activate=False)
+        server = self._server = ThreadingHTTPServer(
+            ("127.0.0.1", self.port), Handler, bind_and_activate=False
+        )
         server.socket.close()
         server.socket = _bound(self.port)
         server.socket.listen(64)

@@ -1,4 +1,5 @@
-"""Implements ``ports.JournalIntegrity`` in memory. It reports only the damage listed in ``MemoryJournal.damaged``."""
+"""Implements ``ports.JournalIntegrity`` in memory.
+It reports only the damage listed in ``MemoryJournal.damaged``."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -37,13 +38,20 @@ class MemoryIntegrity:
         self.repaired: list[DamagedPart] = []
         self.untouched = False
         self.torn = ""
-        """The simulated SQLite corruption message for the file. Rewriting the file clears the message."""
+        """The simulated SQLite corruption message for the file.
+        Rewriting the file clears the message."""
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
-        return [repository for repository in sorted(self._journal._rows) if repository > after][:limit]
+        return [repository for repository in sorted(self._journal._rows) if repository > after][
+            :limit
+        ]
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
-        return [name for name, row in self._journal._rows.items() if row.register and row.register.marked][:limit]
+        return [
+            name
+            for name, row in self._journal._rows.items()
+            if row.register and row.register.marked
+        ][:limit]
 
     async def file_prefixes(self) -> set[str]:
         return {file.sha256[:2] for file in (await self.named_files("")).listed}
@@ -51,9 +59,19 @@ class MemoryIntegrity:
     async def named_files(self, prefix: str) -> NamedFiles:
         rows = self._journal._rows.values()
         listed = {each.file for row in rows if row.register for each in row.register.files.values()}
-        requests = (request for row in rows if row.record.in_doubt for request in row.record.in_doubt.requests)
+        requests = (
+            request
+            for row in rows
+            if row.record.in_doubt
+            for request in row.record.in_doubt.requests
+        )
         accepted = {file for request in requests if request.lfs for file in request.lfs.adds}
-        return NamedFiles(*({file for file in files if file.sha256.startswith(prefix)} for files in (listed, accepted)))
+        return NamedFiles(
+            *(
+                {file for file in files if file.sha256.startswith(prefix)}
+                for files in (listed, accepted)
+            )
+        )
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
         rows = sorted(self._journal._rows.items())
@@ -63,7 +81,9 @@ class MemoryIntegrity:
         row = self._journal._rows.get(repository)
         return row.record.committed if row else ORIGIN
 
-    async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
+    async def verify(
+        self, repository: RepoId, since: int
+    ) -> tuple[Sequence[JournalDamaged], int | None]:
         return [damage for damage in self._journal.damages if damage.repository == repository], None
 
     async def verify_database(self, rest_s: float) -> str:

@@ -1,4 +1,5 @@
-"""A fake OpenID Connect issuer on loopback. It signs arbitrary claims, and can return invalid responses."""
+"""A fake OpenID Connect issuer on loopback.
+It signs arbitrary claims, and can return invalid responses."""
 
 import json
 import secrets
@@ -21,14 +22,19 @@ KEY = rsa.generate_private_key(65537, 2048)
 def jwk(key: Any, key_id: str | None, **more: Any) -> dict[str, Any]:
     """Returns the public key as a JWK."""
     name = (
-        "RS256" if isinstance(key, rsa.RSAPrivateKey) else "ES256" if isinstance(key, ec.EllipticCurvePrivateKey) else "EdDSA"
+        "RS256"
+        if isinstance(key, rsa.RSAPrivateKey)
+        else "ES256"
+        if isinstance(key, ec.EllipticCurvePrivateKey)
+        else "EdDSA"
     )
     public = jwt.get_algorithm_by_name(name).to_jwk(key.public_key(), as_dict=True)
     return {**public, **({"kid": key_id} if key_id else {}), "use": "sig", **more}
 
 
 class FakeIssuer:
-    """Serves ``keys``, unless ``answer`` overrides the response. The ``asked`` field counts the key requests."""
+    """Serves ``keys``, unless ``answer`` overrides the response.
+    The ``asked`` field counts the key requests."""
 
     def __init__(self) -> None:
         self.url = ""
@@ -38,14 +44,17 @@ class FakeIssuer:
         """Overrides the issuer's advertised ``jwks_uri``."""
         self.asked = 0
         self.client = ("web", "")
-        """The client ID and secret for the authorization code flow. Only one client is registered."""
+        """The client ID and secret for the authorization code flow.
+        Only one client is registered."""
         self.methods = ["client_secret_basic", "client_secret_post"]
         self.registered = ""
-        """The only method by which the client may authenticate. By default, it may use all of ``methods``."""
+        """The only method by which the client may authenticate.
+        By default, it may use all of ``methods``."""
         self.discovery: dict[str, Any] = {}
         """Further fields of the discovery document."""
         self.user_info: dict[str, Any] | str | None = None
-        """The response of the UserInfo endpoint, as claims or as a JWT. ``None`` makes the endpoint fail."""
+        """The response of the UserInfo endpoint, as claims or as a JWT. ``None`` makes the endpoint
+        fail."""
         self.member_objects: tuple[int, dict[str, Any]] = 200, {"value": []}
         """The status and body of Microsoft Graph's response."""
         self.distributed = ""
@@ -62,11 +71,15 @@ class FakeIssuer:
         assert asked["response_type"] == "code"
         assert asked["client_id"] == self.client[0]
         assert asked["code_challenge_method"] == "S256"
-        self._codes[code] = asked, self.signs(**{"aud": self.client[0], "nonce": asked["nonce"], **claims})
+        self._codes[code] = (
+            asked,
+            self.signs(**{"aud": self.client[0], "nonce": asked["nonce"], **claims}),
+        )
         return f"{asked['redirect_uri']}?{urlencode({'code': code, 'state': asked['state']})}"
 
     async def token(self, request: web.Request) -> web.Response:
-        """Redeems an authorization code if the client, redirect URI and PKCE verifier all match. Each code works only once."""
+        """Redeems an authorization code if the client, redirect URI and PKCE verifier all match.
+        Each code works only once."""
         form = await request.post()
         client = (form.get("client_id"), form.get("client_secret", ""))
         method = "client_secret_post"
@@ -75,17 +88,40 @@ class FakeIssuer:
             client = tuple(map(unquote_plus, b64decode(basic).decode().split(":")))
             method = "client_secret_basic"
         elif assertion := form.get("client_assertion"):
-            options = {"require": ["jti", "exp"], "verify_exp": False, "verify_iat": False, "verify_aud": False}
-            said = jwt.decode(assertion, self.client[1], ["HS256"], options, issuer=self.client[0], subject=self.client[0])
+            options = {
+                "require": ["jti", "exp"],
+                "verify_exp": False,
+                "verify_iat": False,
+                "verify_aud": False,
+            }
+            said = jwt.decode(
+                assertion,
+                self.client[1],
+                ["HS256"],
+                options,
+                issuer=self.client[0],
+                subject=self.client[0],
+            )
             client = self.client if said["aud"] == f"{self.url}/token" else ()
             method = "client_secret_jwt"
-        if client != self.client or (client[1] and method not in ([self.registered] if self.registered else self.methods)):
-            return web.json_response({"error": "invalid_client", "error_description": f"{client} is wrong"}, status=401)
+        if client != self.client or (
+            client[1] and method not in ([self.registered] if self.registered else self.methods)
+        ):
+            return web.json_response(
+                {"error": "invalid_client", "error_description": f"{client} is wrong"}, status=401
+            )
         asked, id_token = self._codes.pop(form["code"], ({}, ""))
-        challenge = urlsafe_b64encode(sha256(form["code_verifier"].encode()).digest()).decode().rstrip("=")
-        if (asked.get("code_challenge"), asked.get("redirect_uri")) != (challenge, form["redirect_uri"]):
+        challenge = (
+            urlsafe_b64encode(sha256(form["code_verifier"].encode()).digest()).decode().rstrip("=")
+        )
+        if (asked.get("code_challenge"), asked.get("redirect_uri")) != (
+            challenge,
+            form["redirect_uri"],
+        ):
             return web.json_response({"error": "invalid_grant"}, status=400)
-        return web.json_response({"id_token": id_token, "access_token": "opaque", "token_type": "Bearer"})
+        return web.json_response(
+            {"id_token": id_token, "access_token": "opaque", "token_type": "Bearer"}
+        )
 
     async def describe_user(self, request: web.Request) -> web.Response:
         assert request.headers["Authorization"] == "Bearer opaque"
@@ -103,17 +139,42 @@ class FakeIssuer:
         self.tokens_seen.append(request.headers.get("Authorization"))
         return web.Response(text=self.distributed, content_type="application/jwt")
 
-    def signs(self, *, key: Any = KEY, key_id: str | None = "first", algorithm: str = "RS256", **claims: Any) -> str:
-        """Returns a JWT for the audience ``gitquorum``, valid for an hour. A claim set to ``None`` is omitted."""
-        usual = {"iss": self.url, "aud": "gitquorum", "sub": "00u1", "iat": NOW_S, "exp": NOW_S + 3600}
+    def signs(
+        self,
+        *,
+        key: Any = KEY,
+        key_id: str | None = "first",
+        algorithm: str = "RS256",
+        **claims: Any,
+    ) -> str:
+        """Returns a JWT for the audience ``gitquorum``, valid for an hour.
+        A claim set to ``None`` is omitted."""
+        usual = {
+            "iss": self.url,
+            "aud": "gitquorum",
+            "sub": "00u1",
+            "iat": NOW_S,
+            "exp": NOW_S + 3600,
+        }
         payload = {name: value for name, value in {**usual, **claims}.items() if value is not None}
         return jwt.encode(payload, key, algorithm, headers={"kid": key_id} if key_id else {})
 
     async def metadata(self, request: web.Request) -> web.Response:
-        paths = {"authorization_endpoint": "authorize?tenant=1", "token_endpoint": "token", "userinfo_endpoint": "me"}
+        paths = {
+            "authorization_endpoint": "authorize?tenant=1",
+            "token_endpoint": "token",
+            "userinfo_endpoint": "me",
+        }
         flow = {name: f"{self.url}/{path}" for name, path in paths.items()}
         flow["token_endpoint_auth_methods_supported"] = self.methods
-        return web.json_response({"issuer": self.url, "jwks_uri": self.named or f"{self.url}/keys", **flow, **self.discovery})
+        return web.json_response(
+            {
+                "issuer": self.url,
+                "jwks_uri": self.named or f"{self.url}/keys",
+                **flow,
+                **self.discovery,
+            }
+        )
 
     async def key_set(self, request: web.Request) -> web.Response:
         self.asked += 1
@@ -122,7 +183,8 @@ class FakeIssuer:
 
 @asynccontextmanager
 async def issuer(path: str = "", tls: ssl.SSLContext | None = None) -> AsyncIterator[FakeIssuer]:
-    """``path`` is the path of the issuer's URL. With ``tls``, that URL names the host ``login.test``."""
+    """``path`` is the path of the issuer's URL. With ``tls``, that URL names the host
+    ``login.test``."""
     made = FakeIssuer()
     app = web.Application()
     app.router.add_get(f"{path}/.well-known/openid-configuration", made.metadata)
@@ -136,7 +198,9 @@ async def issuer(path: str = "", tls: ssl.SSLContext | None = None) -> AsyncIter
     try:
         site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls)
         await site.start()
-        made.url = f"{'https://login.test' if tls else 'http://127.0.0.1'}:{runner.addresses[0][1]}{path}"
+        made.url = (
+            f"{'https://login.test' if tls else 'http://127.0.0.1'}:{runner.addresses[0][1]}{path}"
+        )
         yield made
     finally:
         await runner.cleanup()

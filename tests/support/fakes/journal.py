@@ -1,8 +1,10 @@
-"""Implements ``ports.Journal`` in memory. The simulator crashes it, and tests use it as a model for the real journal.
+"""Implements ``ports.Journal`` in memory. The simulator crashes it, and tests use it as a model for
+the real journal.
 
-It is simple rather than fast: values are computed with ``Register.applied``, and the packs in use are recomputed on each call.
-It outlives its node: after a simulated crash, pass the same object to the next node. ``crash`` drops what the real journal may
-lose: notes, and any commit that no caller has awaited.
+It is simple rather than fast: values are computed with ``Register.applied``, and the packs in use
+are recomputed on each call. It outlives its node: after a simulated crash, pass the same object to
+the next node. ``crash`` drops what the real journal may lose: notes, and any commit that no caller
+has awaited.
 """
 
 import asyncio
@@ -14,7 +16,14 @@ from itertools import takewhile
 
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
 from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
-from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.acceptor import (
+    AcceptorRecord,
+    CommitOp,
+    Op,
+    PromiseOp,
+    SnapshotOp,
+    WriteVerdict,
+)
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import SetAside, harder
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
@@ -51,10 +60,16 @@ class _Write:
 
 
 class MemoryJournal:
-    """An in-memory journal that loses data only in ``crash``. If ``failure`` is set, every write raises that exception."""
+    """An in-memory journal that loses data only in ``crash``.
+    If ``failure`` is set, every write raises that exception."""
 
     def __init__(
-        self, node: NodeId, cluster: str = "gitquorum", *, transactions_max: int = TRANSACTIONS_MAX, journal: str = ""
+        self,
+        node: NodeId,
+        cluster: str = "gitquorum",
+        *,
+        transactions_max: int = TRANSACTIONS_MAX,
+        journal: str = "",
     ) -> None:
         """``journal`` is the journal's UUID, which distinguishes two journals of one node."""
         self._identity = Identity(node, cluster, journal or f"journal-of-{node}", 1)
@@ -92,7 +107,11 @@ class MemoryJournal:
 
     @property
     def write_delay_s(self) -> float:
-        ages = (write.future.get_loop().time() - write.queued_at for write in self._queue if not write.later)
+        ages = (
+            write.future.get_loop().time() - write.queued_at
+            for write in self._queue
+            if not write.later
+        )
         return max(self._last_write_s, next(ages, 0.0))
 
     async def measure_write_delay(self) -> None:
@@ -102,7 +121,11 @@ class MemoryJournal:
 
     @property
     def failed(self) -> str:
-        return "" if self.failure is None or isinstance(self.failure, DiskRefused) else str(self.failure)
+        return (
+            ""
+            if self.failure is None or isinstance(self.failure, DiskRefused)
+            else str(self.failure)
+        )
 
     def fail(self, reason: str) -> None:
         self.failure = self.failure or StorageError(reason)
@@ -115,7 +138,8 @@ class MemoryJournal:
         return replace(self._identity, incarnation=self.epochs.epoch.incarnation)
 
     def crash(self) -> None:
-        """Simulates a kill. Notes that have not been written yet are lost, and the start count increases."""
+        """Simulates a kill.
+        Notes that have not been written yet are lost, and the start count increases."""
         self.epochs.next_start()
         self.levels.current = self.levels.current.restarted()
         self._queue.clear()
@@ -130,7 +154,9 @@ class MemoryJournal:
             transactions_max=self._transactions_max,
             journal=self._identity.journal,
         )
-        other._rows = {name: replace(row, history=dict(row.history)) for name, row in self._rows.items()}
+        other._rows = {
+            name: replace(row, history=dict(row.history)) for name, row in self._rows.items()
+        }
         other._sequence = self._sequence
         other._packs = dict(self._packs)
         other._transactions = dict(self._transactions)
@@ -149,13 +175,20 @@ class MemoryJournal:
         later: bool = False,
     ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
         loop = asyncio.get_running_loop()
-        write = _Write(partial(self._write, op, at_ms, certificate, packs), asyncio.Future(), op.repository, later, loop.time())
+        write = _Write(
+            partial(self._write, op, at_ms, certificate, packs),
+            asyncio.Future(),
+            op.repository,
+            later,
+            loop.time(),
+        )
         self._queue.append(write)
         loop.call_later(self.linger_s if later else self.write_s, self._work_off, write)
         return write.future
 
     def _work_off(self, last: _Write | None = None) -> None:
-        """Performs the queued writes, stopping after ``last``. If a deferred commit fails, it stays first in the queue (J2)."""
+        """Performs the queued writes, stopping after ``last``.
+        If a deferred commit fails, it stays first in the queue (J2)."""
         if last is not None and last not in self._queue:
             return
         count = len(self._queue) if last is None else self._queue.index(last) + 1
@@ -168,7 +201,9 @@ class MemoryJournal:
                 asyncio.get_running_loop().call_later(RETRY_S, self._work_off, last)
         for write in writes:
             if not write.later:
-                self._last_write_s = min(self.write_s, write.future.get_loop().time() - write.queued_at)
+                self._last_write_s = min(
+                    self.write_s, write.future.get_loop().time() - write.queued_at
+                )
             try:
                 if self.failure is not None:
                     raise self.failure
@@ -213,9 +248,13 @@ class MemoryJournal:
             return False
         self.epochs.count()
         self._sequence += 1
-        record = AcceptorRecord(max(row.record.promised, Ballot(moved.voters.first_round, NodeId(""), 0)))
+        record = AcceptorRecord(
+            max(row.record.promised, Ballot(moved.voters.first_round, NodeId(""), 0))
+        )
         self.files_removed.update(name[:2] for name in (row.register.files if row.register else ()))
-        self._rows[repository] = Row(record, Register(repository, moved.voters), sequence=self._sequence, departure=moved)
+        self._rows[repository] = Row(
+            record, Register(repository, moved.voters), sequence=self._sequence, departure=moved
+        )
         self._written()
         return True
 
@@ -261,12 +300,20 @@ class MemoryJournal:
         register = row.register or Register(repository, members)
         version = register.position.version
         synced = max(row.synced, min(self._deferred.synced(repository), version))
-        return Loaded(row.record, as_loaded(register, self.levels.current.active), row.aside, synced, row.departure)
+        return Loaded(
+            row.record,
+            as_loaded(register, self.levels.current.active),
+            row.aside,
+            synced,
+            row.departure,
+        )
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
         self._read_history()
         rows = sorted(self._rows.items())
-        return [(name, row.synced) for name, row in rows if row.record.committed.version > row.synced]
+        return [
+            (name, row.synced) for name, row in rows if row.record.committed.version > row.synced
+        ]
 
     async def in_doubt(self) -> Sequence[RepoId]:
         self._read_history()
@@ -284,46 +331,81 @@ class MemoryJournal:
         return (self._rows.get(repository) or Row()).skipped
 
     async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
-        return [name for name, row in sorted(self._rows.items()) if row.skipped and name > after][:limit]
+        return [name for name, row in sorted(self._rows.items()) if row.skipped and name > after][
+            :limit
+        ]
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
         await self._turn()
         row = self._rows.get(repository) or Row()
         first = entries[0].change.position.version
-        if first in row.skipped and row.history[row.skipped.stop].change.base == entries[-1].change.position:
+        if (
+            first in row.skipped
+            and row.history[row.skipped.stop].change.base == entries[-1].change.position
+        ):
             row.history = {entry.change.position.version: entry for entry in entries} | row.history
             row.skipped = range(row.skipped.start, first) or range(0)
         self._written()
 
-    async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
+    async def find(
+        self, txn: TxnId, *, retries: bool = False
+    ) -> tuple[RepoId, HistoryEntry] | None:
         self._read_history()
-        entries = ((name, entry) for name, row in self._rows.items() for entry in row.history.values())
+        entries = (
+            (name, entry) for name, row in self._rows.items() for entry in row.history.values()
+        )
         tries = ((name, entry, each) for name, entry in entries for each in entry.change.txns)
         return next(
-            ((name, entry) for name, entry, each in tries if each == txn or (retries and each.startswith(f"{txn}."))), None
+            (
+                (name, entry)
+                for name, entry, each in tries
+                if each == txn or (retries and each.startswith(f"{txn}."))
+            ),
+            None,
         )
 
-    async def find_key(self, repository: RepoId, key: str, *, flush: bool = True) -> HistoryEntry | None:
+    async def find_key(
+        self, repository: RepoId, key: str, *, flush: bool = True
+    ) -> HistoryEntry | None:
         if flush:
             self._read_history(repository)
-        history = (entry for _, entry in sorted((self._rows.get(repository) or Row()).history.items()))
-        return next((entry for entry in history if any(r.key == key for r in entry.change.requests)), None)
+        history = (
+            entry for _, entry in sorted((self._rows.get(repository) or Row()).history.items())
+        )
+        return next(
+            (entry for entry in history if any(r.key == key for r in entry.change.requests)), None
+        )
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         self._read_history()
-        registers = [row.register for _, row in sorted(self._rows.items()) if row.register and row.register.exists]
+        registers = [
+            row.register
+            for _, row in sorted(self._rows.items())
+            if row.register and row.register.exists
+        ]
         page = [register for register in registers if register.repository > after][:limit]
-        return [replace(register, refs=EMPTY, packs=NO_PACKS, files=NO_FILES, locks=NO_LOCKS) for register in page]
+        return [
+            replace(register, refs=EMPTY, packs=NO_PACKS, files=NO_FILES, locks=NO_LOCKS)
+            for register in page
+        ]
 
     async def sizes(self, repositories: Sequence[RepoId]) -> dict[RepoId, int]:
         self._read_history()
         rows = {key: self._rows.get(key) for key in repositories}
-        return {key: stored_bytes(row.register) if row and row.register else 0 for key, row in rows.items()}
+        return {
+            key: stored_bytes(row.register) if row and row.register else 0
+            for key, row in rows.items()
+        }
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         self._read_history()
         found = [
-            Changed(row.sequence, key, row.register.name, row.history[row.record.committed.version].committed_at_ms)
+            Changed(
+                row.sequence,
+                key,
+                row.register.name,
+                row.history[row.record.committed.version].committed_at_ms,
+            )
             for key, row in self._rows.items()
             if row.register and row.register.exists and (before is None or row.sequence < before)
         ]
@@ -331,15 +413,25 @@ class MemoryJournal:
 
     async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
         self._read_history()
-        every = [(key, lock) for key, row in self._rows.items() if row.register for lock in row.register.locks.values()]
-        found = {(key, lock.path): (key, lock) for key, lock in every if lock.holder in query.holders}
+        every = [
+            (key, lock)
+            for key, row in self._rows.items()
+            if row.register
+            for lock in row.register.locks.values()
+        ]
+        found = {
+            (key, lock.path): (key, lock) for key, lock in every if lock.holder in query.holders
+        }
         return [found[each] for each in sorted(found) if each > query.after][:LOCKS_PAGE_MAX]
 
     async def recent(self, limit: int) -> Sequence[Committed]:
-        """Returns recent changes, sorted by time. This fake cannot sort by sequence number, as it stores one per repository."""
+        """Returns recent changes, sorted by time.
+        This fake cannot sort by sequence number, as it stores one per repository."""
         self._read_history()
         found = [
-            Committed(key, row.register.name or key, entry.change.position.version, entry.committed_at_ms)
+            Committed(
+                key, row.register.name or key, entry.change.position.version, entry.committed_at_ms
+            )
             for key, row in self._rows.items()
             for entry in row.history.values()
             if row.register
@@ -348,14 +440,24 @@ class MemoryJournal:
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         self._read_history()
-        newer = sorted((row.sequence, name, row.record.committed) for name, row in self._rows.items() if row.sequence > since)
+        newer = sorted(
+            (row.sequence, name, row.record.committed)
+            for name, row in self._rows.items()
+            if row.sequence > since
+        )
         page = [each for each in newer if each[2].version][:limit]
-        return page[-1][0] if page else self._sequence, [Summary(name, position) for _, name, position in page]
+        return page[-1][0] if page else self._sequence, [
+            Summary(name, position) for _, name, position in page
+        ]
 
-    async def changed(self, since: int, limit: int, *, flush: bool = True) -> tuple[int, Sequence[Held]]:
+    async def changed(
+        self, since: int, limit: int, *, flush: bool = True
+    ) -> tuple[int, Sequence[Held]]:
         if flush:
             self._read_history()
-        page = sorted((row.sequence, name) for name, row in self._rows.items() if row.sequence > since)[:limit]
+        page = sorted(
+            (row.sequence, name) for name, row in self._rows.items() if row.sequence > since
+        )[:limit]
         return page[-1][0] if page else self._sequence, [self._held(name) for _, name in page]
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
@@ -364,7 +466,11 @@ class MemoryJournal:
 
     async def without_history(self, repositories: Sequence[RepoId]) -> Sequence[RepoId]:
         self._read_history()
-        return [name for name in repositories if name not in self._rows or self._held(name).voters is None]
+        return [
+            name
+            for name in repositories
+            if name not in self._rows or self._held(name).voters is None
+        ]
 
     async def receive_list(self) -> None:
         return None
@@ -372,14 +478,22 @@ class MemoryJournal:
     def _held(self, name: RepoId) -> Held:
         row = self._rows[name]
         return Held(
-            name, row.record.committed, row.register and row.register.voters, bool(row.register and row.register.exists)
+            name,
+            row.record.committed,
+            row.register and row.register.voters,
+            bool(row.register and row.register.exists),
         )
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
         return self._packs.get(pack.sha256)
 
     async def packs_in_use(self) -> set[str]:
-        return {sha256 for row in self._rows.values() for sha256, version in _uses(row) if version > row.synced}
+        return {
+            sha256
+            for row in self._rows.values()
+            for sha256, version in _uses(row)
+            if version > row.synced
+        }
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None:
         return self._deferred.transaction(txn) or self._transactions.get(txn)
@@ -398,16 +512,24 @@ class MemoryJournal:
             yield name, record, row.register.voters if row.register else None, bool(row.aside)
 
     async def _turn(self) -> None:
-        """Lets other tasks run, as a real write would. Then waits for any slow writes, so that they do not finish early."""
+        """Lets other tasks run, as a real write would.
+        Then waits for any slow writes, so that they do not finish early."""
         await asyncio.sleep(0)
-        while self.write_s and (slow := [write.future for write in self._queue if not write.later and not write.future.done()]):
+        while self.write_s and (
+            slow := [
+                write.future for write in self._queue if not write.later and not write.future.done()
+            ]
+        ):
             await asyncio.wait(slow)
         self._work_off()
         if self.failure is not None:
             raise self.failure
 
     def _known(self, row: Row, position: Position, certificate: Certificate | None) -> WriteVerdict:
-        if position.version in row.history and row.history[position.version].change.position != position:
+        if (
+            position.version in row.history
+            and row.history[position.version].change.position != position
+        ):
             return WriteVerdict.DIVERGENT
         if certificate is not None:
             self._keep_certificate(certificate)
@@ -417,14 +539,27 @@ class MemoryJournal:
         change = op.change
         certificate = entry.certificate
         since = row.record.committed.version
-        if certificate and (certificate.repository, certificate.position) != (change.repository, change.position):
-            raise StorageError("the commit's certificate belongs to another change; nothing was written")
-        before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
+        if certificate and (certificate.repository, certificate.position) != (
+            change.repository,
+            change.position,
+        ):
+            raise StorageError(
+                "the commit's certificate belongs to another change; nothing was written"
+            )
+        before = row.register or Register(
+            change.repository, change.voters or VoterSet((self._identity.node,))
+        )
         row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
-        self.files_removed.update(name[:2] for name, each in before.files.items() if row.register.files.get(name) != each)
+        self.files_removed.update(
+            name[:2] for name, each in before.files.items() if row.register.files.get(name) != each
+        )
         row.history[change.position.version] = entry
         row.departure = None
-        row.uses |= {(each.pack.sha256, each.version) for each in row.register.packs.values() if each.version > since}
+        row.uses |= {
+            (each.pack.sha256, each.version)
+            for each in row.register.packs.values()
+            if each.version > since
+        }
         if since < change.base.version:
             row.skipped = range(row.skipped.start or since + 1, change.position.version)
         self._sequence += 1
@@ -435,7 +570,12 @@ class MemoryJournal:
         self.commits += counts
         self._keep(self._deferred.drain())
         self._deferred.written()
-        kept = {sha256 for row in self._rows.values() for sha256, version in _uses(row) if version > row.synced}
+        kept = {
+            sha256
+            for row in self._rows.values()
+            for sha256, version in _uses(row)
+            if version > row.synced
+        }
         self._packs = {sha256: pack for sha256, pack in self._packs.items() if sha256 in kept}
 
     def _keep(self, notes: Notes) -> None:
@@ -459,7 +599,9 @@ class MemoryJournal:
     def _trim(self) -> None:
         surplus = len(self._transactions) - self._transactions_max
         if surplus > 0:
-            by_age = sorted(self._transactions.values(), key=lambda r: (not _settled(r), r.submitted_at_ms))
+            by_age = sorted(
+                self._transactions.values(), key=lambda r: (not _settled(r), r.submitted_at_ms)
+            )
             for record in by_age[:surplus]:
                 del self._transactions[record.txn]
 
@@ -468,9 +610,14 @@ class MemoryJournal:
 
 
 def _uses(row: Row) -> frozenset[tuple[str, int]]:
-    """Returns the packs that are in use. A change uses its packs from when it is accepted until it is synced."""
+    """Returns the packs that are in use.
+    A change uses its packs from when it is accepted until it is synced."""
     change = row.record.accepted.change if row.record.accepted else None
-    return row.uses | {(pack.sha256, change.position.version) for pack in change.packs} if change else row.uses
+    return (
+        row.uses | {(pack.sha256, change.position.version) for pack in change.packs}
+        if change
+        else row.uses
+    )
 
 
 def _settled(record: TransactionRecord) -> bool:

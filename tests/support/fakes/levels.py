@@ -6,7 +6,8 @@ from node.protocol.levels import INITIAL, Levels
 
 
 class MemoryLevels:
-    """Stores levels in memory. Each write awaits ``turn()``, which lets other tasks run and may raise an injected error."""
+    """Stores levels in memory.
+    Each write awaits ``turn()``, which lets other tasks run and may raise an injected error."""
 
     def __init__(self, turn: Callable[[], Awaitable[None]]) -> None:
         self.current = INITIAL

@@ -1,4 +1,5 @@
-"""An OTLP/HTTP receiver for JSON. It parses requests with the ``opentelemetry-proto`` schema, and rejects unknown fields."""
+"""An OTLP/HTTP receiver for JSON. It parses requests with the ``opentelemetry-proto`` schema, and
+rejects unknown fields."""
 
 import json
 from base64 import b64encode
@@ -15,7 +16,8 @@ _ID_BYTES = {"traceId": (16,), "spanId": (8,), "parentSpanId": (0, 8)}
 
 
 def parsed(body: bytes) -> Any:
-    """Parses an export request. OTLP encodes IDs in hexadecimal, whereas protobuf's JSON expects base64."""
+    """Parses an export request.
+    OTLP encodes IDs in hexadecimal, whereas protobuf's JSON expects base64."""
 
     def with_base64(fields: dict[str, Any]) -> dict[str, Any]:
         for name in fields.keys() & _ID_BYTES.keys():
@@ -28,7 +30,9 @@ def parsed(body: bytes) -> Any:
 
 
 def attributes(thing: Any) -> dict[str, Any]:
-    return {each.key: getattr(each.value, each.value.WhichOneof("value")) for each in thing.attributes}
+    return {
+        each.key: getattr(each.value, each.value.WhichOneof("value")) for each in thing.attributes
+    }
 
 
 class Receiver(ThreadingHTTPServer):
@@ -46,8 +50,12 @@ class Receiver(ThreadingHTTPServer):
 
     def spans(self, trace_id: str = "") -> list[Any]:
         """Returns the spans of one trace, or of all traces."""
-        resources = [resource for body in list(self.bodies) for resource in parsed(body).resource_spans]
-        spans = [span for resource in resources for scope in resource.scope_spans for span in scope.spans]
+        resources = [
+            resource for body in list(self.bodies) for resource in parsed(body).resource_spans
+        ]
+        spans = [
+            span for resource in resources for scope in resource.scope_spans for span in scope.spans
+        ]
         return [span for span in spans if span.trace_id.hex().startswith(trace_id)]
 
 

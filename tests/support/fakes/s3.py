@@ -1,4 +1,5 @@
-"""A fake S3 server in a thread, with fault injection. It supports only the calls used by nodes, and ignores signatures."""
+"""A fake S3 server in a thread, with fault injection.
+It supports only the calls used by nodes, and ignores signatures."""
 
 import ssl
 import threading
@@ -15,12 +16,12 @@ PAGE = 2
 
 
 class Bucket(ThreadingHTTPServer):
-    """A fake bucket. Set ``fault`` to "killed", "slow", "full", "revoked", "read-only", "damages" (corrupts uploads), "rots"
-    (corrupts downloads) or "unlisted" (returns 403 for a missing key).
+    """A fake bucket. Set ``fault`` to "killed", "slow", "full", "revoked", "read-only", "damages"
+    (corrupts uploads), "rots" (corrupts downloads) or "unlisted" (returns 403 for a missing key).
 
-    The next ``overloaded`` requests fail with 503. If ``verifies`` is set, the server verifies checksums.
-    If ``token`` is set, any other session token has expired. ``range_start`` maps a requested offset to the one that is sent;
-    ``None`` sends the whole object with status 200."""
+    The next ``overloaded`` requests fail with 503. If ``verifies`` is set, the server verifies
+    checksums. If ``token`` is set, any other session token has expired. ``range_start`` maps a
+    requested offset to the one that is sent; ``None`` sends the whole object with status 200."""
 
     request_queue_size = 64
 
@@ -40,7 +41,11 @@ class Bucket(ThreadingHTTPServer):
     @property
     def settings(self) -> dict[str, Any]:
         keys = {"lfs_access_key": "key", "lfs_secret_key": "secret"}
-        return {"lfs_store": "s3://files/team", "lfs_endpoint": f"http://127.0.0.1:{self.server_port}", **keys}
+        return {
+            "lfs_store": "s3://files/team",
+            "lfs_endpoint": f"http://127.0.0.1:{self.server_port}",
+            **keys,
+        }
 
     def strikes(self, fault: str) -> bool:
         self.fired[fault] += self.fault == fault
@@ -93,7 +98,9 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             return True
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self._answer(status, b"" if self.command == "HEAD" else b"<Error><Code>%b</Code></Error>" % code)
+        self._answer(
+            status, b"" if self.command == "HEAD" else b"<Error><Code>%b</Code></Error>" % code
+        )
         return False
 
     def do_PUT(self) -> None:
@@ -108,7 +115,10 @@ class _Handler(BaseHTTPRequestHandler):
         content = _flipped(content) if server.strikes("damages") else content
         if server.strikes("full"):
             self._answer(507, b"<Error><Code>XMinioStorageFull</Code></Error>")
-        elif b64encode(sha256(content).digest()).decode() != self.headers["X-Amz-Checksum-SHA256"] and server.verifies:
+        elif (
+            b64encode(sha256(content).digest()).decode() != self.headers["X-Amz-Checksum-SHA256"]
+            and server.verifies
+        ):
             self._answer(400, b"<Error><Code>BadDigest</Code></Error>")
         else:
             server.objects[self.path] = content
@@ -120,12 +130,26 @@ class _Handler(BaseHTTPRequestHandler):
         if query:
             asked = {name: values[0] for name, values in parse_qs(query).items()}
             keys = sorted(key.removeprefix(f"{path}/") for key in server.objects)
-            keys = [key for key in keys if key.startswith(asked["prefix"]) and key > asked.get("continuation-token", "")]
+            keys = [
+                key
+                for key in keys
+                if key.startswith(asked["prefix"]) and key > asked.get("continuation-token", "")
+            ]
             entry = f"<Contents><Key>%s</Key><Size>%d</Size><LastModified>{server.put_at}</LastModified></Contents>"
-            page = "".join(entry % (key, len(server.objects[f"{path}/{key}"])) for key in keys[:PAGE])
-            page += f"<NextContinuationToken>{keys[PAGE - 1]}</NextContinuationToken>" if len(keys) > PAGE else ""
+            page = "".join(
+                entry % (key, len(server.objects[f"{path}/{key}"])) for key in keys[:PAGE]
+            )
+            page += (
+                f"<NextContinuationToken>{keys[PAGE - 1]}</NextContinuationToken>"
+                if len(keys) > PAGE
+                else ""
+            )
             self._answer(
-                200, f'<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{page}</ListBucketResult>'.encode()
+                200,
+                (
+                    "<ListBucketResult "
+                    f'xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{page}</ListBucketResult>'
+                ).encode(),
             )
         elif path not in server.objects:
             self._answer(404, b"<Error><Code>NoSuchKey</Code></Error>")

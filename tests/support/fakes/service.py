@@ -1,5 +1,6 @@
-"""An in-memory ``Service`` for REST tests. It has real registers and changes, but no peers and no disk, and the test
-chooses the quorum's outcome. Tests of smart HTTP use a real node (``git_node.py``).
+"""An in-memory ``Service`` for REST tests. It has real registers and changes, but no peers and no
+disk, and the test chooses the quorum's outcome. Tests of smart HTTP use a real node
+(``git_node.py``).
 
 Like a real node, it handles idempotency keys, absent repositories and chained positions.
 """
@@ -61,7 +62,8 @@ NOW_MS = 1_795_000_000_000
 def make_config(tmp_path: Path, **settings: Any) -> Config:
     """Returns a configuration with three members. ``settings`` override the defaults."""
     members = tuple(
-        Member(id=node, url=f"http://127.0.0.1:{3001 + n}", public_keys=("key",)) for n, node in enumerate(VOTERS.nodes)
+        Member(id=node, url=f"http://127.0.0.1:{3001 + n}", public_keys=("key",))
+        for n, node in enumerate(VOTERS.nodes)
     )
     settings = {"public_url": "http://a", **settings}  # tests send "Host: a"
     return Config(
@@ -109,7 +111,9 @@ class FakeUpgrades:
     """A cluster that is already at the highest level."""
 
     async def survey(self) -> UpgradeState:
-        return UpgradeState(FINAL, tuple(MemberLevels(node, "1.2.3", FINAL) for node in VOTERS.nodes))
+        return UpgradeState(
+            FINAL, tuple(MemberLevels(node, "1.2.3", FINAL) for node in VOTERS.nodes)
+        )
 
     async def finalize(self, level: int) -> UpgradeState:
         return await self.survey()
@@ -141,7 +145,9 @@ class FakeOwners:
 
 class FakeDepartures:
     async def page(self, *_):
-        return EffectPage("user", [Effect("stops", "token", "bob", "laptop", "the token laptop")], None)
+        return EffectPage(
+            "user", [Effect("stops", "token", "bob", "laptop", "the token laptop")], None
+        )
 
     settle = page
 
@@ -151,8 +157,8 @@ class FakeDepartures:
 
 @dataclass
 class FakeService:
-    """The fake service, which also stands in for most sub-services. ``fate`` sets the outcome of subsequent writes, and
-    ``reads_fail`` simulates a lost majority."""
+    """The fake service, which also stands in for most sub-services. ``fate`` sets the outcome of
+    subsequent writes, and ``reads_fail`` simulates a lost majority."""
 
     fate: OutcomeKind = OutcomeKind.COMMITTED
     reads_fail: bool = False
@@ -176,7 +182,9 @@ class FakeService:
     outposts: FakeOutposts = field(default_factory=FakeOutposts)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 
-    status = reads = directory = inspector = writes = pushes = outcomes = property(lambda self: self)
+    status = reads = directory = inspector = writes = pushes = outcomes = property(
+        lambda self: self
+    )
     names = forks = edits = access_log = repeats = status
 
     last_uses = sweeps = status
@@ -207,23 +215,36 @@ class FakeService:
         pass
 
     def state(self) -> NodeState:
-        peers = tuple(PeerState(node, f"http://127.0.0.1:300{node[-1]}", "alive", last_seen_s=0.1) for node in (SECOND, THIRD))
-        return self.node or NodeState(ME, "test", 1, 2, VOTERS.nodes, peers, "direct", True, "no broker", True, True)
+        peers = tuple(
+            PeerState(node, f"http://127.0.0.1:300{node[-1]}", "alive", last_seen_s=0.1)
+            for node in (SECOND, THIRD)
+        )
+        return self.node or NodeState(
+            ME, "test", 1, 2, VOTERS.nodes, peers, "direct", True, "no broker", True, True
+        )
 
     async def edit(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         self._called("edit access")
         changed = edited(self.access.state, patch)
         if changed and self.fate is OutcomeKind.COMMITTED:
             self.access = FakeAccess(
-                self.access.state.updated({tag_of(name): record and encode(record) for name, record in changed.items()}),
+                self.access.state.updated(
+                    {tag_of(name): record and encode(record) for name, record in changed.items()}
+                ),
                 open_=self.access.open,
             )
-        return self._outcome(self.fate, "quorum not reached (1/2): node-2 no answer") if changed else None
+        return (
+            self._outcome(self.fate, "quorum not reached (1/2): node-2 no answer")
+            if changed
+            else None
+        )
 
     async def apply(self, by: Credential, patch: Mapping[str, object], **_: object) -> Edited:
         return Edited(await self.edit(by, patch))
 
-    async def page(self, since: int, limit: int, consistency: Consistency, at_least: int = 0) -> AccessLogPage:
+    async def page(
+        self, since: int, limit: int, consistency: Consistency, at_least: int = 0
+    ) -> AccessLogPage:
         self._called(f"access log {consistency.value}")
         found = [each for each in self.access_changes if each.version > since]
         shown = [each for each in found if each.version <= since + limit]
@@ -235,7 +256,9 @@ class FakeService:
         if wish.name in old and not wish.rotate:
             raise TokenExists(f"{wish.holder} has a token {wish.name} already")
         outcome = await self.edit(by, {wish.holder: {"tokens": {wish.name: asdict(token)}}})
-        return NewToken("gqt_secret", f"{wish.holder}/{wish.name}", token, outcome or self._outcome(self.fate))
+        return NewToken(
+            "gqt_secret", f"{wish.holder}/{wish.name}", token, outcome or self._outcome(self.fate)
+        )
 
     async def create(
         self,
@@ -253,13 +276,19 @@ class FakeService:
             if again:
                 return again
             return self._outcome(OutcomeKind.REJECTED, f"{register.name} exists")
-        return self._write(register, ChangeKind.CREATE, actor="anonymous", head=head, key=key, name=str(name))
+        return self._write(
+            register, ChangeKind.CREATE, actor="anonymous", head=head, key=key, name=str(name)
+        )
 
-    async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
+    async def fork(
+        self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None
+    ) -> Forked:
         parent = await self.read(source, Consistency.LINEARIZABLE)
         return Forked(await self.create(name, by=by, head=parent.head, key=key), parent)
 
-    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
+    async def delete(
+        self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False
+    ) -> Outcome:
         register = self._register(name.key)
         if not register.exists:
             again = self._original(name.key, key)
@@ -271,7 +300,9 @@ class FakeService:
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
         register = self._register(name.key)
         if head not in register.refs:
-            return self._outcome(OutcomeKind.REJECTED, f"{head} is not a branch here: push it first")
+            return self._outcome(
+                OutcomeKind.REJECTED, f"{head} is not a branch here: push it first"
+            )
         return self._write(register, ChangeKind.UPDATE, actor="anonymous", head=head, key=None)
 
     def obstacle(self, register):
@@ -286,10 +317,14 @@ class FakeService:
     async def dropped_count(self, register):
         return 0
 
-    async def start(self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool) -> Outcome:
+    async def start(
+        self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool
+    ) -> Outcome:
         register = await self.read(name, Consistency.LINEARIZABLE)
         keeps_from = register.position.version if now else register.deleted_at_version + 1
-        return self._write(register, ChangeKind.MARK, actor="anonymous", head=None, key=None, keeps_from=keeps_from)
+        return self._write(
+            register, ChangeKind.MARK, actor="anonymous", head=None, key=None, keeps_from=keeps_from
+        )
 
     async def push(self, request, by):
         return self._outcome(OutcomeKind.REJECTED, "missing necessary objects")
@@ -297,21 +332,34 @@ class FakeService:
     def update(self, name: str, updates: Sequence[RefUpdate]) -> Outcome:
         """Records a committed push, to set up a test."""
         register = self._register(RepositoryName.parse(name).key)
-        return self._write(register, ChangeKind.UPDATE, actor="anonymous", head=None, key=None, updates=tuple(updates))
+        return self._write(
+            register,
+            ChangeKind.UPDATE,
+            actor="anonymous",
+            head=None,
+            key=None,
+            updates=tuple(updates),
+        )
 
-    async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
+    async def read(
+        self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = ""
+    ) -> Register:
         self._called(f"read {name} {consistency.value}")
         self.clients.add(client)
         register = self._register(name.key)
         if self.reads_fail and consistency is Consistency.LINEARIZABLE:
             raise ReadUnavailable("no majority answered within 2 s", register.position)
         if register.position.version < at_least:
-            raise VersionNotReached(f"this node does not have version {at_least} yet", register.position)
+            raise VersionNotReached(
+                f"this node does not have version {at_least} yet", register.position
+            )
         if not register.exists:
             raise RepositoryAbsent(str(name), register.position)
         return register
 
-    async def require_exists(self, name: RepositoryName, consistency: Consistency, *, client: str = "") -> Register:
+    async def require_exists(
+        self, name: RepositoryName, consistency: Consistency, *, client: str = ""
+    ) -> Register:
         return await self.read(name, consistency, client=client)
 
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:
@@ -322,23 +370,35 @@ class FakeService:
             ReplicaView(THIRD, "offline", None),
         ]
 
-    async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
+    async def history(
+        self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False
+    ) -> Sequence[HistoryEntry]:
         since = since if earlier else max(since, self._register(name.key).deleted_at_version)
         return self.entries.get(name.key, [])[since : since + limit]
 
     async def where(self, name):
         of = await self.read(name, Consistency.LINEARIZABLE)
-        return Location(of.repository, of.voters, of.position, True, of.name, of.head, 0), of.voters.nodes, ()
+        return (
+            Location(of.repository, of.voters, of.position, True, of.name, of.head, 0),
+            of.voters.nodes,
+            (),
+        )
 
     async def reach(self, access, who):
         return None
 
-    async def repositories(self, after: str, limit: int, wanted=bool, reach=None, prefix="") -> Sequence[Register]:
+    async def repositories(
+        self, after: str, limit: int, wanted=bool, reach=None, prefix=""
+    ) -> Sequence[Register]:
         self._called("repositories")
-        found = sorted(key for key, register in self.registers.items() if register.exists and key > after)
+        found = sorted(
+            key for key, register in self.registers.items() if register.exists and key > after
+        )
         return [self.registers[key] for key in found[:limit]]
 
-    async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
+    async def transaction(
+        self, txn: TxnId, *, by: Credential, earlier: bool = False
+    ) -> TransactionRecord | None:
         self._called(f"transaction {txn}")
         record = self.records.get(txn)
         if record is not None:
@@ -347,7 +407,11 @@ class FakeService:
                 return None
         if earlier or record is None or record.position is None:
             return record
-        return record if record.position.version >= self._register(record.repository).deleted_at_version else None
+        return (
+            record
+            if record.position.version >= self._register(record.repository).deleted_at_version
+            else None
+        )
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
         self._called(f"outcome of {txn} at {base.repository} {base.version}")
@@ -380,10 +444,22 @@ class FakeService:
     ) -> Outcome:
         self._called(f"{kind.value} {register.repository}")
         txn = TxnId(f"tx-{next(self._numbers)}")
-        request = Request(txn, actor, ME, NOW_MS, updates, head, key=key, marked=register.marked, keeps_from=keeps_from)
+        request = Request(
+            txn,
+            actor,
+            ME,
+            NOW_MS,
+            updates,
+            head,
+            key=key,
+            marked=register.marked,
+            keeps_from=keeps_from,
+        )
         voters = VOTERS if kind is ChangeKind.CREATE else None
         change = Change(register.repository, register.position, kind, (request,), name, voters)
-        outcome = self._outcome(self.fate, "quorum not reached (1/2): node-2 no answer", txn=txn, change=change)
+        outcome = self._outcome(
+            self.fate, "quorum not reached (1/2): node-2 no answer", txn=txn, change=change
+        )
         self.records[txn] = TransactionRecord(
             txn,
             register.repository,
@@ -412,12 +488,19 @@ class FakeService:
         for entry in self.entries.get(key, []):
             for request in entry.change.requests:
                 if idempotency_key is not None and request.key == idempotency_key:
-                    outcome = self._outcome(OutcomeKind.COMMITTED, txn=request.txn, change=entry.change)
+                    outcome = self._outcome(
+                        OutcomeKind.COMMITTED, txn=request.txn, change=entry.change
+                    )
                     return replace(outcome, votes=(), certificate=entry.certificate)
         return None
 
     def _outcome(
-        self, kind: OutcomeKind, reason: str = "", *, txn: TxnId | None = None, change: Change | None = None
+        self,
+        kind: OutcomeKind,
+        reason: str = "",
+        *,
+        txn: TxnId | None = None,
+        change: Change | None = None,
     ) -> Outcome:
         committed = kind is OutcomeKind.COMMITTED
         votes = (
@@ -439,10 +522,14 @@ class FakeService:
 
 def _certificate(change: Change) -> Certificate:
     votes = tuple(SignedVote(node, 1, b"signature") for node in (ME, SECOND))
-    return Certificate(change.repository, VOTERS.digest, 2, change.position, Ballot(1, ME, 1), votes, votes[0])
+    return Certificate(
+        change.repository, VOTERS.digest, 2, change.position, Ballot(1, ME, 1), votes, votes[0]
+    )
 
 
-def committed(txn: TxnId, version: int, rejections: tuple[tuple[RefName, str], ...] = ()) -> Outcome:
+def committed(
+    txn: TxnId, version: int, rejections: tuple[tuple[RefName, str], ...] = ()
+) -> Outcome:
     """Returns the outcome of a change committed on all three voters."""
     votes = tuple(VoterReport(node, "yes") for node in VOTERS.nodes)
     position = Position(version, digest_of(str(version)))

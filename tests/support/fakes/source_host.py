@@ -1,4 +1,5 @@
-"""A mock of GitHub's, Gitea's or GitLab's API for ``repo import --all``, beside a real node. Git reads local folders."""
+"""A mock of GitHub's, Gitea's or GitLab's API for ``repo import --all``, beside a real node.
+Git reads local folders."""
 
 import json
 import os
@@ -13,8 +14,16 @@ from tests.support.fakes.canned_server import Server, answering
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 
-LISTS = {"gitea": "/api/v1/orgs/acme/repos", "github": "/api/v3/orgs/acme/repos", "gitlab": "/api/v4/groups/acme/projects"}
-REPOSITORIES = {"gitea": "/api/v1/repos/acme/", "github": "/api/v3/repos/acme/", "gitlab": "/api/v4/projects/acme%2F"}
+LISTS = {
+    "gitea": "/api/v1/orgs/acme/repos",
+    "github": "/api/v3/orgs/acme/repos",
+    "gitlab": "/api/v4/groups/acme/projects",
+}
+REPOSITORIES = {
+    "gitea": "/api/v1/repos/acme/",
+    "github": "/api/v3/repos/acme/",
+    "gitlab": "/api/v4/projects/acme%2F",
+}
 ADVERTISEMENT = {"Content-Type": "application/x-git-upload-pack-advertisement"}
 
 
@@ -63,17 +72,29 @@ class Migration:
         self.advertise(name, anonymous=anonymous)
 
     def advertise(self, name, *, anonymous=False, refs=True, status=200):
-        body = b"001e# service=git-upload-pack\n0000" + (b"003d" + b"a" * 40 + b" refs/heads/main\n0000") * refs
+        body = (
+            b"001e# service=git-upload-pack\n0000"
+            + (b"003d" + b"a" * 40 + b" refs/heads/main\n0000") * refs
+        )
         self._advertised[f"/acme/{name}.git/info/refs"] = anonymous, (status, body, ADVERTISEMENT)
 
     def answer(self, name, path, body, status=200, **headers):
-        """Sets the answer for a path below a repository's API. A path without a query matches any query."""
-        self._paths[REPOSITORIES[self._product] + quote(name, safe="") + path] = status, body, headers
+        """Sets the answer for a path below a repository's API. A path without a query matches any
+        query."""
+        self._paths[REPOSITORIES[self._product] + quote(name, safe="") + path] = (
+            status,
+            body,
+            headers,
+        )
 
     async def run(self, options="", code=0):
-        printed = await self.shell.run(f"repo import --all {self.host.url}/acme {options} --json", code=code)
+        printed = await self.shell.run(
+            f"repo import --all {self.host.url}/acme {options} --json", code=code
+        )
         self.result = json.loads(printed.out)
-        self.found = {each["repo_id"].partition("/")[2]: each for each in self.result["repositories"]}
+        self.found = {
+            each["repo_id"].partition("/")[2]: each for each in self.result["repositories"]
+        }
         return {name: each["result"] for name, each in self.found.items()}
 
     async def records(self):
@@ -87,7 +108,11 @@ class Migration:
         if path in self._advertised:
             anonymous, answer = self._advertised[path]
             return answer if anonymous or "Authorization" in asked.headers else (401, b"", {})
-        return self._paths.get(asked.path) or self._paths.get(path) or (404, {"message": "Not Found"}, {})
+        return (
+            self._paths.get(asked.path)
+            or self._paths.get(path)
+            or (404, {"message": "Not Found"}, {})
+        )
 
 
 @asynccontextmanager
@@ -96,8 +121,13 @@ async def migration(folder, capsys, monkeypatch, product="gitea", **settings):
     with answering(Server()) as host:
         sources = folder / "sources"
         sources.mkdir()
-        variables = settings_environment([(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ)
-        for name, value in (variables | {"GITQUORUM_SOURCE_TOKEN": "secret", "XDG_CACHE_HOME": str(folder / "cache")}).items():
+        variables = settings_environment(
+            [(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ
+        )
+        for name, value in (
+            variables
+            | {"GITQUORUM_SOURCE_TOKEN": "secret", "XDG_CACHE_HOME": str(folder / "cache")}
+        ).items():
             monkeypatch.setenv(name, value)
         async with site(folder / "site", **settings) as here, terminal(here, capsys) as shell:
             yield Migration(host, here, shell, sources, product)

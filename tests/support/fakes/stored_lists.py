@@ -1,4 +1,5 @@
-"""The on-disk store of names and rights (N7), with its files in memory, so that it runs in simulated time."""
+"""The on-disk store of names and rights (N7), with its files in memory, so that it runs in
+simulated time."""
 
 from bisect import bisect_right
 from dataclasses import replace
@@ -31,13 +32,20 @@ _NO_ROWS = _NoRows()
 
 
 def as_loaded(register: Register, level: int) -> Register:
-    """Gives ``gitquorum/access`` the kind of ref table with which the real journal would load it."""
+    """Gives ``gitquorum/access`` the kind of ref table with which the real journal would load
+    it."""
     refs = register.refs
-    if register.repository != ACCESS_REPOSITORY.key or not register.position.version or not belongs_on_disk(level, len(refs)):
+    if (
+        register.repository != ACCESS_REPOSITORY.key
+        or not register.position.version
+        or not belongs_on_disk(level, len(refs))
+    ):
         return register
     listed = RefTable({name: ref for name, ref in refs.items() if stays_on_disk(name)})
     resident = RefTable({name: ref for name, ref in refs.items() if name not in listed})
-    return replace(register, refs=StoredRefs(resident, _NO_ROWS, dict(listed), listed.count, listed.sum))
+    return replace(
+        register, refs=StoredRefs(resident, _NO_ROWS, dict(listed), listed.count, listed.sum)
+    )
 
 
 class MemoryIndexFile:

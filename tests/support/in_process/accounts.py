@@ -28,5 +28,7 @@ async def account(cluster, name):
 
 
 async def holder(cluster, name, may="write"):
-    made = await cluster[A].service.edits.create_token(OPERATOR, TokenRequest(name, "t", may, None, False))
+    made = await cluster[A].service.edits.create_token(
+        OPERATOR, TokenRequest(name, "t", may, None, False)
+    )
     return Client(cluster, B, Credential.of(made.secret))

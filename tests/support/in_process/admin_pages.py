@@ -16,12 +16,19 @@ SETTINGS = "/ada/web/settings"
 BOB = f"{ACCOUNTS}/bob"
 ACME = f"{GROUPS}/acme"
 TARGET = "https://ci.example.org"
-HOOK = {"do": "add", "name": "ci", "url": f"{TARGET}/secret-path", "repos": "ada/web, ada/*", "format": "slack"}
+HOOK = {
+    "do": "add",
+    "name": "ci",
+    "url": f"{TARGET}/secret-path",
+    "repos": "ada/web, ada/*",
+    "format": "slack",
+}
 
 
 @asynccontextmanager
 async def admin_site(tmp_path: Path) -> AsyncIterator[WebSite]:
-    corp = Issuer(name="corp", url="http://127.0.0.1:1", audience="gitquorum")  # no test contacts this issuer
+    # No test contacts this issuer.
+    corp = Issuer(name="corp", url="http://127.0.0.1:1", audience="gitquorum")
     async with site(tmp_path, hook_targets=(TARGET,), issuers=(corp,)) as made:
         await made.edit({"ada": {"kind": "user"}})
         await made.create("ada/web")

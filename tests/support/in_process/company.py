@@ -23,7 +23,8 @@ GROUPS = {"Staff": {"acme": "read"}, "Web team": {"acme": "write", "web": "admin
 
 
 class Browser:
-    """A browser with several cookies, behind a load balancer that sends each request to the next node."""
+    """A browser with several cookies, behind a load balancer that sends each request to the next
+    node."""
 
     def __init__(self, here: WebSite, corp: FakeIssuer, *nodes: str) -> None:
         self.here = here
@@ -34,12 +35,20 @@ class Browser:
     async def send(self, url: str, fields: dict[str, str] | None = None) -> Answer:
         node = self._nodes.pop(0)
         self._nodes.append(node)
-        headers = {**BROWSER, "Cookie": "; ".join(map("=".join, self.cookies.items())), "Origin": ORIGIN}
+        headers = {
+            **BROWSER,
+            "Cookie": "; ".join(map("=".join, self.cookies.items())),
+            "Origin": ORIGIN,
+        }
         method, body = ("POST", urlencode(fields).encode()) if fields else ("GET", b"")
         answer = await ask(self.here.apps[node], method, url.removeprefix(ORIGIN), body, headers)
         for name, value in answer.events[0]["headers"]:
             for cookie in SimpleCookie(value.decode()).values() if name == b"set-cookie" else ():
-                assert not cookie.value or (cookie["secure"], cookie["httponly"], cookie["path"]) == (True, True, "/git")
+                assert not cookie.value or (
+                    cookie["secure"],
+                    cookie["httponly"],
+                    cookie["path"],
+                ) == (True, True, "/git")
                 self.cookies[cookie.key] = cookie.value
         assert SECRET not in unescape(f"{answer.body.decode()}{answer.headers}")
         return answer
@@ -50,7 +59,8 @@ class Browser:
 
     async def callback(self, url: str = "/git/-/sign-in/corp", **claims: Any) -> str:
         return self.corp.authorize(
-            (await self.send(url)).headers["location"], **{**self.times(), "auth_time": self.times()["iat"], **claims}
+            (await self.send(url)).headers["location"],
+            **{**self.times(), "auth_time": self.times()["iat"], **claims},
         )
 
     async def sign_in(self, url: str = "/git/-/sign-in/corp", **claims: Any) -> Answer:
@@ -85,9 +95,14 @@ class World:
 
 
 @asynccontextmanager
-async def world(folder: Path, nodes: tuple[Any, ...] = (A,), path: str = "", **options: Any) -> AsyncIterator[World]:
+async def world(
+    folder: Path, nodes: tuple[Any, ...] = (A,), path: str = "", **options: Any
+) -> AsyncIterator[World]:
     async with issuer(path) as corp:
-        options = {name: each.format(url=corp.url) if name == "graph_url" else each for name, each in options.items()}
+        options = {
+            name: each.format(url=corp.url) if name == "graph_url" else each
+            for name, each in options.items()
+        }
         corp.client = "web", options.get("client_secret", "")
         issuers = (
             Issuer(name="corp", url=corp.url, audience="gitquorum", client_id="web", **options),

@@ -1,4 +1,5 @@
-"""Four in-process nodes with three copies per repository. Each has a real HTTP server, so that requests can be forwarded."""
+"""Four in-process nodes with three copies per repository.
+Each has a real HTTP server, so that requests can be forwarded."""
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -26,11 +27,14 @@ class ForwardingSite(WebSite):
         self.forwarded = []
         """The receiver of each forwarded request."""
         self.faults = {}
-        """Maps each node to a middleware for incoming forwarded requests: ``fault(app, scope, receive, send)``."""
+        """Maps each node to a middleware for incoming forwarded requests:
+        ``fault(app, scope, receive, send)``."""
         self.cuts = {node: asyncio.Event() for node in cluster.nodes}
-        """One event per node. Setting the event drops that node's connections and closes its port."""
+        """One event per node.
+        Setting the event drops that node's connections and closes its port."""
         self.stops = {node: asyncio.Event() for node in cluster.nodes}
-        """One event per node. Setting the event shuts down that node's server gracefully, like SIGTERM."""
+        """One event per node.
+        Setting the event shuts down that node's server gracefully, like SIGTERM."""
         super().__init__(cluster, folder)
 
     def _app(self, node):
@@ -38,7 +42,9 @@ class ForwardingSite(WebSite):
         config = self.cluster.config(node)
         git = SmartHttp(service, config)
         upstream = Upstream(service.routing, lambda _: None)
-        ssh = self.ssh_contexts[node] = SshContext(service, config, RequestLog(), git.budget, git.rate_limiter, upstream)
+        ssh = self.ssh_contexts[node] = SshContext(
+            service, config, RequestLog(), git.budget, git.rate_limiter, upstream
+        )
         web = Web(service, config, self.workers[node])
         app = create_app(
             service,
@@ -69,12 +75,15 @@ class ForwardingSite(WebSite):
         return self.cluster.config(node).urls[node]
 
     async def places(self, name):
-        """Returns a node that does not store the repository, and the voters in the order used for forwarding."""
+        """Returns a node that does not store the repository, and the voters in the order used for
+        forwarding."""
         location, *_ = await self.service.directory.where(
             await self.service.access.resolve(RepositoryName.parse(name), OPERATOR)
         )
         outsider = min(set(self.cluster.nodes) - set(location.voters.nodes))
-        return outsider, self.service.routing._locator.ranked(location.repository, location.voters.nodes)
+        return outsider, self.service.routing._locator.ranked(
+            location.repository, location.voters.nodes
+        )
 
     async def push(self, name, by=OPERATOR):
         self.service = self.cluster[(await self.places(name))[1][0]].service
@@ -86,13 +95,19 @@ async def forwarding_site(folder, nodes=NODES, **settings):
     async with AsyncExitStack() as stack:
         sockets = {node: stack.enter_context(listen("127.0.0.1", 0)) for node in nodes}
         cluster = InProcessCluster(
-            nodes, disks=folder / "nodes", **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings}
+            nodes,
+            disks=folder / "nodes",
+            **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings},
         )
         cluster.members = tuple(
-            each.model_copy(update={"url": f"http://127.0.0.1:{sockets[each.id].getsockname()[1]}"}) for each in cluster.members
+            each.model_copy(update={"url": f"http://127.0.0.1:{sockets[each.id].getsockname()[1]}"})
+            for each in cluster.members
         )
         await stack.enter_async_context(cluster)
-        await until(lambda: all(cluster[node].service.access.state.lists.complete for node in nodes), every_s=0.02)
+        await until(
+            lambda: all(cluster[node].service.access.state.lists.complete for node in nodes),
+            every_s=0.02,
+        )
         site = ForwardingSite(cluster, folder)
         for node in nodes:
             stack.push_async_callback(site.workers[node].close)
@@ -120,4 +135,6 @@ async def switch_off(site, nodes):
         site.cluster.network.down.add(node)
         await site.cluster[node].release().stop()
     alive = [box for box in site.cluster.boxes.values() if box.up]
-    await until(lambda: all(box.runtime.cluster.peers.silent >= set(nodes) for box in alive), 30, 0.05)
+    await until(
+        lambda: all(box.runtime.cluster.peers.silent >= set(nodes) for box in alive), 30, 0.05
+    )

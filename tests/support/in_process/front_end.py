@@ -1,5 +1,5 @@
-"""The real front end on loopback with a fake node behind it, and clients that write raw bytes. Timeouts are shortened to tenths
-of a second, and every wait is bounded."""
+"""The real front end on loopback with a fake node behind it, and clients that write raw bytes.
+Timeouts are shortened to tenths of a second, and every wait is bounded."""
 
 import asyncio
 import ssl
@@ -19,7 +19,13 @@ from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.certificates import certify
 
 QUICK = Limits(
-    header_timeout_s=0.6, keep_alive_s=1.0, body_stall_s=0.6, write_stall_s=0.8, linger_s=0.5, crowded_patience_s=0.4, drain_s=3
+    header_timeout_s=0.6,
+    keep_alive_s=1.0,
+    body_stall_s=0.6,
+    write_stall_s=0.8,
+    linger_s=0.5,
+    crowded_patience_s=0.4,
+    drain_s=3,
 )
 
 
@@ -32,10 +38,15 @@ class Server:
 
     async def connect(self) -> "Client":
         named = "localhost" if self.tls else None
-        return Client(*await asyncio.open_connection("127.0.0.1", self.port, ssl=self.tls, server_hostname=named))
+        return Client(
+            *await asyncio.open_connection(
+                "127.0.0.1", self.port, ssl=self.tls, server_hostname=named
+            )
+        )
 
     async def say(self, data: bytes) -> tuple[int, bytes]:
-        """Sends ``data`` and reads until the server closes. Returns the first HTTP status (or 0) and all received bytes."""
+        """Sends ``data`` and reads until the server closes.
+        Returns the first HTTP status (or 0) and all received bytes."""
         async with asyncio.timeout(8):
             client = await self.connect()
             await client.send(data)
@@ -56,7 +67,9 @@ class Client:
         async with asyncio.timeout(8):
             head = await self.reader.readuntil(b"\r\n\r\n")
             length = next(
-                int(line.split(b":")[1]) for line in head.lower().split(b"\r\n") if line.startswith(b"content-length")
+                int(line.split(b":")[1])
+                for line in head.lower().split(b"\r\n")
+                if line.startswith(b"content-length")
             )
             return int(head.split()[1]), head + await self.reader.readexactly(length)
 
@@ -101,7 +114,11 @@ async def serving(
     try:
         async with asyncio.timeout(10):
             await started.wait()
-        yield Server(port, service, ssl.create_default_context(cafile=config.tls_certificate) if tls else None)
+        yield Server(
+            port,
+            service,
+            ssl.create_default_context(cafile=config.tls_certificate) if tls else None,
+        )
     finally:
         stop.set()
         async with asyncio.timeout(15):

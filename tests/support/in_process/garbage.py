@@ -29,10 +29,13 @@ def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(syncer, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "RETRY", Backoff(0.05, 3600.0))
-    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
+    # At low priority, git would take seconds while other tests run.
+    monkeypatch.setattr(repacker, "NICE", 0)
 
 
-async def with_garbage(cluster: InProcessCluster, content: bytes = b"password\n") -> tuple[list[Thing], list[Thing]]:
+async def with_garbage(
+    cluster: InProcessCluster, content: bytes = b"password\n"
+) -> tuple[list[Thing], list[Thing]]:
     """Creates a repository. Returns the objects of main and the objects of a deleted branch."""
     await cluster.create()
     main = history(2)
@@ -48,12 +51,17 @@ async def mark(cluster: InProcessCluster, node: NodeId = A, *, now: bool = True)
     assert outcome.kind is OutcomeKind.COMMITTED, outcome
 
 
-async def create(cluster: InProcessCluster, node: NodeId, ref: RefName, new: Thing, *sent: Thing) -> Outcome:
-    return await push_to(cluster[node].service, NAME, [Command(ref, ZERO_OID, new.oid)], pack_of(*sent))
+async def create(
+    cluster: InProcessCluster, node: NodeId, ref: RefName, new: Thing, *sent: Thing
+) -> Outcome:
+    return await push_to(
+        cluster[node].service, NAME, [Command(ref, ZERO_OID, new.oid)], pack_of(*sent)
+    )
 
 
 async def swept(cluster: InProcessCluster) -> set[str]:
-    """Waits until the sweep has ended and the old files are gone. Returns the objects that remain on every node."""
+    """Waits until the sweep has ended and the old files are gone.
+    Returns the objects that remain on every node."""
     found = []
     for box in (cluster[node] for node in cluster.nodes if cluster[node].up):
         await cluster.read(box.node)
@@ -66,7 +74,8 @@ async def swept(cluster: InProcessCluster) -> set[str]:
         await replica.write_out()
         git("-C", folder, "fsck", "--strict", "--no-dangling")
         listed = git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check=%(objectname)")
-        git("-C", folder, "rev-list", "--objects", "--stdin", stdin=listed.encode())  # unreachable objects must be complete too
+        # Unreachable objects must be complete too.
+        git("-C", folder, "rev-list", "--objects", "--stdin", stdin=listed.encode())
         found.append(set(listed.split()))
     assert all(each == found[0] for each in found)
     return found[0]
@@ -77,7 +86,8 @@ def names(*things: Thing) -> set[str]:
 
 
 def held_up(part: Any, method: str) -> tuple[asyncio.Event, asyncio.Event]:
-    """Blocks a method. Returns two events: the first is set when the method is called, and the second unblocks the method."""
+    """Blocks a method. Returns two events: the first is set when the method is called, and the
+    second unblocks the method."""
     real = getattr(part, method)
     reached = asyncio.Event()
     go_on = asyncio.Event()

@@ -1,4 +1,5 @@
-"""A real single-node cluster with real git on disk. Tests can observe the API's calls to the node, and inject failures."""
+"""A real single-node cluster with real git on disk.
+Tests can observe the API's calls to the node, and inject failures."""
 
 import asyncio
 import os
@@ -23,15 +24,26 @@ from tests.support.in_process.insides import transactions
 from tests.support.in_process.runtime import A, InProcessCluster, push_to
 
 
-def git(*arguments: str, cwd: Path | None = None, env: Mapping[str, str] | None = None, stdin: bytes = b"") -> bytes:
+def git(
+    *arguments: str,
+    cwd: Path | None = None,
+    env: Mapping[str, str] | None = None,
+    stdin: bytes = b"",
+) -> bytes:
     """Runs stock git and returns its output."""
     return subprocess.run(
-        ["git", *arguments], cwd=cwd, env={**os.environ, **(env or {})}, input=stdin, capture_output=True, check=True
+        ["git", *arguments],
+        cwd=cwd,
+        env={**os.environ, **(env or {})},
+        input=stdin,
+        capture_output=True,
+        check=True,
     ).stdout
 
 
 class GitNode:
-    """Stands in for a real node's ``Service``. It records the calls made for git requests, and can make those calls fail."""
+    """Stands in for a real node's ``Service``.
+    It records the calls made for git requests, and can make those calls fail."""
 
     def __init__(self, cluster: InProcessCluster) -> None:
         self.cluster = cluster
@@ -65,18 +77,29 @@ class GitNode:
     async def make(self, name: str, *, head: str = "refs/heads/main") -> Path:
         """Creates a repository and returns its path."""
         operator = Credential(operator=A)
-        await self.cluster[A].service.names.create(RepositoryName.parse(name), by=operator, head=RefName(head), key=None)
+        await self.cluster[A].service.names.create(
+            RepositoryName.parse(name), by=operator, head=RefName(head), key=None
+        )
         await self.place(name)
         return self.bare(name)
 
     async def position(self, name: str) -> Position:
-        register: Register = await self.cluster[A].service.reads.read(RepositoryName.parse(name), Consistency.LOCAL)
+        register: Register = await self.cluster[A].service.reads.read(
+            RepositoryName.parse(name), Consistency.LOCAL
+        )
         return register.position
 
     async def mirror(self, client: Path, name: str) -> None:
-        """Pushes every ref of a repository, bypassing the API, and waits until the push's quarantine is removed."""
-        lines = git("for-each-ref", "--format=%(objectname) %(refname)", cwd=client).decode().splitlines()
-        commands = [Command(ref, ZERO_OID, Oid(oid)) for oid, ref in (line.split(" ") for line in lines)]
+        """Pushes every ref of a repository, bypassing the API, and waits until the push's
+        quarantine is removed."""
+        lines = (
+            git("for-each-ref", "--format=%(objectname) %(refname)", cwd=client)
+            .decode()
+            .splitlines()
+        )
+        commands = [
+            Command(ref, ZERO_OID, Oid(oid)) for oid, ref in (line.split(" ") for line in lines)
+        ]
         pack = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=client)
         outcome = await push_to(self.cluster[A].service, RepositoryName.parse(name), commands, pack)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
@@ -86,7 +109,8 @@ class GitNode:
                 await asyncio.sleep(0.005)
 
     async def place(self, name: str) -> None:
-        """Waits until changes are written to the repository, because tests inspect its files right after a push."""
+        """Waits until changes are written to the repository, because tests inspect its files right
+        after a push."""
         await (await self.cluster[A].replica(RepositoryName.parse(name))).write_out()
 
     async def push(self, request: PushRequest, by: Credential) -> Outcome:
@@ -103,16 +127,23 @@ class GitNode:
         return self.cluster[A].store.path(name)
 
     def quarantines(self) -> list[str]:
-        """Lists the quarantine folders of pushes. Ignores the folders of idle, prestarted processes."""
+        """Lists the quarantine folders of pushes.
+        Ignores the folders of idle, prestarted processes."""
         assert self.cluster.disks
-        return [name for name in os.listdir(self.cluster.disks / A / ".quarantine") if not name.startswith(".warm-")]
+        return [
+            name
+            for name in os.listdir(self.cluster.disks / A / ".quarantine")
+            if not name.startswith(".warm-")
+        ]
 
     def _note(self, call: str) -> None:
         self.calls.append(call)
         if call in self.fails:
             raise self.fails[call]
 
-    async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
+    async def read(
+        self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = ""
+    ) -> Register:
         self.consistencies.append(consistency)
         self._note("read")
         return await self.cluster[A].service.reads.read(name, consistency, at_least, client=client)
@@ -123,7 +154,9 @@ class GitNode:
         for before in self.queue:
             yield Waiting(before)
         self._note("upload_pack")
-        async with aclosing(self.cluster[A].service.fetches.upload_pack(register, wanted, client=client)) as pieces:
+        async with aclosing(
+            self.cluster[A].service.fetches.upload_pack(register, wanted, client=client)
+        ) as pieces:
             try:
                 async for piece in pieces:
                     yield piece
@@ -132,7 +165,8 @@ class GitNode:
 
 
 class _Recorded:
-    """Wraps one service of a ``GitNode``. Methods not listed in ``replaced`` are delegated to the real service."""
+    """Wraps one service of a ``GitNode``.
+    Methods not listed in ``replaced`` are delegated to the real service."""
 
     def __init__(self, node: GitNode, service: str, **replaced: Any) -> None:
         vars(self).update(replaced, _node=node, _service=service)
@@ -143,7 +177,9 @@ class _Recorded:
     def call(self, method: str, *args: Any, **kwargs: Any) -> Any:
         self._node.asked[method] = kwargs
         self._node._note(method)
-        return getattr(getattr(self._node.cluster[A].service, self._service), method)(*args, **kwargs)
+        return getattr(getattr(self._node.cluster[A].service, self._service), method)(
+            *args, **kwargs
+        )
 
 
 @asynccontextmanager

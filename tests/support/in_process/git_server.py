@@ -1,6 +1,7 @@
 """The real front end on loopback with a real node behind it, and a stock git to talk to it.
 
-When run as a program, this module serves until its standard input closes, so that a test can measure the server's memory.
+When run as a program, this module serves until its standard input closes, so that a test can
+measure the server's memory.
 """
 
 import asyncio
@@ -55,26 +56,42 @@ class Server:
     """Every request's method, path and headers."""
 
     def create(self, name: str, *, head: str = "refs/heads/main") -> Path:
-        return asyncio.run_coroutine_threadsafe(self.service.make(name, head=head), self.loop).result(20)
+        return asyncio.run_coroutine_threadsafe(
+            self.service.make(name, head=head), self.loop
+        ).result(20)
 
     def url(self, name: str = "alice/project") -> str:
         return f"http://127.0.0.1:{self.port}/{name}.git"
 
     def git(self, *arguments: str, cwd: Path | None = None, ok: bool = True, **env: str) -> Ran:
         done = subprocess.run(
-            ["git", "-c", "init.defaultBranch=main", "-c", "protocol.version=2", "-c", "core.fsync=none", *arguments],
+            [
+                "git",
+                "-c",
+                "init.defaultBranch=main",
+                "-c",
+                "protocol.version=2",
+                "-c",
+                "core.fsync=none",
+                *arguments,
+            ],
             cwd=cwd or self.folder,
             env={**os.environ, **CLIENT_ENVIRONMENT, **env},
             capture_output=True,
             check=False,
             timeout=90,
         )
-        ran = Ran(done.returncode, done.stdout.decode("utf-8", "replace"), done.stderr.decode("utf-8", "replace"))
+        ran = Ran(
+            done.returncode,
+            done.stdout.decode("utf-8", "replace"),
+            done.stderr.decode("utf-8", "replace"),
+        )
         assert not ok or ran.code == 0, ran
         return ran
 
     def work(self, name: str = "work", commits: int = 2) -> Path:
-        """Creates a working copy with some history and an annotated tag, whose origin is this server."""
+        """Creates a working copy with some history and an annotated tag, whose origin is this
+        server."""
         path = self.folder / name
         self.git("init", "--quiet", str(path))
         for number in range(commits):
@@ -86,12 +103,16 @@ class Server:
     def commit(self, path: Path, text: str, *, date: str = "2026-02-01T00:00:00Z") -> str:
         (path / "file").write_text(text * 50)
         self.git("add", ".", cwd=path)
-        self.git("commit", "--quiet", "-m", text, cwd=path, GIT_AUTHOR_DATE=date, GIT_COMMITTER_DATE=date)
+        self.git(
+            "commit", "--quiet", "-m", text, cwd=path, GIT_AUTHOR_DATE=date, GIT_COMMITTER_DATE=date
+        )
         return self.git("rev-parse", "HEAD", cwd=path).out.strip()
 
     def refs(self, name: str = "alice/project") -> dict[str, str]:
         """Returns the refs in the repository on disk."""
-        lines = self.git("for-each-ref", "--format=%(refname) %(objectname)", cwd=self.service.bare(name)).out.splitlines()
+        lines = self.git(
+            "for-each-ref", "--format=%(refname) %(objectname)", cwd=self.service.bare(name)
+        ).out.splitlines()
         return dict(line.split(" ") for line in lines)
 
 
@@ -113,10 +134,14 @@ def serve(folder: Path, **settings: Any) -> Iterator[Server]:
             async def noting(scope: Any, receive: Any, send: Any) -> None:
                 if scope["type"] == "http":
                     headers = {name.decode(): value.decode() for name, value in scope["headers"]}
-                    requests.append({"method": scope["method"], "path": scope["path"], "headers": headers})
+                    requests.append(
+                        {"method": scope["method"], "path": scope["path"], "headers": headers}
+                    )
                 await app(scope, receive, send)
 
-            await front_end(noting, node.config, sockets=[listening], stop=stop, on_started=started.set)
+            await front_end(
+                noting, node.config, sockets=[listening], stop=stop, on_started=started.set
+            )
 
     def run() -> None:
         with asyncio.Runner(loop_factory=lambda: loop) as runner:

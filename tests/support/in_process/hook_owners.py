@@ -18,5 +18,9 @@ async def undelete(world, to=None):
 def pushed(world):
     """Returns the branches that the receiver was told of, in gitquorum's or GitHub's format."""
     bodies = [json.loads(posted.body) for posted in world.receiver.taken]
-    refs = [each["ref"] for body in bodies for each in (body["data"].get("refs", ()) if "data" in body else [body])]
+    refs = [
+        each["ref"]
+        for body in bodies
+        for each in (body["data"].get("refs", ()) if "data" in body else [body])
+    ]
     return [ref.removeprefix("refs/heads/") for ref in refs]

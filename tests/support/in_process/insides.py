@@ -1,7 +1,9 @@
-"""Accessors for the private parts of a running node. No other test code should access those parts directly.
+"""Accessors for the private parts of a running node. No other test code should access those parts
+directly.
 
-Most tests use only what a client or peer can use, but some must inspect or damage an internal part. When the internals are
-refactored, only this file has to change. A unit test of one part may still use that part's private names.
+Most tests use only what a client or peer can use, but some must inspect or damage an internal part.
+When the internals are refactored, only this file has to change. A unit test of one part may still
+use that part's private names.
 """
 
 import asyncio
@@ -66,7 +68,8 @@ def breakers(runtime: Runtime) -> Breakers:
 
 
 def late_answers(runtime: Runtime) -> Sized:
-    """Returns the status queries that are still running although their callers have stopped waiting."""
+    """Returns the status queries that are still running although their callers have stopped
+    waiting."""
     return runtime.cluster.majority._late
 
 
@@ -151,7 +154,12 @@ def remembered_repositories(store: DiskObjects) -> dict[str, int]:
     """Returns the size of each of the store's per-repository dictionaries."""
     repositories = store._repositories
     parts = (repositories, repositories.locations, repositories.writes, repositories.indexes)
-    return {name: len(value) for part in parts for name, value in vars(part).items() if isinstance(value, dict)}
+    return {
+        name: len(value)
+        for part in parts
+        for name, value in vars(part).items()
+        if isinstance(value, dict)
+    }
 
 
 def forget_small_packs(store: DiskObjects) -> None:

@@ -8,7 +8,8 @@ from tests.support.in_process.runtime import C, InProcessCluster
 
 @asynccontextmanager
 async def at_level_1(*, upgraded=True, **settings):
-    """Yields a cluster that starts at level 1, because node C supports no higher level. ``upgraded`` then lifts C's limit."""
+    """Yields a cluster that starts at level 1, because node C supports no higher level.
+    ``upgraded`` then lifts C's limit."""
     cluster = InProcessCluster(**settings)
     cluster[C].journal.levels.current = UNAWARE
     async with cluster:

@@ -1,9 +1,11 @@
-"""Runs nodes with their real storage (SQLite, git and files) on simulated time, so that every run does the same work.
+"""Runs nodes with their real storage (SQLite, git and files) on simulated time, so that every run
+does the same work.
 
 Threads and child processes would race with simulated time. Here they take none of it:
 
     thread pools          run each job at once, in the event loop's thread
-    the journal's writer  is still a thread, but runs only while the event loop waits for it, and its timeouts are simulated
+    the journal's writer  is still a thread, but runs only while the event loop waits for it, and
+                          its timeouts are simulated
     git's pipes           stop the time while a task waits for them
 """
 
@@ -55,14 +57,21 @@ async def cluster_in_lockstep(folder: Path, **settings: Any) -> AsyncIterator[In
             for node, box in cluster.boxes.items():
                 data = folder / node
                 data.mkdir(parents=True)
-                box.journal = SqliteJournal.open(data, node=node, cluster=cluster.config(node).cluster)
+                box.journal = SqliteJournal.open(
+                    data, node=node, cluster=cluster.config(node).cluster
+                )
                 stack.push_async_callback(box.journal.close)
                 box.journal._writer._wake.await_writer()
-                box.store, box.stamp = DiskObjects(data, GitLimits(free_bytes_min=0)), AccessStampFile(data)
+                box.store, box.stamp = (
+                    DiskObjects(data, GitLimits(free_bytes_min=0)),
+                    AccessStampFile(data),
+                )
             yield await stack.enter_async_context(cluster)
 
 
-def _at_once(_: ThreadPoolExecutor, work: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+def _at_once(
+    _: ThreadPoolExecutor, work: Callable[..., Any], /, *args: Any, **kwargs: Any
+) -> Future[Any]:
     done = Future[Any]()
     try:
         done.set_result(work(*args, **kwargs))
@@ -81,7 +90,8 @@ def _timeless(loop: SimulatedLoop, method: Callable[..., Any]) -> Callable[..., 
 
 
 class _Waker:
-    """Replaces the queue on which the journal's writer waits. Either the writer or the event loop runs, but never both."""
+    """Replaces the queue on which the journal's writer waits.
+    Either the writer or the event loop runs, but never both."""
 
     def __init__(self, loop: SimulatedLoop) -> None:
         self._loop = loop

@@ -16,9 +16,13 @@ COMMITTED = OutcomeKind.COMMITTED
 
 async def created_on(cluster, *voters):
     """Creates a repository on the nodes ``voters``, pushes to it once, and returns its name."""
-    await until(lambda: all(box.runtime.nodes.from_list for box in cluster.boxes.values()), every_s=0.1)
+    await until(
+        lambda: all(box.runtime.nodes.from_list for box in cluster.boxes.values()), every_s=0.1
+    )
     names = (RepositoryName("alice", f"r{n}") for n in count())
-    name = next(each for each in names if set(cluster[A].runtime.nodes.place(each.key)) == set(voters))
+    name = next(
+        each for each in names if set(cluster[A].runtime.nodes.place(each.key)) == set(voters)
+    )
     assert (await cluster.create(voters[0], name)).kind is COMMITTED
     assert (await cluster.push(voters[0], 1, content=b"1", name=name)).kind is COMMITTED
     return name

@@ -1,4 +1,5 @@
-"""Helpers for tests of scrubbing and repair. They create a repository in a simulated cluster, and read scrub results."""
+"""Helpers for tests of scrubbing and repair.
+They create a repository in a simulated cluster, and read scrub results."""
 
 from contextlib import asynccontextmanager
 from typing import Any

@@ -1,4 +1,5 @@
-"""Helpers for repository name tests. To race for one name, run ``python -m tests.support.in_process.names --rounds 1000``."""
+"""Helpers for repository name tests.
+To race for one name, run ``python -m tests.support.in_process.names --rounds 1000``."""
 
 import argparse
 import asyncio
@@ -14,7 +15,16 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, OPERATOR, A, InProcessCluster, number, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    OPERATOR,
+    A,
+    InProcessCluster,
+    number,
+    oid,
+    push_to,
+    simulated,
+)
 
 parse = RepositoryName.parse
 
@@ -37,10 +47,14 @@ class Client:
         return await self.service.names.create(parse(name), by=self.by, head=None, key=key)
 
     async def rename(self, name, new, **options):
-        return await self.service.names.rename(await self.resolve(name), parse(new), by=self.by, **options)
+        return await self.service.names.rename(
+            await self.resolve(name), parse(new), by=self.by, **options
+        )
 
     async def delete(self, name, key=None, **options):
-        return await self.service.names.delete(await self.resolve(name), by=self.by, key=key, **options)
+        return await self.service.names.delete(
+            await self.resolve(name), by=self.by, key=key, **options
+        )
 
     async def undelete(self, repository, new=None):
         return await self.service.names.undelete(repository, new and parse(new), by=self.by)
@@ -62,7 +76,8 @@ def committed(outcome):
 
 
 async def race(rounds, seed):
-    """Makes two nodes compete for a name with a create, rename or undelete. Counts the wins for each pair of operations."""
+    """Makes two nodes compete for a name with a create, rename or undelete.
+    Counts the wins for each pair of operations."""
     chance = random.Random(seed)
     wins = Counter()
     async with InProcessCluster(trash_days=7) as cluster:
@@ -80,11 +95,15 @@ async def race(rounds, seed):
                 if way == "undelete":
                     committed(await client.delete(own))
             await asyncio.sleep(0.2)
-            won = await asyncio.gather(*(_contend(*rival, name, chance.uniform(0, 0.004)) for rival in rivals))
+            won = await asyncio.gather(
+                *(_contend(*rival, name, chance.uniform(0, 0.004)) for rival in rivals)
+            )
             assert sorted(won) == [False, True], (seed, n, ways, won)
             (_, way, own), (loser, other, kept) = rivals if won[0] else rivals[::-1]
             for node in cluster.nodes:
-                assert (await Client(cluster, node).resolve(name)).key == (name if way == "create" else own)
+                assert (await Client(cluster, node).resolve(name)).key == (
+                    name if way == "create" else own
+                )
                 assert await Client(cluster, node).main(name) == 0
             assert loser.lists.name_of(kept) == kept
             wins[f"{way} beat {other}"] += 1
@@ -94,7 +113,9 @@ async def race(rounds, seed):
 async def _contend(client, way, own, name, delay_s):
     await asyncio.sleep(delay_s)
     try:
-        outcome = await (client.create(name) if way == "create" else getattr(client, way)(own, name))
+        outcome = await (
+            client.create(name) if way == "create" else getattr(client, way)(own, name)
+        )
     except NameTaken:
         return False
     assert outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED), outcome
@@ -107,7 +128,8 @@ async def main():
     parser.add_argument("--rounds", type=int, default=1000)
     rounds = parser.parse_args().rounds
     wins = Counter()
-    for first in range(0, rounds, 10):  # keep each run short, because the fake disk reads all packs for each record
+    # Keep each run short, because the fake disk reads all packs for each record.
+    for first in range(0, rounds, 10):
         with capture_logs():
             wins += await race(min(10, rounds - first), seed=first)
     sys.stdout.write(f"{wins.total()} races, each with one winner: {dict(sorted(wins.items()))}\n")

@@ -20,7 +20,9 @@ class Operated:
     def secret(self, url=""):
         async def sign():  # runs on the node's event loop, because the node uses that loop's clock
             cluster = self.server.service.cluster
-            return operators.secret("gitquorum", A, cluster[A].clock.wall_ms() // 1000, cluster.signers[A].sign)
+            return operators.secret(
+                "gitquorum", A, cluster[A].clock.wall_ms() // 1000, cluster.signers[A].sign
+            )
 
         return asyncio.run_coroutine_threadsafe(sign(), self.server.loop).result(60)
 
@@ -36,5 +38,8 @@ class Operated:
 @contextmanager
 def operated(folder, **settings):
     folder.mkdir(exist_ok=True)
-    with serve(folder, access="tokens", **settings) as server, acting_with(node := Operated(server)):
+    with (
+        serve(folder, access="tokens", **settings) as server,
+        acting_with(node := Operated(server)),
+    ):
         yield node

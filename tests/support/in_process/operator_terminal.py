@@ -1,4 +1,5 @@
-"""Runs ``gitquorum`` commands with operator rights. The commands connect to a ``ForwardingSite``."""
+"""Runs ``gitquorum`` commands with operator rights.
+The commands connect to a ``ForwardingSite``."""
 
 from unittest.mock import patch
 
@@ -8,7 +9,8 @@ from tests.support.in_process.terminal import Terminal
 
 
 class OperatorTerminal(Terminal):
-    """Runs commands that sign with a node's key and may contact any node. ``rest()`` and ``remote()`` use ``token`` instead."""
+    """Runs commands that sign with a node's key and may contact any node.
+    ``rest()`` and ``remote()`` use ``token`` instead."""
 
     def __init__(self, site, node, token, capsys):
         super().__init__(site.url(node), token, site.folder, capsys)
@@ -20,6 +22,11 @@ class OperatorTerminal(Terminal):
             return await super().run(line, token=token, code=code)
         cluster = self._cluster
         me = self._node
-        secret = operators.secret(cluster.config(me).cluster, me, cluster[me].clock.wall_ms() // 1000, cluster.signers[me].sign)
+        secret = operators.secret(
+            cluster.config(me).cluster,
+            me,
+            cluster[me].clock.wall_ms() // 1000,
+            cluster.signers[me].sign,
+        )
         with patch.object(CredentialStore, "secret", return_value=secret):
             return await super().run(line, code=code)

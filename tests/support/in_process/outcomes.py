@@ -27,7 +27,9 @@ async def vanish(cluster: InProcessCluster, push: "asyncio.Task[object]", node: 
     await asyncio.gather(push, return_exceptions=True)
 
 
-def lose(cluster: InProcessCluster, lost: Callable[[NodeId, NodeId, Message], bool] = lambda *_: False) -> None:
+def lose(
+    cluster: InProcessCluster, lost: Callable[[NodeId, NodeId, Message], bool] = lambda *_: False
+) -> None:
     cluster.network.rule = lambda sender, to, message: None if lost(sender, to, message) else QUICK
 
 

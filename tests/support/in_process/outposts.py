@@ -1,4 +1,5 @@
-"""A multi-region cluster in one process, with real git and HTTP. It has one repository, and users with their own clones."""
+"""A multi-region cluster in one process, with real git and HTTP. It has one repository, and users
+with their own clones."""
 
 import asyncio
 from contextlib import asynccontextmanager, contextmanager
@@ -23,7 +24,12 @@ from tests.support.waiting import until
 
 WEB = "acme/web"
 MAIN = "refs/heads/main"
-QUICK = {"heartbeat_s": 0.2, "suspect_after_s": 1.0, "outpost_after_s": 0.1, "access_max_age_s": 86_400}
+QUICK = {
+    "heartbeat_s": 0.2,
+    "suspect_after_s": 1.0,
+    "outpost_after_s": 0.1,
+    "access_max_age_s": 86_400,
+}
 
 
 class Clone:
@@ -72,9 +78,16 @@ class OutpostRegions:
 
     async def add_outpost(self, region="eu", writes="always", policy=None):
         name = await self.site.service.access.resolve(RepositoryName.parse(WEB), OPERATOR)
-        await self.site.service.outposts.configure(name, region, by=OPERATOR, writes=writes, policy=policy)
+        await self.site.service.outposts.configure(
+            name, region, by=OPERATOR, writes=writes, policy=policy
+        )
         views = [self.cluster[node].runtime.cluster.catalog for node in self.regions]
-        await self.wait_for(lambda: self.outpost(region).state == "active" and len({view.version for view in views}) == 1)
+        await self.wait_for(
+            lambda: (
+                self.outpost(region).state == "active"
+                and len({view.version for view in views}) == 1
+            )
+        )
 
     async def clone(self, who, node):
         url = f"{self.site.url(node)}/{WEB}.git".replace("//", f"//x:{self.tokens[who]}@")
@@ -88,9 +101,14 @@ class OutpostRegions:
         return await ask(self.site.apps[node], method, path, body, sent, then="silence")
 
     def register(self, region="us"):
-        """Returns the applied register. Reads it from a voter if ``region`` is the home region, or else from the outpost."""
+        """Returns the applied register.
+        Reads it from a voter if ``region`` is the home region, or else from the outpost."""
         key = WEB if region == "us" else self.outpost(region).id
-        node = self.cluster[A].runtime.cluster.catalog.wanted(key)[0] if region == "us" else self.leader(region)
+        node = (
+            self.cluster[A].runtime.cluster.catalog.wanted(key)[0]
+            if region == "us"
+            else self.leader(region)
+        )
         return replicas(self.cluster[node].runtime).peek(key).applied_register
 
     def refs(self, region="us"):
@@ -99,7 +117,11 @@ class OutpostRegions:
 
     def unsent(self, region="eu"):
         refs = self.register(region).refs
-        return {subject_of(ref) for ref in refs if not is_receipt(ref) and is_unsent(refs, subject_of(ref))}
+        return {
+            subject_of(ref)
+            for ref in refs
+            if not is_receipt(ref) and is_unsent(refs, subject_of(ref))
+        }
 
     def idle(self, region="eu"):
         jobs = self.cluster[self.leader(region)].service.outposts._scheduler
@@ -107,14 +129,17 @@ class OutpostRegions:
 
     async def equal(self, *regions):
         def is_equal(region):
-            return self.idle(region) and self.refs() == self.refs(region) and not self.unsent(region)
+            return (
+                self.idle(region) and self.refs() == self.refs(region) and not self.unsent(region)
+            )
 
         await self.wait_for(lambda: all(map(is_equal, regions or ["eu"])))
         return self.refs()
 
     @contextmanager
     def paused(self, region="eu"):
-        """Pauses an outpost's reconciler by reporting the home region as unreachable. This bypasses failure detection."""
+        """Pauses an outpost's reconciler by reporting the home region as unreachable.
+        This bypasses failure detection."""
         require_home = Reconciler._require_home
 
         def unless_paused(reconciler):
@@ -130,26 +155,36 @@ class OutpostRegions:
         near = [node for node in self.regions if self.regions[node] != region]
         self.cluster.network.cut |= {frozenset((one, other)) for one in far for other in near}
         await self.wait_for(
-            lambda: all(self.cluster[node].runtime.cluster.outposts.check_cut_off() >= set(near) for node in far)
+            lambda: all(
+                self.cluster[node].runtime.cluster.outposts.check_cut_off() >= set(near)
+                for node in far
+            )
         )
 
     def heal(self, region="eu"):
-        self.cluster.network.cut = {pair for pair in self.cluster.network.cut if pair.isdisjoint(self.nodes(region))}
+        self.cluster.network.cut = {
+            pair for pair in self.cluster.network.cut if pair.isdisjoint(self.nodes(region))
+        }
 
     async def wait_for(self, claim):
         try:
             await until(claim, 40, 0.02)
         except TimeoutError:
             said = [each for each in self.logs if each["log_level"] in ("warning", "error")]
-            reports = [box.runtime.cluster.outposts.own for box in self.cluster.boxes.values() if box.up]
+            reports = [
+                box.runtime.cluster.outposts.own for box in self.cluster.boxes.values() if box.up
+            ]
             raise AssertionError((reports, said[-5:])) from None
 
 
 @asynccontextmanager
 async def world(folder, regions=("us", "eu"), **settings):
-    """Yields a cluster in which user ``ada`` is an admin, user ``bob`` may write, and repository ``WEB`` has one commit."""
+    """Yields a cluster in which user ``ada`` is an admin, user ``bob`` may write, and repository
+    ``WEB`` has one commit."""
     with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY=Backoff(0.2, 0.4)):
-        async with forwarding_site(folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}) as site:
+        async with forwarding_site(
+            folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}
+        ) as site:
             made = OutpostRegions(site, regions, logs)
             home = site.service
             await home.nodes.set_placement("operator", PlacementUpdate(home="us"))
@@ -157,7 +192,9 @@ async def world(folder, regions=("us", "eu"), **settings):
                 if region != "us":
                     await home.nodes.update("operator", node, NodeUpdate(region=region))
             services = [site.cluster[node].service for node in made.regions]
-            await made.wait_for(lambda: all(list(each.access.voters.nodes) == made.nodes("us") for each in services))
+            await made.wait_for(
+                lambda: all(list(each.access.voters.nodes) == made.nodes("us") for each in services)
+            )
             for who in ("ada", "bob"):
                 made.tokens[who] = (await site.account(who, admin=who == "ada")).token
             await site.edit({"acme": {"kind": "group", "members": {"bob": "write"}}})

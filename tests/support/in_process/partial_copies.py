@@ -14,7 +14,8 @@ parse = RepositoryName.parse
 
 
 class Placed(InProcessCluster):
-    """A cluster with replica placement. Its helpers take repository names, and send requests to a voter."""
+    """A cluster with replica placement.
+    Its helpers take repository names, and send requests to a voter."""
 
     def __init__(self, count=6):
         nodes = tuple(f"node-{number + 1}" for number in range(count))
@@ -22,8 +23,13 @@ class Placed(InProcessCluster):
 
     async def __aenter__(self):
         await super().__aenter__()
-        await until(lambda: all(self[node].runtime.cluster.catalog.complete for node in self.nodes), every_s=0.1)
-        await self[A].service.edits.edit(OPERATOR, {"ada": user("ada", admin=True), "bob": user("bob")})
+        await until(
+            lambda: all(self[node].runtime.cluster.catalog.complete for node in self.nodes),
+            every_s=0.1,
+        )
+        await self[A].service.edits.edit(
+            OPERATOR, {"ada": user("ada", admin=True), "bob": user("bob")}
+        )
         return self
 
     async def voters(self, name):
@@ -35,18 +41,24 @@ class Placed(InProcessCluster):
         return min(set(self.nodes) - set((await self.voters(name)).nodes))
 
     async def at(self, name):
-        service = next(self[node].service for node in (await self.voters(name)).nodes if self[node].up)
+        service = next(
+            self[node].service for node in (await self.voters(name)).nodes if self[node].up
+        )
         await service.access.try_refresh()
         return service, await service.access.resolve(parse(name), ADA)
 
     async def make(self, *names):
         for name in names:
-            assert (await self[A].service.names.create(parse(name), by=ADA, head=None, key=None)).kind is OutcomeKind.COMMITTED
+            assert (
+                await self[A].service.names.create(parse(name), by=ADA, head=None, key=None)
+            ).kind is OutcomeKind.COMMITTED
 
     async def branch(self, name, branch, size_bytes=0):
         service, found = await self.at(name)
         pack = stream(Random(name + branch).randbytes(size_bytes))
-        return await push_to(service, found, [Command(f"refs/heads/{branch}", oid(0), oid(1))], pack, by=ADA)
+        return await push_to(
+            service, found, [Command(f"refs/heads/{branch}", oid(0), oid(1))], pack, by=ADA
+        )
 
     async def rename(self, name, new):
         service, found = await self.at(name)

@@ -1,4 +1,5 @@
-"""An in-process cluster with three nodes in the home region and two in another. Tests can cut the link between regions."""
+"""An in-process cluster with three nodes in the home region and two in another.
+Tests can cut the link between regions."""
 
 from node.protocol.consensus.outcome import OutcomeKind
 from node.service.cluster.nodes import PlacementUpdate
@@ -8,7 +9,8 @@ from tests.support.in_process.runtime import NAME, A
 
 
 class Regions(Placed):
-    """``first``, ``second`` and ``leaver`` vote in ``us``. ``replica`` (a read replica) and ``neighbor`` are in ``eu``."""
+    """``first``, ``second`` and ``leaver`` vote in ``us``.
+    ``replica`` (a read replica) and ``neighbor`` are in ``eu``."""
 
     def __init__(self, far=2, round_trip_s=0.08, **settings):
         super().__init__(3, **settings)
@@ -24,7 +26,10 @@ class Regions(Placed):
         for _ in range(self._count):
             self.far.append(await self.add_node(region="eu"))
         await self.rebalanced()
-        self.replica, self.neighbor, *_ = *sorted(self.far, key=lambda node: node not in self.read_replicas()), None
+        self.replica, self.neighbor, *_ = (
+            *sorted(self.far, key=lambda node: node not in self.read_replicas()),
+            None,
+        )
         return self
 
     def _delay_s(self, sender, to, message):

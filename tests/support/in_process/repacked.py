@@ -1,4 +1,5 @@
-"""Builds repositories for repack tests. They live in one store without a quorum, or in an in-process cluster with real git."""
+"""Builds repositories for repack tests.
+They live in one store without a quorum, or in an in-process cluster with real git."""
 
 import os
 from dataclasses import replace
@@ -15,16 +16,25 @@ from tests.support.values.git import MAIN, NAME, Thing, created, history, pack_o
 
 
 async def with_pushes(objects: DiskObjects, count: int) -> tuple[Register, list[Thing]]:
-    """Creates a repository and pushes ``count`` commits, each in its own pack. Returns the register and all the objects."""
+    """Creates a repository and pushes ``count`` commits, each in its own pack.
+    Returns the register and all the objects."""
     register = await created(objects)
     things = history(count)
     for at in range(0, len(things), 3):
-        register = await pushed(objects, register, pack_of(*things[at : at + 3]), {MAIN: things[at + 2].oid}, f"push-{at}")
+        register = await pushed(
+            objects,
+            register,
+            pack_of(*things[at : at + 3]),
+            {MAIN: things[at + 2].oid},
+            f"push-{at}",
+        )
     return register, things
 
 
 def replacing(before: Register, joined: PackRef, *replaced: PackRef) -> Change:
-    asked = replace(request("join", packs=(joined,)), replaces=tuple(pack.name for pack in replaced))
+    asked = replace(
+        request("join", packs=(joined,)), replaces=tuple(pack.name for pack in replaced)
+    )
     return Change(before.repository, before.position, ChangeKind.PACK, (asked,))
 
 
@@ -43,8 +53,13 @@ def files_of(register: Register) -> set[str]:
     return {name + suffix for name in register.packs for suffix in (".pack", ".idx")}
 
 
-async def push(cluster: InProcessCluster, node: NodeId, ref: str, old: Thing | None, things: list[Thing]) -> None:
-    """Moves ``ref`` to the last object in ``things``, or deletes the ref if there are no objects."""
-    command = Command(RefName(ref), old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID)
+async def push(
+    cluster: InProcessCluster, node: NodeId, ref: str, old: Thing | None, things: list[Thing]
+) -> None:
+    """Moves ``ref`` to the last object in ``things``, or deletes the ref if there are no
+    objects."""
+    command = Command(
+        RefName(ref), old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID
+    )
     outcome = await push_to(cluster[node].service, NAME, [command], pack_of(*things))
     assert outcome.kind is OutcomeKind.COMMITTED, outcome

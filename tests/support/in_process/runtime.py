@@ -1,8 +1,10 @@
-"""A cluster of ``Runtime``s on one event loop, with simulated time, in-memory journals and objects, and a scriptable network.
-With ``disks``, real git stores the objects and the clock is real, except that it ignores stalls of the process.
+"""A cluster of ``Runtime``s on one event loop, with simulated time, in-memory journals and objects,
+and a scriptable network. With ``disks``, real git stores the objects and the clock is real, except
+that it ignores stalls of the process.
 
-Simulated time stands still while any task can run, and jumps when all tasks wait. So a test that spans minutes takes
-milliseconds and is deterministic. ``@simulated`` runs an ``async def`` test on simulated time.
+Simulated time stands still while any task can run, and jumps when all tasks wait. So a test that
+spans minutes takes milliseconds and is deterministic. ``@simulated`` runs an ``async def`` test on
+simulated time.
 """
 
 import asyncio
@@ -42,7 +44,14 @@ from node.service.write.command import Command, PushRequest
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.lfs.bucket import S3Bucket
-from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
+from tests.support.fakes.fakes import (
+    FakeObjects,
+    FakePeers,
+    FakeTransport,
+    LoopClock,
+    Network,
+    SeededEntropy,
+)
 from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers, MemoryCursors
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.fakes.stored_lists import MemoryIndexFolder
@@ -72,7 +81,9 @@ class _Jumping(selectors.DefaultSelector):
         ready = super().select(0)
         if not ready:
             if timeout is None:
-                raise RuntimeError("nothing will ever happen again: a task waits for what nobody does")
+                raise RuntimeError(
+                    "nothing will ever happen again: a task waits for what nobody does"
+                )
             self.jumped_s += timeout
             if self.jumped_s > SIMULATED_S_MAX:
                 raise RuntimeError("ten simulated hours have gone by")
@@ -92,13 +103,15 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         return 1000.0 + self._jumping.jumped_s
 
     async def shutdown_default_executor(self, timeout: float | None = None) -> None:
-        """Blocks until the threads have ended. Awaiting them would look like a deadlock, because no timer is pending."""
+        """Blocks until the threads have ended.
+        Awaiting them would look like a deadlock, because no timer is pending."""
         if self._default_executor is not None:
             self._default_executor.shutdown()
 
     @contextlib.contextmanager
     def stopped(self) -> Iterator[None]:
-        """Stops the time during the block, which must wait only for something real, such as a child process."""
+        """Stops the time during the block, which must wait only for something real, such as a child
+        process."""
         self._jumping.stops += 1
         try:
             yield
@@ -111,7 +124,8 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
 
 
 def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Runs an async test on simulated time. The test fails if a task's exception is never retrieved."""
+    """Runs an async test on simulated time.
+    The test fails if a task's exception is never retrieved."""
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
@@ -129,13 +143,19 @@ def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., N
 
 
 def sharing_verifications() -> contextlib.AbstractContextManager[object]:
-    """Verifies a valid signature once, instead of once for each node in this process. A failure is not cached."""
+    """Verifies a valid signature once, instead of once for each node in this process.
+    A failure is not cached."""
     verify = functools.lru_cache(4096)(VerifyKey.verify)
-    return patch.object(VerifyKey, "verify", lambda key, message, signature: verify(key, bytes(message), bytes(signature)))
+    return patch.object(
+        VerifyKey,
+        "verify",
+        lambda key, message, signature: verify(key, bytes(message), bytes(signature)),
+    )
 
 
 def config_of(**settings: Any) -> Config:
-    """Validates the settings, and ignores the environment. Searching it for every setting takes most of ``Config()``'s time."""
+    """Validates the settings, and ignores the environment.
+    Searching it for every setting takes most of ``Config()``'s time."""
     config = Config.__new__(Config)
     BaseModel.__init__(config, **settings)
     return config
@@ -180,7 +200,11 @@ class Box:
         self.node = node
         self.clock = LoopClock()
         self.journal = MemoryJournal(node)
-        self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
+        self.store: Any = (
+            DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0))
+            if cluster.disks
+            else FakeObjects()
+        )
         self.cursors = MemoryCursors()
         self.stamp = MemoryStamp()
         self.uses = None
@@ -215,7 +239,9 @@ class Box:
         self._entropy = SeededEntropy(f"{self.node} {cluster.epochs}")
         epochs = SeenEpochs(self.journal.epochs)
         config = cluster.config(self.node)
-        nodes, identity = await recall(config, self.journal.epochs, self.data, self.key, self.clock.wall_ms())
+        nodes, identity = await recall(
+            config, self.journal.epochs, self.data, self.key, self.clock.wall_ms()
+        )
         signer = cluster.signers[self.node]
         direct = FakePeers(cluster.network, self.node, epochs)
         if nodes.from_list:
@@ -234,7 +260,9 @@ class Box:
             identity=identity,
             show_voucher=direct.show_voucher,
             epochs=epochs,
-            hooks=HookEdges(lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.cursors),
+            hooks=HookEdges(
+                lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.cursors
+            ),
             access_stamp=self.stamp,
             uses=self.uses,
             index_folder=self.index_folder,
@@ -243,7 +271,9 @@ class Box:
         )
         runtime = self._runtime = Runtime(config, adapters, grace_s=cluster.grace_s)
         cluster.epochs += 1
-        cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
+        cluster.network.attach(
+            self.node, runtime.serving.on_question, runtime.serving.on_download, epochs
+        )
         place = cluster.network.places[self.node]
         place.senders, place.voucher = nodes, runtime.serving.on_voucher
         await runtime.start()
@@ -255,12 +285,14 @@ class Box:
         return runtime
 
     async def crash(self) -> None:
-        """Simulates SIGKILL. The node stops writing and sending, and loses its memory, including deferred journal writes."""
+        """Simulates SIGKILL. The node stops writing and sending, and loses its memory, including
+        deferred journal writes."""
         runtime = self.release()
         self._cluster.network.down.add(self.node)
         self.journal.failure = StorageError("killed")
         for replica in runtime.replication.replicas._loaded.values():
-            replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
+            # Otherwise ``stop`` would write pending changes to the repository.
+            replica._applier._gave_up = True
         with contextlib.suppress(StorageError):
             await runtime.stop()
         self.journal.crash()
@@ -271,7 +303,9 @@ class Box:
         """Erases the disk, so that the node next starts with no data."""
         self._disks += 1
         self.data, self.index_folder = MemoryFolder(), MemoryIndexFolder()
-        self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
+        self.journal = MemoryJournal(
+            self.node, journal=f"journal-of-{self.node}-disk-{self._disks}"
+        )
         self.store = FakeObjects()
         self.cursors = MemoryCursors()
 
@@ -286,7 +320,9 @@ class Box:
 class InProcessCluster:
     """A cluster of three or more nodes, with helper methods for tests."""
 
-    def __init__(self, nodes: tuple[NodeId, ...] = (A, B, C), *, disks: Path | None = None, **settings: Any) -> None:
+    def __init__(
+        self, nodes: tuple[NodeId, ...] = (A, B, C), *, disks: Path | None = None, **settings: Any
+    ) -> None:
         self.nodes = nodes
         self.disks = disks
         self.network = Network()
@@ -299,9 +335,11 @@ class InProcessCluster:
         public = {node: (public_text(key),) for node, key in keys.items()}
         self.signers = {node: Keyring(node, key, public) for node, key in keys.items()}
         self.members = tuple(
-            Member(id=node, url=f"http://127.0.0.1:{port}", public_keys=public[node]) for port, node in enumerate(nodes, 3001)
+            Member(id=node, url=f"http://127.0.0.1:{port}", public_keys=public[node])
+            for port, node in enumerate(nodes, 3001)
         )
-        self._settings = {"prepare_timeout_s": 10.0, **settings} if disks else settings  # a voter's thread may stall
+        # A voter's thread may stall.
+        self._settings = {"prepare_timeout_s": 10.0, **settings} if disks else settings
         self.added: dict[NodeId, Member] = {}
         self.boxes = {node: Box(self, node) for node in nodes}
 
@@ -313,7 +351,9 @@ class InProcessCluster:
             members = (*members, *self.added.values())
             settings["existing_cluster"] = True
         build = Config if any(map(_is_setting, os.environ)) else config_of
-        return build(node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings)
+        return build(
+            node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings
+        )
 
     def __getitem__(self, node: NodeId) -> Box:
         return self.boxes[node]
@@ -324,7 +364,9 @@ class InProcessCluster:
         for box in self.boxes.values():
             await box.start()
         if self.disks:
-            await until(lambda: all(box.service.status.state().write_ready for box in self.boxes.values()))
+            await until(
+                lambda: all(box.service.status.state().write_ready for box in self.boxes.values())
+            )
         else:
             await asyncio.sleep(1.0)
         return self
@@ -343,7 +385,9 @@ class InProcessCluster:
         node = NodeId(f"node-{count}")
         record = NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
         self.added[node] = Member(id=node, url=record.url, public_keys=record.public_keys)
-        self.signers[node] = Keyring(node, key, {each.id: each.public_keys for each in self.config(node).members})
+        self.signers[node] = Keyring(
+            node, key, {each.id: each.public_keys for each in self.config(node).members}
+        )
         self.nodes, self.boxes[node] = (*self.nodes, node), Box(self, node)
         await self[node].start()
         return node, record
@@ -352,7 +396,13 @@ class InProcessCluster:
         """Adds a node, and returns when it is active. ``placement`` sets its zone and weight."""
         node, record = await self.new_machine(**placement)
         await self[through].service.nodes.add("operator", node, record)
-        await until(lambda: all(self[each].runtime.nodes.state(node) == "active" for each in (through, node)), 60, 0.05)
+        await until(
+            lambda: all(
+                self[each].runtime.nodes.state(node) == "active" for each in (through, node)
+            ),
+            60,
+            0.05,
+        )
         return node
 
     async def drain(self, node: NodeId, through: NodeId = A) -> None:
@@ -365,10 +415,14 @@ class InProcessCluster:
 
     # ------------------------------------------------------------ what clients do
 
-    async def create(self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None) -> Outcome:
+    async def create(
+        self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None
+    ) -> Outcome:
         return await self[node].service.names.create(name, by=Credential(), head=None, key=key)
 
-    async def delete(self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None) -> Outcome:
+    async def delete(
+        self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None
+    ) -> Outcome:
         return await self[node].service.names.delete(name, by=Credential(), key=key)
 
     async def push(
@@ -382,7 +436,8 @@ class InProcessCluster:
         name: RepositoryName = NAME,
         progress: Callable[[str], None] = lambda line: None,
     ) -> Outcome:
-        """Moves ``ref`` from object number ``old`` to ``new``. The number 0 means that the ref does not exist."""
+        """Moves ``ref`` from object number ``old`` to ``new``.
+        The number 0 means that the ref does not exist."""
         commands = [Command(ref, oid(old), oid(new))]
         return await push_to(self[node].service, name, commands, content, progress=progress)
 
@@ -395,13 +450,17 @@ class InProcessCluster:
     ) -> Register:
         return await self[node].service.reads.read(name, consistency, at_least)
 
-    async def main(self, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE, at_least: int = 0) -> int:
-        """Returns the number of the test object that ``MAIN`` points to, or 0 if the ref does not exist."""
+    async def main(
+        self, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE, at_least: int = 0
+    ) -> int:
+        """Returns the number of the test object that ``MAIN`` points to, or 0 if the ref does not
+        exist."""
         register = await self.read(node, NAME, consistency, at_least)
         return number(register.refs[MAIN].oid) if MAIN in register.refs else 0
 
     async def positions(self, name: RepositoryName = NAME) -> set[str]:
-        """Returns the distinct states of the running nodes. A state consists of the history position and the refs on disk."""
+        """Returns the distinct states of the running nodes.
+        A state consists of the history position and the refs on disk."""
         found = set()
         for box in self.boxes.values():
             if box.up:
@@ -416,7 +475,9 @@ class InProcessCluster:
 
 
 @contextlib.asynccontextmanager
-async def one_repository(nodes: tuple[NodeId, ...] = (A, B, C), **settings: Any) -> AsyncIterator[InProcessCluster]:
+async def one_repository(
+    nodes: tuple[NodeId, ...] = (A, B, C), **settings: Any
+) -> AsyncIterator[InProcessCluster]:
     """Runs an ``InProcessCluster`` in which ``NAME`` has been created through ``A``."""
     async with InProcessCluster(nodes, **settings) as cluster:
         await cluster.create()
@@ -424,7 +485,9 @@ async def one_repository(nodes: tuple[NodeId, ...] = (A, B, C), **settings: Any)
 
 
 @contextlib.asynccontextmanager
-async def cluster_with_repository(*, settle_s: float = 0.0, **settings: Any) -> AsyncIterator[InProcessCluster]:
+async def cluster_with_repository(
+    *, settle_s: float = 0.0, **settings: Any
+) -> AsyncIterator[InProcessCluster]:
     """Three nodes, ``settle_s`` seconds after ``A`` has created the repository ``NAME``."""
     async with InProcessCluster(**settings) as cluster:
         await cluster.create()
@@ -442,8 +505,11 @@ def number(value: Oid) -> int:
 
 
 async def push_to(service, name, commands, pack=b"", *, by=None, **fields) -> Outcome:
-    """Pushes as a client, which is anonymous by default. ``pack`` is bytes or a stream, and ``fields`` go into the request."""
-    request = PushRequest(name, commands, stream(pack) if isinstance(pack, bytes) else pack, **fields)
+    """Pushes as a client, which is anonymous by default.
+    ``pack`` is bytes or a stream, and ``fields`` go into the request."""
+    request = PushRequest(
+        name, commands, stream(pack) if isinstance(pack, bytes) else pack, **fields
+    )
     return await service.pushes.push(request, by or Credential())
 
 

@@ -1,4 +1,5 @@
-"""Serves the web UI to simulated browsers. The nodes run in one process, and use real git and real workers."""
+"""Serves the web UI to simulated browsers.
+The nodes run in one process, and use real git and real workers."""
 
 import re
 from collections.abc import AsyncIterator, Mapping
@@ -43,11 +44,20 @@ class Visitor:
     async def get(self, path: str, **headers: str) -> Answer:
         return await ask(self.app, "GET", path, headers=self._headers(headers))
 
-    async def post(self, path: str, fields: Mapping[str, str], origin: str | None = f"http://{HOST}") -> Answer:
-        headers = {"Content-Type": "application/x-www-form-urlencoded", **({"Origin": origin} if origin else {})}
-        answer = await ask(self.app, "POST", path, urlencode(fields).encode(), self._headers(headers))
+    async def post(
+        self, path: str, fields: Mapping[str, str], origin: str | None = f"http://{HOST}"
+    ) -> Answer:
+        headers = {
+            "Content-Type": "application/x-www-form-urlencoded",
+            **({"Origin": origin} if origin else {}),
+        }
+        answer = await ask(
+            self.app, "POST", path, urlencode(fields).encode(), self._headers(headers)
+        )
         if "set-cookie" in answer.headers:
-            self.cookie = answer.headers["set-cookie"].partition(";")[0].partition("=")[2].strip('"')
+            self.cookie = (
+                answer.headers["set-cookie"].partition(";")[0].partition("=")[2].strip('"')
+            )
         return answer
 
     async def reads(self, path: str, status: int = 200) -> str:
@@ -58,11 +68,20 @@ class Visitor:
 
     def _headers(self, more: Mapping[str, str]) -> dict[str, str]:
         cookie = {"Cookie": f"gitquorum={self.cookie}"} if self.cookie else {}
-        return {**BROWSER, **cookie, **{name.replace("_", "-"): value for name, value in more.items()}}
+        return {
+            **BROWSER,
+            **cookie,
+            **{name.replace("_", "-"): value for name, value in more.items()},
+        }
 
 
 def words(answer: Answer) -> str:
-    main = answer.body.decode(errors="replace").partition("<main")[2].partition(">")[2].partition("</main>")[0]
+    main = (
+        answer.body.decode(errors="replace")
+        .partition("<main")[2]
+        .partition(">")[2]
+        .partition("</main>")[0]
+    )
     main = re.sub(r"<template.*?</template>", "", main)
     return " ".join(unescape(re.sub(r"<[^>]*>", "", re.sub(r"</t[dh]>", " ", main))).split())
 
@@ -72,7 +91,9 @@ class WebSite:
         self.cluster = cluster
         self.folder = folder
         self.service = cluster[A].service
-        self.workers = {node: Workers(cluster[node].store.git_environment, nice=0) for node in cluster.nodes}
+        self.workers = {
+            node: Workers(cluster[node].store.git_environment, nice=0) for node in cluster.nodes
+        }
         self.apps = {node: self._app(node) for node in cluster.nodes}
 
     def _app(self, node: NodeId) -> Any:
@@ -80,7 +101,11 @@ class WebSite:
         config = self.cluster.config(node)
         workers = self.workers[node]
         return create_app(
-            service, config, smart_http=SmartHttp(service, config), web=Web(service, config, workers), rest_workers=workers
+            service,
+            config,
+            smart_http=SmartHttp(service, config),
+            web=Web(service, config, workers),
+            rest_workers=workers,
         )
 
     async def restart(self, node: NodeId) -> None:
@@ -102,18 +127,25 @@ class WebSite:
             if await self.service.access.try_refresh():
                 break
 
-    async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
+    async def account(
+        self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser"
+    ) -> Visitor:
         """Creates an account, and returns a visitor signed in to that account."""
         await self.edit({name: {"kind": "user", "admin": admin}})
-        made = await self.service.edits.create_token(OPERATOR, TokenRequest(name, token, may, None, False))
+        made = await self.service.edits.create_token(
+            OPERATOR, TokenRequest(name, token, may, None, False)
+        )
         visitor = Visitor(self.apps[A], token=made.secret)
         origin = f"{self.cluster.config(A).client_url.partition(':')[0]}://{HOST}"
         assert (await visitor.post("/-/sign-in", {"token": made.secret}, origin)).status == 303
         return visitor
 
     async def create(self, name: str, files: Files | None = None, **record: object) -> str:
-        """Creates a repository under an existing owner. Returns the first commit if ``files`` are given."""
-        outcome = await self.service.names.create(RepositoryName.parse(name), by=OPERATOR, head=None, key=None)
+        """Creates a repository under an existing owner.
+        Returns the first commit if ``files`` are given."""
+        outcome = await self.service.names.create(
+            RepositoryName.parse(name), by=OPERATOR, head=None, key=None
+        )
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         if record:
             await self.edit({name.lower(): record})
@@ -127,17 +159,34 @@ class WebSite:
         return path
 
     async def commit(
-        self, name: str, files: Files, message: str = "Work", branch: str = "main", *, onto: str = "", more: bytes = b""
+        self,
+        name: str,
+        files: Files,
+        message: str = "Work",
+        branch: str = "main",
+        *,
+        onto: str = "",
+        more: bytes = b"",
     ) -> str:
-        """Creates and pushes one commit. ``more`` contains additional lines for ``git fast-import``."""
+        """Creates and pushes one commit.
+        ``more`` contains additional lines for ``git fast-import``."""
         client = self.client(name)
         ref = f"refs/heads/{branch}"
-        parent = onto or git("for-each-ref", "--format=%(objectname)", ref, cwd=client).decode().strip()
-        script = b"commit %b\ncommitter Ada <ada@example.org> 1700000000 +0000\n%b" % (ref.encode(), _data(message))
+        parent = (
+            onto or git("for-each-ref", "--format=%(objectname)", ref, cwd=client).decode().strip()
+        )
+        script = b"commit %b\ncommitter Ada <ada@example.org> 1700000000 +0000\n%b" % (
+            ref.encode(),
+            _data(message),
+        )
         script += f"from {parent}\n".encode() if parent else b""
         for path, content in files.items():
             quoted = b'"%b"' % b"".join(b"\\%03o" % byte for byte in _bytes(path))
-            script += b"D %b\n" % quoted if content is None else b"M 644 inline %b\n%b" % (quoted, _data(content))
+            script += (
+                b"D %b\n" % quoted
+                if content is None
+                else b"M 644 inline %b\n%b" % (quoted, _data(content))
+            )
         git("fast-import", "--quiet", "--force", cwd=client, stdin=script + more)
         await self.push(name)
         return git("rev-parse", ref, cwd=client).decode().strip()
@@ -146,11 +195,24 @@ class WebSite:
         """Pushes every ref whose value differs between the client and the server."""
         client = self.client(name)
         repository = RepositoryName.parse(name)
-        old = {ref: found.oid for ref, found in (await self.service.reads.read(repository, Consistency.LOCAL)).refs.items()}
-        lines = git("for-each-ref", "--format=%(refname) %(objectname)", cwd=client).decode().splitlines()
+        old = {
+            ref: found.oid
+            for ref, found in (
+                await self.service.reads.read(repository, Consistency.LOCAL)
+            ).refs.items()
+        }
+        lines = (
+            git("for-each-ref", "--format=%(refname) %(objectname)", cwd=client)
+            .decode()
+            .splitlines()
+        )
         new = {ref: Oid(oid) for ref, oid in map(str.split, lines) if old.get(ref) != oid}
-        wanted = "".join([*(f"{oid}\n" for oid in new.values()), *(f"^{oid}\n" for oid in old.values())])
-        pack = git("pack-objects", "--quiet", "--revs", "--stdout", cwd=client, stdin=wanted.encode())
+        wanted = "".join(
+            [*(f"{oid}\n" for oid in new.values()), *(f"^{oid}\n" for oid in old.values())]
+        )
+        pack = git(
+            "pack-objects", "--quiet", "--revs", "--stdout", cwd=client, stdin=wanted.encode()
+        )
         commands = [Command(ref, old.get(ref, ZERO_OID), oid) for ref, oid in new.items()]
         outcome = await push_to(self.service, repository, commands, pack, by=by)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
@@ -166,10 +228,14 @@ def _data(content: str | bytes) -> bytes:
 
 
 @asynccontextmanager
-async def site(folder: Path, nodes: tuple[NodeId, ...] = (A,), **settings: Any) -> AsyncIterator[WebSite]:
+async def site(
+    folder: Path, nodes: tuple[NodeId, ...] = (A,), **settings: Any
+) -> AsyncIterator[WebSite]:
     """Yields a site. It requires tokens unless ``settings`` specify another access mode."""
     async with (
-        InProcessCluster(nodes, disks=folder / "nodes", **{"access": "tokens", **settings}) as cluster,
+        InProcessCluster(
+            nodes, disks=folder / "nodes", **{"access": "tokens", **settings}
+        ) as cluster,
         AsyncExitStack() as stack,
     ):
         made = WebSite(cluster, folder)

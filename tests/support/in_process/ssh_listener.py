@@ -1,4 +1,5 @@
-"""Runs a node's real SSH listener inside the test process, and provides a scriptable client. Child processes are real too."""
+"""Runs a node's real SSH listener inside the test process, and provides a scriptable client.
+Child processes are real too."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -27,7 +28,8 @@ PATIENCE_S = 60.0
 WEB = "ada/web"
 
 wait_for = partial(until, timeout_s=PATIENCE_S, every_s=0.01)
-"""Like ``until``, but with a longer interval and timeout, because the condition depends on other processes."""
+"""Like ``until``, but with a longer interval and timeout, because the condition depends on other
+processes."""
 
 
 def children() -> list[psutil.Process]:
@@ -40,7 +42,8 @@ def children() -> list[psutil.Process]:
 
 
 class SshSite:
-    """An SSH test setup with the users ada and bob. Each has a key file in the folder. ada owns a one-commit repository."""
+    """An SSH test setup with the users ada and bob.
+    Each has a key file in the folder. ada owns a one-commit repository."""
 
     def __init__(self, made: WebSite) -> None:
         self.site = made
@@ -52,27 +55,54 @@ class SshSite:
         self.config.ssh_host_keys.touch(0o600)
         self.config.ssh_host_keys.write_text(new_pair())
         self.host_keys = HostKeys(self.config.ssh_host_keys)
-        (self.folder / "known_hosts").write_text("".join(f"* {key}\n" for key in self.host_keys.public))
+        (self.folder / "known_hosts").write_text(
+            "".join(f"* {key}\n" for key in self.host_keys.public)
+        )
         shared = SmartHttp(made.service, self.config)
-        self.ssh_context = SshContext(made.service, self.config, self.request_log, shared.budget, shared.rate_limiter)
+        self.ssh_context = SshContext(
+            made.service, self.config, self.request_log, shared.budget, shared.rate_limiter
+        )
         self.listener = SshListener(
-            self.ssh_context, self.host_keys, lambda: self.serves, lambda state: setattr(self, "state", state)
+            self.ssh_context,
+            self.host_keys,
+            lambda: self.serves,
+            lambda state: setattr(self, "state", state),
         )
         self.url = f"{self.config.ssh_url}/{WEB}.git"
         self.tip = ""
 
     async def add_key(self, holder: str, file: str, key: Any = None, **fields: object) -> None:
-        await self.site.edit({holder: {"keys": {file: {"key": new_key(self.folder / file, key), **fields}}}})
+        await self.site.edit(
+            {holder: {"keys": {file: {"key": new_key(self.folder / file, key), **fields}}}}
+        )
 
     def connect(self, *keys: Any, **options: Any) -> Any:
         """Opens an SSH connection. Each key is a file name or a key pair."""
         given = [str(self.folder / key) if isinstance(key, str) else key for key in keys]
-        usual = {"username": "git", "known_hosts": None, "config": None, "agent_path": None, "encoding": None, "gss_host": None}
-        return asyncssh.connect("127.0.0.1", self.config.ssh_port, client_keys=given or None, **{**usual, **options})
+        usual = {
+            "username": "git",
+            "known_hosts": None,
+            "config": None,
+            "agent_path": None,
+            "encoding": None,
+            "gss_host": None,
+        }
+        return asyncssh.connect(
+            "127.0.0.1", self.config.ssh_port, client_keys=given or None, **{**usual, **options}
+        )
 
-    async def git(self, *arguments: str, key: str = "ada", cwd: Path | None = None, ok: bool = True, **env: str) -> Ran:
+    async def git(
+        self,
+        *arguments: str,
+        key: str = "ada",
+        cwd: Path | None = None,
+        ok: bool = True,
+        **env: str,
+    ) -> Ran:
         command = ssh_command(self.folder, key)
-        return await asyncio.to_thread(git, *arguments, cwd=cwd or self.folder, ok=ok, GIT_SSH_COMMAND=command, **env)
+        return await asyncio.to_thread(
+            git, *arguments, cwd=cwd or self.folder, ok=ok, GIT_SSH_COMMAND=command, **env
+        )
 
 
 async def started(connection: Any, program: str, **options: Any) -> Any:
@@ -84,7 +114,9 @@ async def started(connection: Any, program: str, **options: Any) -> Any:
 
 @asynccontextmanager
 async def ssh_site(folder: Path, **settings: Any) -> AsyncIterator[SshSite]:
-    async with site(folder, ssh_port=free_port_range(1), ssh_host_keys=folder / "ssh.key", **settings) as made:
+    async with site(
+        folder, ssh_port=free_port_range(1), ssh_host_keys=folder / "ssh.key", **settings
+    ) as made:
         here = SshSite(made)
         for name in ("ada", "bob"):
             await made.edit({name: {"kind": "user"}})

@@ -1,4 +1,5 @@
-"""An event loop clock that does not advance while the test's process is stalled on a busy machine."""
+"""An event loop clock that does not advance while the test's process is stalled on a busy
+machine."""
 
 import asyncio
 import time
@@ -11,7 +12,8 @@ STEP_S_MAX = 0.05
 def ignore_stalls() -> None:
     """Makes the running loop's clock stop whenever the loop stalls. Ordinary waits are unaffected.
 
-    Use this when a client and a server, or several nodes, share one loop: they stall together, so none should time out.
+    Use this when a client and a server, or several nodes, share one loop: they stall together, so
+    none should time out.
     """
     loop = asyncio.get_running_loop()
     if "time" in vars(loop):
@@ -25,7 +27,8 @@ def ignore_stalls() -> None:
     def tick() -> None:
         nonlocal last
         last = now(), time.monotonic()
-        loop.call_at(last[0] + TICK_S, tick)  # after a stall here, call_later would schedule an unreachable time
+        # After a stall here, call_later would schedule an unreachable time.
+        loop.call_at(last[0] + TICK_S, tick)
 
     loop.time = now  # type: ignore[method-assign]
     tick()

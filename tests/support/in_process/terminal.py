@@ -39,7 +39,9 @@ class Terminal:
 
     async def rest(self, method, path, body=None, *, token=None):
         headers = {"Authorization": f"Bearer {token or self.token}"}
-        return await asyncio.to_thread(partial(request, self.url, method, path, body=body, headers=headers, timeout_s=60))
+        return await asyncio.to_thread(
+            partial(request, self.url, method, path, body=body, headers=headers, timeout_s=60)
+        )
 
     def remote(self, name, token=None):
         return f"{self.url}/{name}.git".replace("://", f"://x:{token or self.token}@")
@@ -52,12 +54,20 @@ async def terminal(site, capsys, node=A):
     stop = asyncio.Event()
     started = asyncio.Event()
     serving = asyncio.create_task(
-        serve(site.apps[node], site.cluster.config(node), sockets=[socket], stop=stop, on_started=started.set)
+        serve(
+            site.apps[node],
+            site.cluster.config(node),
+            sockets=[socket],
+            stop=stop,
+            on_started=started.set,
+        )
     )
     try:
         await started.wait()
         with capture_logs():  # otherwise the nodes' logs would mix with the command's output
-            yield Terminal(f"http://127.0.0.1:{socket.getsockname()[1]}", token, site.folder, capsys)
+            yield Terminal(
+                f"http://127.0.0.1:{socket.getsockname()[1]}", token, site.folder, capsys
+            )
     finally:
         stop.set()
         await serving

@@ -19,7 +19,8 @@ _WHO = b"Ada <ada@example.org> 1700000000 +0000"
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """A commit and its pack. The pack contains the commit, its tree and its blob, but not its parent."""
+    """A commit and its pack.
+    The pack contains the commit, its tree and its blob, but not its parent."""
 
     oid: str
     pack: bytes
@@ -33,8 +34,14 @@ class Commits:
         self._rng = rng
         self._numbers = count(1)
 
-    def on(self, parents: list[str], size_bytes: int = 60, object_format: ObjectFormat = ObjectFormat.SHA1) -> list[Commit]:
-        """Builds one commit on top of each commit in ``parents``, all in one pack. The parent ``ZERO`` yields a root commit."""
+    def on(
+        self,
+        parents: list[str],
+        size_bytes: int = 60,
+        object_format: ObjectFormat = ObjectFormat.SHA1,
+    ) -> list[Commit]:
+        """Builds one commit on top of each commit in ``parents``, all in one pack.
+        The parent ``ZERO`` yields a root commit."""
         objects: list[tuple[str, bytes]] = []
         oids = []
         for parent in parents:
@@ -43,7 +50,9 @@ class Commits:
             tree = b"100644 file\0" + bytes.fromhex(object_format.oid_of(b"blob", blob))
             lines = [b"tree " + object_format.oid_of(b"tree", tree).encode()]
             lines += [b"parent " + parent.encode()] if parent != ZERO else []
-            commit = b"\n".join([*lines, b"author " + _WHO, b"committer " + _WHO, b"", text.encode()])
+            commit = b"\n".join(
+                [*lines, b"author " + _WHO, b"committer " + _WHO, b"", text.encode()]
+            )
             objects += [("blob", blob), ("tree", tree), ("commit", commit)]
             oids.append(object_format.oid_of(b"commit", commit))
         pack = pack_of(objects, object_format)
@@ -52,7 +61,11 @@ class Commits:
 
 def format_of(repository: str) -> ObjectFormat:
     """Derives the object format of a test repository from the suffix of its name or URL."""
-    return ObjectFormat.SHA256 if repository.removesuffix(".git").endswith(SHA256_SUFFIX) else ObjectFormat.SHA1
+    return (
+        ObjectFormat.SHA256
+        if repository.removesuffix(".git").endswith(SHA256_SUFFIX)
+        else ObjectFormat.SHA1
+    )
 
 
 def pack_of(objects: list[tuple[str, bytes]], object_format: ObjectFormat) -> bytes:

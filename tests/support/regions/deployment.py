@@ -1,4 +1,5 @@
-"""Runs a test cluster with user accounts, three home nodes and two nodes in Europe. Leaving the context stops all processes."""
+"""Runs a test cluster with user accounts, three home nodes and two nodes in Europe.
+Leaving the context stops all processes."""
 
 import os
 import shutil
@@ -30,7 +31,8 @@ REGIONS = {HOME: 3, FAR: 2}
 
 
 class Deployment(Lab):
-    """A two-region cluster. ``headers`` contains an admin token, because a clock jump would invalidate an operator password."""
+    """A two-region cluster. ``headers`` contains an admin token, because a clock jump would
+    invalidate an operator password."""
 
     def __init__(self, home: Home, environment: Mapping[str, str]) -> None:
         super().__init__(home, home.load())
@@ -40,7 +42,8 @@ class Deployment(Lab):
         self.far = [node for node in self.nodes if node.region == FAR]
         self.headers = {"Authorization": f"Bearer {git_credentials.secrets(home)[0]}"}
         self.keep = False
-        """Whether to keep the cluster's folder afterwards. The folder is always kept after an exception."""
+        """Whether to keep the cluster's folder afterwards.
+        The folder is always kept after an exception."""
         self._numbers = count(1)
 
     def cli(self, *arguments: str, ok: bool = True) -> Ran:
@@ -63,7 +66,9 @@ class Deployment(Lab):
 
         def active() -> bool:
             return all(
-                [each["state"] for each in get(node.url, path).body.get("outposts", ())] == ["active"] for node in self.far
+                [each["state"] for each in get(node.url, path).body.get("outposts", ())]
+                == ["active"]
+                for node in self.far
             )
 
         wait(active, PATIENCE_S, f"the outpost of {name} is active", 0.2)
@@ -90,12 +95,17 @@ class Deployment(Lab):
             self.set_cut(False)
 
     def set_clock(self, node: ClusterNode, offset_s: int) -> None:
-        """Shifts the node's wall clock by writing to a memory-mapped file. Requires ``clocks=True``."""
+        """Shifts the node's wall clock by writing to a memory-mapped file.
+        Requires ``clocks=True``."""
         with (node.folder / "clock").open("r+b") as file:
             file.write(offset_s.to_bytes(8, sys.byteorder, signed=True))
 
     def internal_errors(self) -> list[str]:
-        lines = (line for node in self.nodes for line in node.log.read_text(errors="replace").splitlines())
+        lines = (
+            line
+            for node in self.nodes
+            for line in node.log.read_text(errors="replace").splitlines()
+        )
         return [line[:2000] for line in lines if "Traceback" in line][:5]
 
 
@@ -109,12 +119,18 @@ def deployment(
     output = Output(as_json=True)
     nodes = sum(REGIONS.values())
     keep = True
-    cluster = init(home, nodes=nodes, base_port=free_port_range(nodes), name="regions", regions=REGIONS)
+    cluster = init(
+        home, nodes=nodes, base_port=free_port_range(nodes), name="regions", regions=REGIONS
+    )
     try:
         with acting_with(CredentialStore(home)):
             environment = _own_clocks(folder, cluster.nodes) if clocks else {}
             with patch.dict(os.environ, environment):
-                up(home, UpOptions(broker=broker, admin="ada", delay=delay, bandwidth=bandwidth), output)
+                up(
+                    home,
+                    UpOptions(broker=broker, admin="ada", delay=delay, bandwidth=bandwidth),
+                    output,
+                )
             made = Deployment(home, environment)
             made.wait_well()
             yield made
@@ -129,12 +145,18 @@ def deployment(
 
 def cli(home: Home, *arguments: str, ok: bool = True) -> Ran:
     command = [sys.executable, "-P", "-m", "node", "-C", str(home.folder), *arguments]
-    return run(command, processes.node_environment(os.environ), home.folder.parent, UP_TIMEOUT_S, ok)
+    return run(
+        command, processes.node_environment(os.environ), home.folder.parent, UP_TIMEOUT_S, ok
+    )
 
 
 def _own_clocks(folder: Path, nodes: tuple[ClusterNode, ...]) -> Mapping[str, str]:
     library = folder / "wall_clock.so"
-    subprocess.run([compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", str(library), str(WALL_CLOCK)], check=True)
+    subprocess.run(
+        [compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", str(library), str(WALL_CLOCK)],
+        check=True,
+    )
     for node in nodes:
         (node.folder / "clock").write_bytes(bytes(8))
-    return {"LD_PRELOAD": str(library), "WALL_CLOCK_FILE": "clock"}  # relative to each node's own folder
+    # Relative to each node's own folder.
+    return {"LD_PRELOAD": str(library), "WALL_CLOCK_FILE": "clock"}

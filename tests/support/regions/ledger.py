@@ -1,7 +1,9 @@
-"""Checks that an outpost loses no pushes. Every acknowledged commit must reach a branch or conflict ref in the home region.
+"""Checks that an outpost loses no pushes. Every acknowledged commit must reach a branch or conflict
+ref in the home region.
 
-A repository with an outpost is not linearizable, so its operations are left out of the run's history. For each push, the client
-asks a node for the tip and adds one commit to it. No client removes a commit, so any lost commit is the cluster's fault.
+A repository with an outpost is not linearizable, so its operations are left out of the run's
+history. For each push, the client asks a node for the tip and adds one commit to it. No client
+removes a commit, so any lost commit is the cluster's fault.
 """
 
 import asyncio
@@ -29,7 +31,8 @@ class Ledger:
         self.headers = headers
         self.acknowledged: set[str] = set()
         self.counts: Counter[str] = Counter()
-        """The number of pushes with each outcome: ``home``, ``outpost``, ``refused`` or ``failed``."""
+        """The number of pushes with each outcome: ``home``, ``outpost``, ``refused`` or
+        ``failed``."""
         self._commits = Commits(repository, Random(repository))
 
     def at(self, url: str) -> str:
@@ -51,31 +54,47 @@ class Ledger:
         self.counts[outcome] += 1
         return outcome
 
-    async def unmet(self, home_url: str, far_url: str, timeout_s: float = MEET_TIMEOUT_S) -> list[str]:
-        """Waits until both regions list the same refs and home has every acknowledged commit. Returns any remaining problem."""
+    async def unmet(
+        self, home_url: str, far_url: str, timeout_s: float = MEET_TIMEOUT_S
+    ) -> list[str]:
+        """Waits until both regions list the same refs and home has every acknowledged commit.
+        Returns any remaining problem."""
         give_up_at = time.monotonic() + timeout_s
         async with GitSession(self.headers) as session:
-            while (wrong := await self._difference(session, home_url, far_url)) and time.monotonic() < give_up_at:  # noqa: ASYNC110
+            while (
+                wrong := await self._difference(session, home_url, far_url)
+            ) and time.monotonic() < give_up_at:  # noqa: ASYNC110
                 await asyncio.sleep(0.5)
         return [f"{self.repository}: {wrong}"] if wrong else []
 
     async def _difference(self, session: GitSession, home_url: str, far_url: str) -> str:
         try:
             home, far = [(await session.list(self.at(url))).refs for url in (home_url, far_url)]
-            unequal = sorted(ref for ref in home.keys() | far.keys() if home.get(ref) != far.get(ref))
+            unequal = sorted(
+                ref for ref in home.keys() | far.keys() if home.get(ref) != far.get(ref)
+            )
             if unequal:
                 return f"the ends differ in {len(unequal)} branches: {unequal[:5]}"
             lost = sorted(self.acknowledged - await asyncio.to_thread(self._commits_at, home_url))
         except FAILURES as error:
             return f"cannot be read: {error!r}"
-        return f"{len(lost)} acknowledged commits are in no branch or conflict ref at home: {lost[:5]}" if lost else ""
+        return (
+            f"{len(lost)} acknowledged commits are in no branch or conflict ref at home: {lost[:5]}"
+            if lost
+            else ""
+        )
 
     def mirror(self, url: str, folder: Path) -> None:
-        shown = (f"--config=http.extraHeader={name}: {value}" for name, value in self.headers.items())
+        shown = (
+            f"--config=http.extraHeader={name}: {value}" for name, value in self.headers.items()
+        )
         git("clone", "--quiet", "--mirror", *shown, self.at(url), ".", cwd=folder)
 
     def _commits_at(self, url: str) -> set[str]:
-        """Returns the commits reachable from the branches and conflict refs, according to stock git."""
+        """Returns the commits reachable from the branches and conflict refs, according to stock
+        git."""
         with tempfile.TemporaryDirectory(prefix="gitquorum-mirror-") as folder:
             self.mirror(url, Path(folder))
-            return set(git("rev-list", "--branches", "--glob=refs/conflicts", cwd=Path(folder)).out.split())
+            return set(
+                git("rev-list", "--branches", "--glob=refs/conflicts", cwd=Path(folder)).out.split()
+            )

@@ -14,4 +14,7 @@ class Result:
 
     def text(self, title: str) -> str:
         figures = [f"  {name:44} {value}" for name, value in self.figures.items()]
-        return "\n".join([title, *figures, *([f"  BAD {each}" for each in self.bad] or ["  ok"])]) + "\n"
+        return (
+            "\n".join([title, *figures, *([f"  BAD {each}" for each in self.bad] or ["  ok"])])
+            + "\n"
+        )

@@ -22,7 +22,9 @@ NOW = datetime(2027, 6, 1, tzinfo=UTC)
 
 
 def access(records: Mapping[str, Mapping[str, Any]]) -> AccessState:
-    return AccessState().updated({tag_of(name): json.dumps(record).encode() for name, record in records.items()})
+    return AccessState().updated(
+        {tag_of(name): json.dumps(record).encode() for name, record in records.items()}
+    )
 
 
 def user(name: str, **fields: Any) -> dict[str, Any]:
@@ -42,7 +44,8 @@ def shows(secret: str) -> Credential:
 
 
 class FakeAccess:
-    """A fake ``Access`` based on the given records. Without records, it allows everything. Operators use ``gqo_…`` secrets."""
+    """A fake ``Access`` based on the given records. Without records, it allows everything.
+    Operators use ``gqo_…`` secrets."""
 
     def __init__(self, state: AccessState | None = None, *, open_: bool | None = None) -> None:
         self.open = state is None if open_ is None else open_

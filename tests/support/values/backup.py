@@ -22,11 +22,29 @@ SIGNERS = Signers("test", {NODE: (public_text(KEY),)})
 
 def snapshot(key: Ed25519PrivateKey = KEY, at_ms: int = 0) -> Snapshot:
     before = Register(NAME, VoterSet.of([NODE]))
-    change = Change(NAME, ORIGIN, ChangeKind.CREATE, (Request(TxnId("tx-1"), "ada", NODE, at_ms),), NAME, before.voters)
+    change = Change(
+        NAME,
+        ORIGIN,
+        ChangeKind.CREATE,
+        (Request(TxnId("tx-1"), "ada", NODE, at_ms),),
+        NAME,
+        before.voters,
+    )
     change = replace(change, value=before.value_after(change))
-    blank = Certificate(NAME, before.voters.digest, 1, change.position, Ballot(1, NODE, 1), (), SignedVote(NODE, 1, b""))
+    blank = Certificate(
+        NAME,
+        before.voters.digest,
+        1,
+        change.position,
+        Ballot(1, NODE, 1),
+        (),
+        SignedVote(NODE, 1, b""),
+    )
     vote, decision = (
         SignedVote(NODE, 1, key.sign(blank.statement(kind, 1).encode()))
         for kind in (StatementKind.YES_CHANGE, StatementKind.DECISION)
     )
-    return Snapshot(before.applied(change), HistoryEntry(change, replace(blank, votes=(vote,), decision=decision), 0))
+    return Snapshot(
+        before.applied(change),
+        HistoryEntry(change, replace(blank, votes=(vote,), decision=decision), 0),
+    )

@@ -66,10 +66,30 @@ from node.protocol.messages import (
 )
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.model.ids import (
+    ORIGIN,
+    ZERO_OID,
+    Ballot,
+    Digest,
+    NodeId,
+    Oid,
+    RefName,
+    RepoId,
+    TxnId,
+)
 from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.quorum import VoterSet
-from node.protocol.queries import Latest, LatestPage, Locate, Location, Locations, LockPage, LockQuery, UseQuery, UseReport
+from node.protocol.queries import (
+    Latest,
+    LatestPage,
+    Locate,
+    Location,
+    Locations,
+    LockPage,
+    LockQuery,
+    UseQuery,
+    UseReport,
+)
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.recovery.hash_tree import Leaf, Subtree
 from node.protocol.reports import OutpostReport
@@ -85,9 +105,14 @@ def keyrings(*names: str) -> dict[NodeId, Keyring]:
 
 
 def codec(
-    node: NodeId, rings: Mapping[NodeId, Keyring], cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any
+    node: NodeId,
+    rings: Mapping[NodeId, Keyring],
+    cluster: str = "test",
+    epoch: JournalEpoch | None = None,
+    **options: Any,
 ) -> Codec:
-    """Returns a codec for ``node``, in its initial state with no peers seen. ``epoch`` sets the node's journal epoch."""
+    """Returns a codec for ``node``, in its initial state with no peers seen.
+    ``epoch`` sets the node's journal epoch."""
     epochs: Any = SimpleNamespace(
         epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1),
         incarnations=(),
@@ -105,8 +130,17 @@ def tag_all(*messages: Message) -> list[TaggedMessage]:
 def prepare(sender: str = "node-1", txn: str = "tx-1", pack_bytes: int = 0) -> Prepare:
     node = NodeId(sender)
     update = RefUpdate(RefName("refs/heads/main"), ZERO_OID, Oid("1" * 40))
-    change = Change(REPO, ORIGIN, ChangeKind.UPDATE, (Request(TxnId(txn), "Ünïcode \n user", node, 1, (update,)),))
-    packs = (InlinePack(Digest("a" * 64), b"\x00\xff" * (pack_bytes // 2), b"index"),) if pack_bytes else ()
+    change = Change(
+        REPO,
+        ORIGIN,
+        ChangeKind.UPDATE,
+        (Request(TxnId(txn), "Ünïcode \n user", node, 1, (update,)),),
+    )
+    packs = (
+        (InlinePack(Digest("a" * 64), b"\x00\xff" * (pack_bytes // 2), b"index"),)
+        if pack_bytes
+        else ()
+    )
     return Prepare(REPO, VOTERS.digest, Ballot(3, node, 1), change, 2, 2.0, packs, (node,))
 
 
@@ -127,7 +161,12 @@ CHANGE = PREPARE.change
 SIGNED = SignedVote(NODE, 1, b"\x01" * 64)
 CERTIFICATE = Certificate(REPO, VOTERS.digest, 2, CHANGE.position, BALLOT, (SIGNED,), SIGNED)
 CREATION = Change(
-    REPO, ORIGIN, ChangeKind.CREATE, (Request(TxnId("tx-0"), "anonymous", NODE, 1),), name="Alice/Project", voters=VOTERS
+    REPO,
+    ORIGIN,
+    ChangeKind.CREATE,
+    (Request(TxnId("tx-0"), "anonymous", NODE, 1),),
+    name="Alice/Project",
+    voters=VOTERS,
 )
 
 EPOCH = JournalEpoch(1, "journal", 3, "boot id", 40)
@@ -139,15 +178,40 @@ EVERY_KIND: tuple[Message, ...] = (
     Commit(REPO, VOTERS.digest, CHANGE.position, CERTIFICATE),
     Keepalives(((REPO, CERTIFICATE.ballot),)),
     KeepalivesSeen(),
-    Promise(REPO, VOTERS.digest, BALLOT, 1, Accepted(BALLOT, ORIGIN, CREATION), ORIGIN, True, PREPARE.packs),
+    Promise(
+        REPO,
+        VOTERS.digest,
+        BALLOT,
+        1,
+        Accepted(BALLOT, ORIGIN, CREATION),
+        ORIGIN,
+        True,
+        PREPARE.packs,
+    ),
     refused(),
-    Vote(REPO, VOTERS.digest, BALLOT, 2, VoteKind.YES, CHANGE.position, ORIGIN, 1, signature=b"\x02" * 64),
+    Vote(
+        REPO,
+        VOTERS.digest,
+        BALLOT,
+        2,
+        VoteKind.YES,
+        CHANGE.position,
+        ORIGIN,
+        1,
+        signature=b"\x02" * 64,
+    ),
     Stage(REPO, (PACK,), (NODE,)),
     Ping(EPOCH, EPOCH),
     Ping(EPOCH, EPOCH, since=0),
     Query(REPO),
     Locate((REPO,), fresh=True),
-    Locations((Location(REPO, VOTERS, CHANGE.position, True, "Alice/Project", RefName("refs/heads/main"), 0),)),
+    Locations(
+        (
+            Location(
+                REPO, VOTERS, CHANGE.position, True, "Alice/Project", RefName("refs/heads/main"), 0
+            ),
+        )
+    ),
     Latest(None, 64),
     LatestPage(((7, REPO, "Alice/Project", 5),)),
     History(REPO, 0),
@@ -155,7 +219,12 @@ EVERY_KIND: tuple[Message, ...] = (
     CheckCopy(REPO, CHANGE.position),
     CopyState(VOTERS, CHANGE.position, ""),
     Delegate(REPO, ORIGIN, CHANGE.kind, CHANGE.requests[0], PREPARE.packs, in_round=7),
-    Delegated(Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2, 3, (), CHANGE.position, CHANGE, CERTIFICATE), version=1),
+    Delegated(
+        Outcome(
+            OutcomeKind.COMMITTED, TxnId("tx-1"), 2, 3, (), CHANGE.position, CHANGE, CERTIFICATE
+        ),
+        version=1,
+    ),
     Summaries(0),
     TreeHashes(("", "0a")),
     Transaction(TxnId("tx-1")),
@@ -170,14 +239,31 @@ EVERY_KIND: tuple[Message, ...] = (
     SnapshotWanted(REPO, 3, 900, 1),
     SnapshotPage(900, refs=((RefName("refs/heads/main"), Oid("a" * 40), None),), more=True),
     HookCursorPage(
-        "a-run", 8, (HookCursor("hook:ci@5", REPO, 3, 4),), False, "ab", (("hook:ci@5", "the receiver answered 502"),)
+        "a-run",
+        8,
+        (HookCursor("hook:ci@5", REPO, 3, 4),),
+        False,
+        "ab",
+        (("hook:ci@5", "the receiver answered 502"),),
     ),
     Staged(REPO, False, "no room"),
     Pong("journal", 1, 2, True, EPOCH, None, MemberRecord(MemberState.MEMBER, ("journal",))),
     Pong("journal", 1, 2, True, EPOCH, changes=SummaryPage("journal", 2, ())),
-    Pong("journal", 1, 2, True, EPOCH, outposts=(OutpostReport(REPO, 2, 5, 1, "home is not reachable"),)),
+    Pong(
+        "journal",
+        1,
+        2,
+        True,
+        EPOCH,
+        outposts=(OutpostReport(REPO, 2, 5, 1, "home is not reachable"),),
+    ),
     Status(REPO, VOTERS.digest, 1, ORIGIN, BALLOT, ORIGIN, True, 0),
-    HistoryPage(REPO, (HistoryEntry(CREATION, CERTIFICATE, 5), HistoryEntry(CHANGE, None, 6)), CHANGE.position, 0),
+    HistoryPage(
+        REPO,
+        (HistoryEntry(CREATION, CERTIFICATE, 5), HistoryEntry(CHANGE, None, 6)),
+        CHANGE.position,
+        0,
+    ),
     SummaryPage("journal", 7, (Summary(REPO, CHANGE.position),)),
     TreePage((Subtree("", hashes=("1:ab",) * 16), Subtree("0a", (Leaf(REPO, CHANGE.position),)))),
     TransactionReport(TxnId("tx-1"), '{"a": 1}'),
@@ -189,6 +275,20 @@ EVERY_KIND: tuple[Message, ...] = (
     UseReport(((PACK.sha256, 20_818),), 20_800),
     Enrolment(True, 2),
     Enrolment(True, 2, EPOCH),
-    AcceptorPage(True, (HeldRecord(REPO, VOTERS, BALLOT, Accepted(BALLOT, ORIGIN, CREATION), ORIGIN),), False, 1, ((NODE, 2),)),
-    AcceptorPage(True, (HeldRecord(REPO, VOTERS, BALLOT, None, ORIGIN, True),), False, 1, (), EPOCH, ((NODE, EPOCH),)),
+    AcceptorPage(
+        True,
+        (HeldRecord(REPO, VOTERS, BALLOT, Accepted(BALLOT, ORIGIN, CREATION), ORIGIN),),
+        False,
+        1,
+        ((NODE, 2),),
+    ),
+    AcceptorPage(
+        True,
+        (HeldRecord(REPO, VOTERS, BALLOT, None, ORIGIN, True),),
+        False,
+        1,
+        (),
+        EPOCH,
+        ((NODE, EPOCH),),
+    ),
 )

@@ -23,7 +23,9 @@ USAGE = x509.KeyUsage(
 """Since Python 3.13, a CA certificate must declare its key usage."""
 
 
-def certify(folder: Path, ends_in: timedelta = timedelta(days=90), *names: str) -> tuple[Path, Path]:
+def certify(
+    folder: Path, ends_in: timedelta = timedelta(days=90), *names: str
+) -> tuple[Path, Path]:
     """Writes a self-signed certificate (``cert.pem``) and its key (``tls.pem``) into ``folder``."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "localhost")])
@@ -36,7 +38,10 @@ def certify(folder: Path, ends_in: timedelta = timedelta(days=90), *names: str) 
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - timedelta(days=100))
         .not_valid_after(now + ends_in)
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName(each) for each in names or ("localhost",)]), critical=False)
+        .add_extension(
+            x509.SubjectAlternativeName([x509.DNSName(each) for each in names or ("localhost",)]),
+            critical=False,
+        )
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(USAGE, critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)

@@ -11,7 +11,13 @@ def created(transaction: str = "t1") -> Change:
 def update(version: int, *changed: tuple[str, str, str], transaction: str = "") -> Change:
     """Returns an update that is based on the digest of the previous version."""
     updates = tuple(Update(ref, old, new) for ref, old, new in changed)
-    return Change(version, f"d{version}", f"d{version - 1}", "update", (Request(transaction or f"x{version}", updates),))
+    return Change(
+        version,
+        f"d{version}",
+        f"d{version - 1}",
+        "update",
+        (Request(transaction or f"x{version}", updates),),
+    )
 
 
 MAIN_A = update(2, ("main", ZERO, "a"))

@@ -1,4 +1,5 @@
-"""Builders for raw git objects, packs, registers and changes, and helpers that run real git for comparison."""
+"""Builders for raw git objects, packs, registers and changes, and helpers that run real git for
+comparison."""
 
 import os
 import struct
@@ -24,7 +25,8 @@ VOTERS = VoterSet.of([NodeId("node-1")])
 WHO = b"A <a@example.org> 1700000000 +0000"
 
 MEDIUM_BYTES, LARGE_BYTES = TINY_PACK_BYTES_MAX + 36_000, INLINE_PACK_BYTES_MAX + 10_000
-"""Sizes of incompressible test files. At cluster level 3 and above, a medium file fits in a ``Prepare``, unlike a large one."""
+"""Sizes of incompressible test files.
+At cluster level 3 and above, a medium file fits in a ``Prepare``, unlike a large one."""
 
 _numbers = count(1)
 
@@ -68,21 +70,32 @@ def blob(content: bytes = b"hello\n") -> Thing:
 
 def tree(*entries: tuple[bytes, bytes, Thing]) -> Thing:
     """Builds a tree from (mode, name, object) entries."""
-    return Thing(TREE, b"".join(mode + b" " + name + b"\0" + thing.raw for mode, name, thing in entries))
+    return Thing(
+        TREE, b"".join(mode + b" " + name + b"\0" + thing.raw for mode, name, thing in entries)
+    )
 
 
 def commit(root: Thing, *parents: Thing, who: bytes = WHO, message: bytes = b"x\n") -> Thing:
-    lines = [b"tree " + root.oid.encode(), *(b"parent " + parent.oid.encode() for parent in parents)]
+    lines = [
+        b"tree " + root.oid.encode(),
+        *(b"parent " + parent.oid.encode() for parent in parents),
+    ]
     return Thing(COMMIT, b"\n".join([*lines, b"author " + who, b"committer " + who, b"", message]))
 
 
 def tag(target: Thing, name: bytes = b"v1") -> Thing:
     kind = _KINDS[target.kind]
-    return Thing(TAG, b"object %s\ntype %s\ntag %s\ntagger %s\n\nx\n" % (target.oid.encode(), kind, name, WHO))
+    return Thing(
+        TAG,
+        b"object %s\ntype %s\ntag %s\ntagger %s\n\nx\n" % (target.oid.encode(), kind, name, WHO),
+    )
 
 
-def history(length: int = 1, content: bytes = b"hello\n", parent: Thing | None = None) -> list[Thing]:
-    """Returns a blob, a tree and a commit for each of ``length`` commits. The last object is the tip."""
+def history(
+    length: int = 1, content: bytes = b"hello\n", parent: Thing | None = None
+) -> list[Thing]:
+    """Returns a blob, a tree and a commit for each of ``length`` commits.
+    The last object is the tip."""
     things: list[Thing] = []
     for number in range(length):
         file = blob(content + b"%d" % number)
@@ -105,7 +118,8 @@ def entry_header(kind: int, size: int) -> bytes:
 
 
 def pack_of(*things: Thing, extra: Sequence[bytes] = (), level: int = -1) -> bytes:
-    """Builds a pack without deltas. ``extra`` are raw entries to append, and ``level`` is the zlib compression level."""
+    """Builds a pack without deltas.
+    ``extra`` are raw entries to append, and ``level`` is the zlib compression level."""
     body = b"PACK" + struct.pack(">LL", 2, len(things) + len(extra))
     for thing in things:
         body += entry_header(thing.kind, len(thing.content)) + zlib.compress(thing.content, level)
@@ -137,23 +151,44 @@ def register(name: RepositoryName = NAME) -> Register:
     return Register(name.key, VOTERS)
 
 
-def request(txn: str, updates: Iterable[RefUpdate] = (), packs: Iterable[PackRef] = (), head: RefName | None = None) -> Request:
+def request(
+    txn: str,
+    updates: Iterable[RefUpdate] = (),
+    packs: Iterable[PackRef] = (),
+    head: RefName | None = None,
+) -> Request:
     return Request(TxnId(txn), "anonymous", NodeId("node-1"), 0, tuple(updates), head, tuple(packs))
 
 
 def creation(before: Register, name: RepositoryName = NAME, head: RefName = MAIN) -> Change:
-    return Change(before.repository, before.position, ChangeKind.CREATE, (request("create", head=head),), str(name), VOTERS)
+    return Change(
+        before.repository,
+        before.position,
+        ChangeKind.CREATE,
+        (request("create", head=head),),
+        str(name),
+        VOTERS,
+    )
 
 
 def deletion(before: Register) -> Change:
     return Change(before.repository, before.position, ChangeKind.DELETE, (request("delete"),))
 
 
-def change_of(before: Register, *updates: RefUpdate, packs: Iterable[PackRef] = (), txn: str = "push") -> Change:
-    return Change(before.repository, before.position, ChangeKind.UPDATE, (request(txn, updates, packs),))
+def change_of(
+    before: Register, *updates: RefUpdate, packs: Iterable[PackRef] = (), txn: str = "push"
+) -> Change:
+    return Change(
+        before.repository, before.position, ChangeKind.UPDATE, (request(txn, updates, packs),)
+    )
 
 
-def moved(before: Register, refs: Mapping[str, Oid | None], packs: Iterable[PackRef] = (), txn: str = "push") -> Change:
+def moved(
+    before: Register,
+    refs: Mapping[str, Oid | None],
+    packs: Iterable[PackRef] = (),
+    txn: str = "push",
+) -> Change:
     """Returns a change that moves ``refs`` from their current values to the given values."""
     updates = []
     for ref, new in refs.items():
@@ -170,14 +205,21 @@ async def created(objects: DiskObjects, name: RepositoryName = NAME) -> Register
     return after
 
 
-async def receive(objects: DiskObjects, pack: bytes, txn: str = "", shallow: Sequence[Oid] = ()) -> ReceivedObjects:
+async def receive(
+    objects: DiskObjects, pack: bytes, txn: str = "", shallow: Sequence[Oid] = ()
+) -> ReceivedObjects:
     txn = txn or f"push-{next(_numbers)}"
     small = len(pack) <= TINY_PACK_BYTES_MAX
-    return await objects.receive(NAME, TxnId(txn), pack if small else b"", None if small else chunked(pack), shallow)
+    return await objects.receive(
+        NAME, TxnId(txn), pack if small else b"", None if small else chunked(pack), shallow
+    )
 
 
-async def pushed(objects: DiskObjects, before: Register, pack: bytes, refs: Mapping[str, Oid | None], txn: str) -> Register:
-    """Performs a push without a quorum: receives, examines and promotes the pack, then applies the change."""
+async def pushed(
+    objects: DiskObjects, before: Register, pack: bytes, refs: Mapping[str, Oid | None], txn: str
+) -> Register:
+    """Performs a push without a quorum: receives, examines and promotes the pack, then applies the
+    change."""
     async with await receive(objects, pack, txn) as received:
         change = moved(before, refs, txn=txn)
         updates, refused = await received.examine(change.requests[0].updates)
@@ -222,9 +264,17 @@ async def filled(objects: DiskObjects) -> Register:
     """Creates a repository in which loose refs override packed refs."""
     things = history(3)
     annotated = tag(things[-1])
-    value = await pushed(objects, await created(objects), pack_of(*things, annotated), {MAIN: things[-1].oid}, "first")
+    value = await pushed(
+        objects,
+        await created(objects),
+        pack_of(*things, annotated),
+        {MAIN: things[-1].oid},
+        "first",
+    )
     commits = [thing.oid for thing in things if thing.kind == 1]
-    many = moved(value, {f"refs/heads/b{number:02}": commits[0] for number in range(20)}, txn="many")
+    many = moved(
+        value, {f"refs/heads/b{number:02}": commits[0] for number in range(20)}, txn="many"
+    )
     after = value.applied(many)
     await objects.apply((many,), after, ())
     few = moved(after, {"refs/heads/b03": commits[1], "refs/heads/new": commits[1]}, txn="few")

@@ -1,4 +1,5 @@
-"""Provides a history with thousands of commits. It is read from the bundle in ``GITQUORUM_TEST_BUNDLE``, or else generated."""
+"""Provides a history with thousands of commits.
+It is read from the bundle in ``GITQUORUM_TEST_BUNDLE``, or else generated."""
 
 import os
 import random

@@ -1,4 +1,5 @@
-"""Helpers for large files: names, pointers, uploads that bypass the API, and the settings for the real git-lfs."""
+"""Helpers for large files: names, pointers, uploads that bypass the API, and the settings for the
+real git-lfs."""
 
 from hashlib import sha256
 from typing import Any
@@ -26,11 +27,18 @@ def file_of(content: bytes) -> LargeFile:
 
 
 def pointer(content: bytes) -> bytes:
-    return f"version https://git-lfs.github.com/spec/v1\noid sha256:{file_of(content).sha256}\nsize {len(content)}\n".encode()
+    return (
+        f"version https://git-lfs.github.com/spec/v1\noid sha256:{file_of(content).sha256}\n"
+        f"size {len(content)}\n"
+    ).encode()
 
 
 async def upload(
-    cluster: InProcessCluster, node: NodeId, content: bytes, name: RepositoryName = NAME, pieces: Any = None
+    cluster: InProcessCluster,
+    node: NodeId,
+    content: bytes,
+    name: RepositoryName = NAME,
+    pieces: Any = None,
 ) -> Outcome:
     register = await cluster.read(node, name)
     outcome: Outcome = await cluster[node].service.files.upload(
@@ -40,7 +48,11 @@ async def upload(
 
 
 async def download(
-    cluster: InProcessCluster, node: NodeId, content: bytes, name: RepositoryName = NAME, offset: int = 0
+    cluster: InProcessCluster,
+    node: NodeId,
+    content: bytes,
+    name: RepositoryName = NAME,
+    offset: int = 0,
 ) -> bytes:
     listed = (await cluster.read(node, name)).files[file_of(content).sha256]
     return await chunks_of(as_bytes(cluster[node].service.files.download(listed.file, offset)))

@@ -1,4 +1,5 @@
-"""Values for tests of the voter and the coordinator: three voters, a repository at version 1, changes, and an effect filter."""
+"""Values for tests of the voter and the coordinator: three voters, a repository at version 1,
+changes, and an effect filter."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -31,7 +32,9 @@ def ballot(round_: int, node: NodeId = A, attempt: int = 1) -> Ballot:
     return Ballot(round_, node, attempt)
 
 
-def change(txn: str, base: Position = BASE, branch: str | None = None, *, packed: bool = False) -> Change:
+def change(
+    txn: str, base: Position = BASE, branch: str | None = None, *, packed: bool = False
+) -> Change:
     """A push of one new branch, named after the transaction."""
     packs = (pack(txn),) if packed else ()
     request = Request(TxnId(txn), "alice", A, 0, (update(branch or txn, "-", txn),), packs=packs)
@@ -40,7 +43,12 @@ def change(txn: str, base: Position = BASE, branch: str | None = None, *, packed
 
 
 def submitted(
-    txn: str, deadline_at: float = 2.0, branch: str | None = None, old: str = "-", *, atomic: bool = False
+    txn: str,
+    deadline_at: float = 2.0,
+    branch: str | None = None,
+    old: str = "-",
+    *,
+    atomic: bool = False,
 ) -> Submitted:
     request = Request(TxnId(txn), "alice", A, 0, (update(branch or txn, old, txn),))
     return Submitted(ChangeKind.UPDATE, request, deadline_at, atomic=atomic)

@@ -1,4 +1,5 @@
-"""Helpers for testing the compression of old journal history (K7). Each block contains four versions."""
+"""Helpers for testing the compression of old journal history (K7).
+Each block contains four versions."""
 
 import pytest
 
@@ -15,8 +16,11 @@ def small_blocks(monkeypatch: pytest.MonkeyPatch, rows: int = 4) -> None:
     monkeypatch.setattr(compaction, "NEWEST_PLAIN", 0)
 
 
-async def compress(journal: SqliteJournal, repository: RepoId, before_ms: int = LATE_MS) -> list[tuple[int, int]]:
-    """Compresses all history that is old enough, and returns the first and the last version of each block."""
+async def compress(
+    journal: SqliteJournal, repository: RepoId, before_ms: int = LATE_MS
+) -> list[tuple[int, int]]:
+    """Compresses all history that is old enough, and returns the first and the last version of each
+    block."""
     while await journal.integrity.compress(repository, before_ms) is not None:
         pass
     return await spans(journal)
@@ -24,7 +28,10 @@ async def compress(journal: SqliteJournal, repository: RepoId, before_ms: int = 
 
 async def spans(journal: SqliteJournal) -> list[tuple[int, int]]:
     """The first and the last version of each block."""
-    return await look(journal, lambda db: sorted(db.execute("SELECT first_version, last_version FROM history_blocks")))
+    return await look(
+        journal,
+        lambda db: sorted(db.execute("SELECT first_version, last_version FROM history_blocks")),
+    )
 
 
 async def flip(journal: SqliteJournal, first_version: int) -> None:
@@ -33,5 +40,10 @@ async def flip(journal: SqliteJournal, first_version: int) -> None:
     rowid, packed = await look(journal, lambda db: db.execute(query, (first_version,)).fetchone())
     flipped = packed[:99] + bytes([packed[99] ^ 1]) + packed[100:]
     await within(
-        journal, lambda db: db.execute("UPDATE history_blocks SET packed = ? WHERE rowid = ?", (flipped, rowid)).rowcount
+        journal,
+        lambda db: (
+            db.execute(
+                "UPDATE history_blocks SET packed = ? WHERE rowid = ?", (flipped, rowid)
+            ).rowcount
+        ),
     )

@@ -6,7 +6,12 @@ from typing import Any
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
 
 SSH = shutil.which("ssh") or "ssh"
 """The path of the real ``ssh``, resolved before any test adds a wrapper to ``PATH``."""
@@ -20,7 +25,11 @@ def need(*programs: str) -> None:
 
 def public_line(key: Any = None) -> str:
     """Returns the OpenSSH public key line for ``key``. Generates a new key if none is given."""
-    line: bytes = (key or Ed25519PrivateKey.generate()).public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+    line: bytes = (
+        (key or Ed25519PrivateKey.generate())
+        .public_key()
+        .public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+    )
     return line.decode()
 
 
@@ -34,13 +43,20 @@ def new_key(path: Path, key: Any = None, form: PrivateFormat = PrivateFormat.Ope
 
 
 def ssh_command(folder: Path, key: str = "id") -> str:
-    """Returns an ssh command that uses the folder's key and ``known_hosts``. It never prompts, and refuses unknown hosts."""
-    options = ("IdentitiesOnly=yes", "BatchMode=yes", f"UserKnownHostsFile={folder}/known_hosts", "GlobalKnownHostsFile=none")
+    """Returns an ssh command that uses the folder's key and ``known_hosts``.
+    It never prompts, and refuses unknown hosts."""
+    options = (
+        "IdentitiesOnly=yes",
+        "BatchMode=yes",
+        f"UserKnownHostsFile={folder}/known_hosts",
+        "GlobalKnownHostsFile=none",
+    )
     return " ".join((SSH, "-F none", f"-i {folder / key}", *(f"-o {each}" for each in options)))
 
 
 def put_ssh(folder: Path, command: str) -> None:
-    """Writes an ``ssh`` wrapper script into ``folder``. The test must add that folder to ``PATH``."""
+    """Writes an ``ssh`` wrapper script into ``folder``.
+    The test must add that folder to ``PATH``."""
     folder.mkdir(exist_ok=True)
     (folder / "ssh").write_text(f'#!/bin/sh\nexec {command} "$@"\n')
     (folder / "ssh").chmod(0o755)

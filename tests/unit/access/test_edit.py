@@ -5,7 +5,16 @@ from typing import Any
 import pytest
 
 from node.access.edit import LoginTaken, edited, merged, needs_cluster_admin, stamped
-from node.access.records import RECORD_BYTES_MAX, Group, RecordRefused, Removed, RepositoryRecord, User, encode, tag_of
+from node.access.records import (
+    RECORD_BYTES_MAX,
+    Group,
+    RecordRefused,
+    Removed,
+    RepositoryRecord,
+    User,
+    encode,
+    tag_of,
+)
 from node.access.tokens import sha256_of
 from node.protocol.model.names import NameRefused
 from tests.support.values.access import access, group, tokens, user
@@ -76,16 +85,27 @@ def test_removing_a_repository_record_leaves_no_tombstone() -> None:
 
 
 def test_unchanged_records_are_left_out_of_an_edit() -> None:
-    patch: dict[str, Any] = {"ada": {"admin": True}, "carol": None, "dave": None, "acme/web": {"grants": {"dave": None}}}
+    patch: dict[str, Any] = {
+        "ada": {"admin": True},
+        "carol": None,
+        "dave": None,
+        "acme/web": {"grants": {"dave": None}},
+    }
     assert edited(WORLD, patch) == {}
 
 
 @pytest.mark.parametrize(
     ("patch", "words"),
     [
-        ({"carol": {"kind": "user"}}, "carol was removed, and its name is never used again: choose another one"),
+        (
+            {"carol": {"kind": "user"}},
+            "carol was removed, and its name is never used again: choose another one",
+        ),
         ({"operator": {"kind": "user"}}, "operator is reserved: choose another name"),
-        ({"dave": {"disabled": True}}, "no account or group dave: check the spelling, or add it with gitquorum user add dave"),
+        (
+            {"dave": {"disabled": True}},
+            "no account or group dave: check the spelling, or add it with gitquorum user add dave",
+        ),
         ({"dave": 1}, "there is no account or group dave"),
         ({"acme": {"kind": "user", "members": None}}, "acme exists already"),
         ({"bob": {"kind": "removed", "tokens": None}}, "bob exists already"),
@@ -95,12 +115,27 @@ def test_unchanged_records_are_left_out_of_an_edit() -> None:
             "acme/web cannot refer to dave, because there is no such account or group",
         ),
         ({"acme/api": {"grants": {"carol": "read"}}}, "acme/api cannot refer to carol"),
-        ({"acme/web": {"grants": {"bob": "write", "qa": "read"}}, "qa": None}, "acme/web cannot refer to qa"),
-        ({"acme/web": {"protect": {"HEAD": {"push": ["qa", "write"]}}}}, "acme/web cannot refer to qa"),
-        ({"acme": {"members": {"acme": "read"}}}, "groups cannot be nested: add the members of the group acme"),
+        (
+            {"acme/web": {"grants": {"bob": "write", "qa": "read"}}, "qa": None},
+            "acme/web cannot refer to qa",
+        ),
+        (
+            {"acme/web": {"protect": {"HEAD": {"push": ["qa", "write"]}}}},
+            "acme/web cannot refer to qa",
+        ),
+        (
+            {"acme": {"members": {"acme": "read"}}},
+            "groups cannot be nested: add the members of the group acme",
+        ),
         ({"bob": None, "acme/api": {"grants": {"bob": "read"}}}, "acme/api cannot refer to bob"),
-        ({"bob": {"tokens": {"x": {"sha256": sha256_of("ada-all")}}}}, "the token bob/x has the same secret as another token"),
-        ({"bob": {"tokens": {"x": {"sha256": HASH}, "y": {"sha256": HASH}}}}, "has the same secret as another token"),
+        (
+            {"bob": {"tokens": {"x": {"sha256": sha256_of("ada-all")}}}},
+            "the token bob/x has the same secret as another token",
+        ),
+        (
+            {"bob": {"tokens": {"x": {"sha256": HASH}, "y": {"sha256": HASH}}}},
+            "has the same secret as another token",
+        ),
         ({"acme": {"members": {"carol": "read"}}}, "there is no such account: it was removed"),
         ({"acme": {"parts": {"members": {"id": "0" * 24}}}}, "the field parts cannot be set"),
         (
@@ -134,7 +169,9 @@ def test_an_account_can_be_disabled_even_if_its_record_is_full() -> None:
     most = None
     while most is None:
         try:
-            most = edited(WORLD, {"bob": {"tokens": None, "keys": {"big": {"key": KEY, "by": by}}}})["bob"]
+            most = edited(
+                WORLD, {"bob": {"tokens": None, "keys": {"big": {"key": KEY, "by": by}}}}
+            )["bob"]
         except RecordRefused:
             by = by[1:]
     assert isinstance(most, User)
@@ -199,7 +236,8 @@ def test_a_login_can_be_linked_to_only_one_account() -> None:
 
 
 def test_a_request_can_change_only_a_limited_amount_of_data() -> None:
-    """Otherwise the owner of 500 repositories could keep every node busy for five seconds with a 13 KB request."""
+    """Otherwise the owner of 500 repositories could keep every node busy for five seconds with a 13
+    KB request."""
     large = {"grants": dict.fromkeys((f"account-{number}" for number in range(2000)), "read")}
     world = access({"eve": user("eve"), **{f"eve/{number}": large for number in range(20)}})
     few = {f"eve/{number}": {"about": "a"} for number in range(5)}
@@ -209,15 +247,24 @@ def test_a_request_can_change_only_a_limited_amount_of_data() -> None:
     with pytest.raises(RecordRefused, match=r"500 records.*262144 bytes"):
         edited(world, {f"new-{number}": {"kind": "user"} for number in range(501)})
     with pytest.raises(RecordRefused, match="100 patterns"):
-        edited(world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}})
+        edited(
+            world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}}
+        )
 
 
 def test_an_edit_does_not_change_the_recorded_creator_of_an_existing_job() -> None:
     job = {"issuer": "github", "sub": "repo:octo/web"}
-    first = stamped(WORLD, edited(WORLD, {"acme/web": {"jobs": {"ci": job}}}), "bob/laptop")["acme/web"]
+    first = stamped(WORLD, edited(WORLD, {"acme/web": {"jobs": {"ci": job}}}), "bob/laptop")[
+        "acme/web"
+    ]
     assert isinstance(first, RepositoryRecord)
     assert first.jobs["ci"].by == "bob/laptop"
     world = WORLD.updated({tag_of("acme/web"): encode(first)})
-    second = stamped(world, edited(world, {"acme/web": {"jobs": {"more": job}}}), "ada/first")["acme/web"]
+    second = stamped(world, edited(world, {"acme/web": {"jobs": {"more": job}}}), "ada/first")[
+        "acme/web"
+    ]
     assert isinstance(second, RepositoryRecord)
-    assert {name: each.by for name, each in second.jobs.items()} == {"ci": "bob/laptop", "more": "ada/first"}
+    assert {name: each.by for name, each in second.jobs.items()} == {
+        "ci": "bob/laptop",
+        "more": "ada/first",
+    }

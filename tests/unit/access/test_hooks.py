@@ -51,7 +51,11 @@ def test_an_ambiguous_url_is_refused_without_being_echoed(url: str) -> None:
     assert "s3cr3t" not in str(refused.value)
 
 
-@given(st.lists(st.sampled_from([*"/@:?#\\.%[]; ", "//", "%2f", "..", "evil.org", "443", "80"]), max_size=6))
+@given(
+    st.lists(
+        st.sampled_from([*"/@:?#\\.%[]; ", "//", "%2f", "..", "evil.org", "443", "80"]), max_size=6
+    )
+)
 def test_urllib_and_yarl_agree_on_the_host_and_port_of_a_hook_url(pieces: list[str]) -> None:
     try:
         target, path = split_url("https://ci.example.org" + "".join(pieces))
@@ -66,7 +70,15 @@ def test_urllib_and_yarl_agree_on_the_host_and_port_of_a_hook_url(pieces: list[s
 
 @pytest.mark.parametrize(
     "fields",
-    [{"repos": []}, {"repos": ["acme/w*"]}, {"repos": ["*/web"]}, {"repos": ["Acme/*"]}, {"by": "*"}, {"since": -1}, {"x": 1}],
+    [
+        {"repos": []},
+        {"repos": ["acme/w*"]},
+        {"repos": ["*/web"]},
+        {"repos": ["Acme/*"]},
+        {"by": "*"},
+        {"since": -1},
+        {"x": 1},
+    ],
     ids=str,
 )
 def test_an_invalid_hook_record_is_treated_as_unreadable(fields: dict[str, object]) -> None:

@@ -1,4 +1,5 @@
-"""Tests the log of access changes: how it describes a change, and which accounts it lists the change for."""
+"""Tests the log of access changes: how it describes a change, and which accounts it lists the
+change for."""
 
 import json
 
@@ -22,14 +23,19 @@ def oid(blob: bytes) -> Oid:
 
 def written(*updates: tuple[str, bytes | None, bytes | None]) -> Change:
     refs = tuple(
-        RefUpdate(RefName(tag), oid(old) if old else ZERO_OID, oid(new) if new else ZERO_OID) for tag, old, new in updates
+        RefUpdate(RefName(tag), oid(old) if old else ZERO_OID, oid(new) if new else ZERO_OID)
+        for tag, old, new in updates
     )
     request = Request(TxnId("t1"), "root/laptop", NodeId("node-2"), 1_000, refs)
     return Change(RepoId("gitquorum/access"), ORIGIN, ChangeKind.UPDATE, (request,))
 
 
 def test_each_record_is_shown_before_and_after_the_change() -> None:
-    change = written((tag_of("ada"), ADA, ADMIN), (tag_of("acme/web"), b"{}", None), ("refs/tags/keys", None, b"any"))
+    change = written(
+        (tag_of("ada"), ADA, ADMIN),
+        (tag_of("acme/web"), b"{}", None),
+        ("refs/tags/keys", None, b"any"),
+    )
     assert blobs_of(change) == {oid(ADA), oid(ADMIN), oid(b"{}"), oid(b"any")}
     ada, web = changes_of(change, {oid(blob): blob for blob in (ADA, ADMIN, b"{}")})
     assert ada[:5] == (1, 1_000, "root/laptop", "node-2", "ada")
@@ -43,15 +49,21 @@ def test_each_record_is_shown_before_and_after_the_change() -> None:
     assert web.after is None
 
 
-@pytest.mark.parametrize(("blobs", "words"), [({}, "missing on this node"), ({oid(NEWER): NEWER}, "cannot be read")])
-def test_the_log_reports_a_missing_or_unreadable_record(blobs: dict[Oid, bytes], words: str) -> None:
+@pytest.mark.parametrize(
+    ("blobs", "words"), [({}, "missing on this node"), ({oid(NEWER): NEWER}, "cannot be read")]
+)
+def test_the_log_reports_a_missing_or_unreadable_record(
+    blobs: dict[Oid, bytes], words: str
+) -> None:
     (change,) = changes_of(written((tag_of("ada"), None, NEWER)), blobs)
     assert words in change.problem
 
 
 def test_a_change_is_listed_for_its_author_and_for_each_affected_account() -> None:
     def about(name: str, before: object, after: object, account: str) -> bool:
-        return concerns(RecordChange(1, 0, "ada/laptop", NodeId("node-1"), name, before, after), account)  # type: ignore[arg-type]
+        return concerns(
+            RecordChange(1, 0, "ada/laptop", NodeId("node-1"), name, before, after), account
+        )  # type: ignore[arg-type]
 
     read = RepositoryRecord(grants={"bob": "read", "eve": "read"})
     write = RepositoryRecord(grants={"bob": "write", "eve": "read"})

@@ -1,4 +1,5 @@
-"""Members, grants and tokens behave the same in a part as in their record, and an edit costs only what it changes."""
+"""Members, grants and tokens behave the same in a part as in their record, and an edit costs only
+what it changes."""
 
 from datetime import timedelta
 from itertools import count
@@ -22,7 +23,11 @@ from tests.support.values.access import NOW, access, shows, user
 
 IDS = (f"{number:024x}" for number in count())
 PEOPLE = ("ada", "b.o.b", "eve")
-RECORDS = {**{name: user(name) for name in PEOPLE}, "acme": {"kind": "group"}, "qa": {"kind": "group"}}
+RECORDS = {
+    **{name: user(name) for name in PEOPLE},
+    "acme": {"kind": "group"},
+    "qa": {"kind": "group"},
+}
 SECRETS = ("one", "two", "three")
 
 
@@ -41,7 +46,9 @@ def crowd(size):
     world = access(RECORDS | {name: {"kind": "user"} for name in names})
     roles = dict.fromkeys(names, "read")
     tokens = {name: {"sha256": sha256_of(name)} for name in names}
-    return after(world, {"acme": {"members": roles}, "acme/web": {"grants": roles, "tokens": tokens}})
+    return after(
+        world, {"acme": {"members": roles}, "acme/web": {"grants": roles, "tokens": tokens}}
+    )
 
 
 def entries(keys, values):
@@ -52,13 +59,16 @@ ROLES = st.sampled_from(("read", "write", "admin", "admin", "king"))
 TOKENS = entries(
     ("ci", "ci~", "a..lock", "bad name"),
     st.fixed_dictionaries(
-        {"sha256": st.sampled_from([*map(sha256_of, SECRETS)])}, optional={"may": st.sampled_from(("read", "all"))}
+        {"sha256": st.sampled_from([*map(sha256_of, SECRETS)])},
+        optional={"may": st.sampled_from(("read", "all"))},
     )
     | st.just({"may": "read"}),
 )
 GROUP = st.fixed_dictionaries({"members": entries((*PEOPLE, "qa"), ROLES)})
 JOBS = entries(("ci",), st.just({"issuer": "github", "sub": "1"}))
-REPOSITORY = st.fixed_dictionaries({}, optional={"grants": entries((*PEOPLE, "qa"), ROLES), "tokens": TOKENS, "jobs": JOBS})
+REPOSITORY = st.fixed_dictionaries(
+    {}, optional={"grants": entries((*PEOPLE, "qa"), ROLES), "tokens": TOKENS, "jobs": JOBS}
+)
 PATCH = st.fixed_dictionaries(
     {},
     optional={
@@ -74,9 +84,17 @@ def observed(world):
     secrets = (*SECRETS, *(f"{name}-all" for name in PEOPLE))
     return (
         {name: as_json(record, hashes=True) for name, record in world.records.items()},
-        [decide(world, shows(each), NOW, right, on) for each in secrets for right in Right for on in ("acme/web", "qa")],
+        [
+            decide(world, shows(each), NOW, right, on)
+            for each in secrets
+            for right in Right
+            for on in ("acme/web", "qa")
+        ],
         [(world.groups_of(name), [*world.names(Term.GRANTEE, name)]) for name in (*PEOPLE, "qa")],
-        [(len(roles), [*world.admins_in(roles)]) for roles in (world.members("acme"), world.named("acme/web").grants)],
+        [
+            (len(roles), [*world.admins_in(roles)])
+            for roles in (world.members("acme"), world.named("acme/web").grants)
+        ],
     )
 
 
@@ -93,7 +111,11 @@ def test_parts_behave_like_the_entries_in_a_record(changes):
 
     plain = split = access(RECORDS)
     with patch.object(parts, "INLINE_MAX", 0):
-        for change in (part for each in changes for part in (each, *({name: wish} for name, wish in each.items()))):
+        for change in (
+            part
+            for each in changes
+            for part in (each, *({name: wish} for name, wish in each.items()))
+        ):
             plain, expected = attempt(plain, change, 3)
             split, result = attempt(split, change, 4)
             assert result == expected
@@ -101,18 +123,27 @@ def test_parts_behave_like_the_entries_in_a_record(changes):
     while tags := next_removal(split):
         split = split.updated(tags)
     assert observed(split) == observed(plain)
-    named = sum(part.count for record in split.records.values() for part in parts_of(record).values())
+    named = sum(
+        part.count for record in split.records.values() for part in parts_of(record).values()
+    )
     assert sum(tag.startswith(PART_PREFIX) for tag in split.blobs) == named
 
 
 def test_an_edit_and_a_decision_touch_the_same_tags_at_any_size():
     def cost(size):
         world = crowd(size)
-        change = {"acme": {"members": {"p7": None, "ada": "write"}}, "acme/web": {"grants": {"qa": "read"}, "about": "Web"}}
-        with patch.object(type(world.blobs), "get", autospec=True, side_effect=type(world.blobs).get) as reads:
+        change = {
+            "acme": {"members": {"p7": None, "ada": "write"}},
+            "acme/web": {"grants": {"qa": "read"}, "about": "Web"},
+        }
+        with patch.object(
+            type(world.blobs), "get", autospec=True, side_effect=type(world.blobs).get
+        ) as reads:
             tags = storable(edited(world, change), 4, None)
             assert decide(world, shows("p9"), NOW, Right.WRITE, "acme/web").answer is Ruling.ALLOWED
-            assert decide(world, shows("ada-all"), NOW, Right.READ, "acme/web").answer is Ruling.HIDDEN
+            assert (
+                decide(world, shows("ada-all"), NOW, Right.READ, "acme/web").answer is Ruling.HIDDEN
+            )
         return reads.call_count, len(tags), sum(len(blob or b"") for blob in tags.values())
 
     assert cost(150) == cost(900)
@@ -129,7 +160,10 @@ def test_a_long_record_of_an_earlier_release_is_split_by_its_next_edit_at_level_
 
 
 def test_a_revocation_in_a_long_record_of_an_earlier_release_writes_only_that_record():
-    world = access(RECORDS | {"acme": {"kind": "group", "members": {f"p{number}": "read" for number in range(1500)}}})
+    world = access(
+        RECORDS
+        | {"acme": {"kind": "group", "members": {f"p{number}": "read" for number in range(1500)}}}
+    )
     changed = edited(world, {"acme": {"members": {"p7": None}}})
     assert [*storable(changed, 4, lambda: next(IDS), world.record)] == [tag_of("acme")]
 
@@ -137,7 +171,12 @@ def test_a_revocation_in_a_long_record_of_an_earlier_release_writes_only_that_re
 def test_a_long_series_of_edits_in_memory_rarely_sorts_all_terms():
     index = FrozenIndex()
     sorted_terms = []
-    with patch.object(Index, "_sort", autospec=True, side_effect=lambda self: sorted_terms.append(len(self.unsaved))):
+    with patch.object(
+        Index,
+        "_sort",
+        autospec=True,
+        side_effect=lambda self: sorted_terms.append(len(self.unsaved)),
+    ):
         for step in range(100):
             index = index.changed({f"{step}-{number}": True for number in range(1100)})
     assert sum(sorted_terms) < 100 * 100 * 1100 / 2 / 3
@@ -189,11 +228,19 @@ def test_the_entries_of_an_unreadable_record_grant_nothing_but_are_kept():
 
 def test_a_new_token_removes_a_bounded_number_of_expired_ones():
     ends = {f"t{n}": NOW + timedelta(minutes=n - 59) for n in range(120)}
-    tokens = {name: {"sha256": sha256_of(name), "expires_at": at.isoformat()} for name, at in ends.items()}
+    tokens = {
+        name: {"sha256": sha256_of(name), "expires_at": at.isoformat()} for name, at in ends.items()
+    }
     world = after(access(RECORDS), {"acme/web": {"tokens": tokens}})
     for new, left in (("new", 121 - PURGED_MAX), ("newer", 62)):
-        changed, refused = with_tokens(world, "acme/web", [{new: {"sha256": sha256_of(new)}}], NOW, 4)
+        changed, refused = with_tokens(
+            world, "acme/web", [{new: {"sha256": sha256_of(new)}}], NOW, 4
+        )
         world = written(world, changed)
         assert len(world.named("acme/web").tokens) == left
         assert refused == {}
-    assert set(world.named("acme/web").tokens) == {"new", "newer", *(name for name, at in ends.items() if at > NOW)}
+    assert set(world.named("acme/web").tokens) == {
+        "new",
+        "newer",
+        *(name for name, at in ends.items() if at > NOW),
+    }

@@ -30,34 +30,70 @@ ADMIN = "protected: force needs admin"
         ("acme/web-write", "push heads/main", f"if rewound, {ADMIN}"),
     ],
 )
-def test_the_default_branch_and_tags_are_protected_by_default(who: str, wanted: str, answer: str) -> None:
+def test_the_default_branch_and_tags_are_protected_by_default(
+    who: str, wanted: str, answer: str
+) -> None:
     assert told({}, who, wanted) == answer
 
 
 @pytest.mark.parametrize(
     ("protect", "who", "wanted", "answer"),
     [
-        ({"refs/heads/release/*": {"push": ["qa"]}}, "bob-all", "create heads/release/1", "protected: push needs qa"),
-        ({"refs/heads/release/*": {"push": ["qa"]}}, "ada-all", "push heads/release/1", "protected: push needs qa"),
+        (
+            {"refs/heads/release/*": {"push": ["qa"]}},
+            "bob-all",
+            "create heads/release/1",
+            "protected: push needs qa",
+        ),
+        (
+            {"refs/heads/release/*": {"push": ["qa"]}},
+            "ada-all",
+            "push heads/release/1",
+            "protected: push needs qa",
+        ),
         ({"refs/heads/release/*": {"push": ["qa"]}}, "carol-all", "create heads/release/1", ""),
         ({"refs/heads/release/*": {"push": ["qa"]}}, "carol-all", "delete heads/release/1", ADMIN),
         ({"refs/heads/release/*": {"push": ["qa"]}}, "bob-all", "create heads/release-notes", ""),
         ({"refs/heads/rel*": {"push": ["qa", "bob"]}}, "bob-all", "create heads/release/1", ""),
-        ({"refs/heads/rel*": {"push": ["qa", "bob"]}}, "dave-all", "create heads/rel", "protected: push needs qa or bob"),
+        (
+            {"refs/heads/rel*": {"push": ["qa", "bob"]}},
+            "dave-all",
+            "create heads/rel",
+            "protected: push needs qa or bob",
+        ),
         ({"refs/heads/x": {"force": ["write"]}}, "bob-all", "delete heads/x", ""),
-        ({"refs/heads/x": {"push": []}}, "ada-all", "push heads/x", "protected: push needs another rule"),
+        (
+            {"refs/heads/x": {"push": []}},
+            "ada-all",
+            "push heads/x",
+            "protected: push needs another rule",
+        ),
         ({"HEAD": {"force": ["write"]}}, "bob-all", "push heads/main", ""),
-        ({"HEAD": {"push": ["admin"]}}, "bob-all", "push heads/main", "protected: push needs admin"),
+        (
+            {"HEAD": {"push": ["admin"]}},
+            "bob-all",
+            "push heads/main",
+            "protected: push needs admin",
+        ),
         ({"refs/tags/*": {"force": ["bob"]}}, "bob-all", "push tags/v1", ""),
-        ({"refs/heads/main": {"force": ["write"]}}, "bob-all", "push heads/main", f"if rewound, {ADMIN}"),
+        (
+            {"refs/heads/main": {"force": ["write"]}},
+            "bob-all",
+            "push heads/main",
+            f"if rewound, {ADMIN}",
+        ),
     ],
 )
-def test_a_rule_refuses_only_the_restricted_updates(protect: dict[str, Any], who: str, wanted: str, answer: str) -> None:
+def test_a_rule_refuses_only_the_restricted_updates(
+    protect: dict[str, Any], who: str, wanted: str, answer: str
+) -> None:
     assert told(protect, who, wanted) == answer
 
 
 def test_each_ref_of_a_push_is_checked_separately() -> None:
-    found = judged({}, "bob-all", "push heads/main", "push heads/topic", "create tags/v2", "delete tags/v1")
+    found = judged(
+        {}, "bob-all", "push heads/main", "push heads/topic", "create tags/v2", "delete tags/v1"
+    )
     assert found == RefusedUpdates({RefName("refs/tags/v1"): ADMIN}, {MAIN: ADMIN}, {})
 
 
@@ -70,8 +106,14 @@ _rules = st.dictionaries(
 
 @settings(max_examples=40)
 @given(_rules, _rules, st.sampled_from(["ada-all", "bob-write", "carol-all", "acme/web-write"]))
-def test_adding_a_rule_never_allows_more_updates(some: dict[str, Any], more: dict[str, Any], who: str) -> None:
-    wanted = [f"{how} {ref}" for how in UPDATES for ref in ("heads/main", "heads/topic", "tags/v1", "tags/x")]
+def test_adding_a_rule_never_allows_more_updates(
+    some: dict[str, Any], more: dict[str, Any], who: str
+) -> None:
+    wanted = [
+        f"{how} {ref}"
+        for how in UPDATES
+        for ref in ("heads/main", "heads/topic", "tags/v1", "tags/x")
+    ]
     assert not ALWAYS.keys() & more.keys()
     for each in wanted:
         few = judged(some, who, each)
@@ -81,6 +123,16 @@ def test_adding_a_rule_never_allows_more_updates(some: dict[str, Any], more: dic
 
 
 def test_a_rule_also_applies_to_refs_that_could_shadow_the_protected_ref():
-    rules = {pattern: {"push": ["admin"]} for pattern in ("refs/heads/release/*", "refs/meta/*", "refs/heads/tags/*")}
-    found = judged(rules, "bob-write", "create release/1", "create meta/config", "delete bugs/1", "create tags/v1")
+    rules = {
+        pattern: {"push": ["admin"]}
+        for pattern in ("refs/heads/release/*", "refs/meta/*", "refs/heads/tags/*")
+    }
+    found = judged(
+        rules,
+        "bob-write",
+        "create release/1",
+        "create meta/config",
+        "delete bugs/1",
+        "create tags/v1",
+    )
     assert found.anyway.keys() == {"refs/release/1", "refs/meta/config"}

@@ -1,4 +1,5 @@
-"""``Reach`` must cover every repository that a client may read. Otherwise listings would be incomplete."""
+"""``Reach`` must cover every repository that a client may read.
+Otherwise listings would be incomplete."""
 
 from itertools import product
 
@@ -23,12 +24,18 @@ RECORDS = {
 
 
 def test_reach_covers_exactly_the_readable_names_in_order():
-    access = AccessState().updated({tag_of(name): encode(record) for name, record in RECORDS.items()})
+    access = AccessState().updated(
+        {tag_of(name): encode(record) for name, record in RECORDS.items()}
+    )
     prefixes = ["", *(f"{owner}/" for owner in OWNERS)]
     for holder, prefix, after in product(("", "ada", "bob", "bob/c"), prefixes, ["", *NAMES]):
         later = [name for name in NAMES if name > after and name.startswith(prefix)]
         parts = Reach.of(access, holder).parts(prefix, after)
         covered = [
-            name for text, whole in parts for name in ([each for each in later if each.startswith(text)] if whole else [text])
+            name
+            for text, whole in parts
+            for name in ([each for each in later if each.startswith(text)] if whole else [text])
         ]
-        assert covered == [name for name in later if right_to_record(access, Who("", Right.READ, holder), name)]
+        assert covered == [
+            name for name in later if right_to_record(access, Who("", Right.READ, holder), name)
+        ]

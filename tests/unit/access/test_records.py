@@ -7,7 +7,16 @@ from typing import Any
 import pytest
 
 from api.app import create_app
-from node.access.records import RESERVED, ROLES, RecordRefused, check_name, decode, encode, name_of, tag_of
+from node.access.records import (
+    RESERVED,
+    ROLES,
+    RecordRefused,
+    check_name,
+    decode,
+    encode,
+    name_of,
+    tag_of,
+)
 from node.protocol.model.names import NameRefused
 
 HASH = "9f" * 32
@@ -16,7 +25,10 @@ FULL: dict[str, Any] = {
         "kind": "user",
         "admin": True,
         "disabled": True,
-        "tokens": {"laptop": {"sha256": HASH, "may": "all", "ends": "2027-12-17"}, "laptop~": {"sha256": HASH}},
+        "tokens": {
+            "laptop": {"sha256": HASH, "may": "all", "ends": "2027-12-17"},
+            "laptop~": {"sha256": HASH},
+        },
         "keys": {"desk": {"key": "ssh-ed25519 AAAA", "may": "read", "ends": "2027-12-17"}},
         "links": {"corp": "00u1"},
     },
@@ -27,10 +39,20 @@ FULL: dict[str, Any] = {
         "public": True,
         "archived": True,
         "grants": {"carol": "read", "qa": "write"},
-        "protect": {"refs/heads/release/*": {"push": ["qa"]}, "HEAD": {"force": []}, "refs/tags/v1": {}},
+        "protect": {
+            "refs/heads/release/*": {"push": ["qa"]},
+            "HEAD": {"force": []},
+            "refs/tags/v1": {},
+        },
         "tokens": {"ci": {"sha256": HASH, "may": "read", "by": "ada"}},
         "keys": {"robot": {"key": "ssh-ed25519 AAAA"}},
-        "jobs": {"deploy": {"issuer": "github", "sub": "repo:octo/web", "claims": {"repository_id": "456"}}},
+        "jobs": {
+            "deploy": {
+                "issuer": "github",
+                "sub": "repo:octo/web",
+                "claims": {"repository_id": "456"},
+            }
+        },
     },
 }
 
@@ -54,12 +76,24 @@ def test_defaults_are_not_stored() -> None:
         ("ada", {"kind": "user", "tokens": {"a": {}}}, "missing required field `sha256`"),
         ("ada", {"kind": "user", "tokens": {"a": {"sha256": "secret"}}}, "64 hexadecimal digits"),
         ("ada", {"kind": "user", "tokens": {"a/b": {"sha256": HASH}}}, "invalid token name"),
-        ("ada", {"kind": "user", "tokens": {"a": {"sha256": HASH}}, "keys": {"a": {"key": "x"}}}, "are named a"),
-        ("ada", {"kind": "user", "tokens": {"corp": {"sha256": HASH}}, "links": {"corp": "1"}}, "are named corp"),
+        (
+            "ada",
+            {"kind": "user", "tokens": {"a": {"sha256": HASH}}, "keys": {"a": {"key": "x"}}},
+            "are named a",
+        ),
+        (
+            "ada",
+            {"kind": "user", "tokens": {"corp": {"sha256": HASH}}, "links": {"corp": "1"}},
+            "are named corp",
+        ),
         ("ada", {"kind": "user", "links": {"corp": ""}}, "1 to 1024 printable characters"),
         ("ada", {"kind": "user", "links": {"corp": "1\n"}}, "1 to 1024 printable characters"),
         ("acme/web", {"jobs": {"ci": {"issuer": "github"}}}, "missing required field `sub`"),
-        ("acme/web", {"jobs": {"ci": {"issuer": "github", "sub": "1", "may": "admin"}}}, "Invalid enum value 'admin'"),
+        (
+            "acme/web",
+            {"jobs": {"ci": {"issuer": "github", "sub": "1", "may": "admin"}}},
+            "Invalid enum value 'admin'",
+        ),
         ("acme", {"kind": "group", "members": {"bob": "owner"}}, "Invalid enum value 'owner'"),
         ("acme", {"kind": "group", "members": {"Bob": "read"}}, "must be in lower case: bob"),
         ("acme/web", {"kind": "user"}, "unknown field `kind`"),
@@ -85,7 +119,9 @@ def test_invalid_json_is_refused(blob: bytes) -> None:
         decode("acme/web", blob)
 
 
-@pytest.mark.parametrize(("name", "tag"), [("ada", "refs/tags/owner/ada"), ("acme/web", "refs/tags/repo/acme/web")])
+@pytest.mark.parametrize(
+    ("name", "tag"), [("ada", "refs/tags/owner/ada"), ("acme/web", "refs/tags/repo/acme/web")]
+)
 def test_the_tag_of_a_record_is_named_after_the_record(name: str, tag: str) -> None:
     assert tag_of(name) == tag
     assert name_of(tag) == name
@@ -110,8 +146,12 @@ def test_unrelated_refs_are_not_treated_as_records(tag: str) -> None:
 def test_route_names_and_role_names_cannot_be_owner_names() -> None:
     """Otherwise ``/repos/web`` could be either a repository's page or a REST resource."""
     something: Any = SimpleNamespace(public_url=None)
-    app = create_app(something, something, integrity=something, rejoins=something, isolation=something)
-    first = {route.path.split("/")[1] for router in app.state.routers for route in router.routes} | {"openapi.json"}
+    app = create_app(
+        something, something, integrity=something, rejoins=something, isolation=something
+    )
+    first = {
+        route.path.split("/")[1] for router in app.state.routers for route in router.routes
+    } | {"openapi.json"}
     assert (first - {"-"}) | set(ROLES) <= RESERVED
     with pytest.raises(NameRefused):
         check_name("-")

@@ -34,7 +34,9 @@ def matches(pattern: str, branch: str) -> bool:
 )
 def test_a_pattern_matches_the_documented_branches(pattern: str, matched: str, others: str) -> None:
     check_pattern(HEADS + pattern)
-    assert [branch for branch in f"{matched} {others}".split() if matches(pattern, branch)] == matched.split()
+    assert [
+        branch for branch in f"{matched} {others}".split() if matches(pattern, branch)
+    ] == matched.split()
 
 
 def test_matching_and_overlap_checks_agree_with_a_regular_expression() -> None:
@@ -43,16 +45,22 @@ def test_matching_and_overlap_checks_agree_with_a_regular_expression() -> None:
     for pieces in product(("a", "b/", "*a", "*/", "/**/"), ("", "*b", "/**/a"), ("", "a", "*")):
         pattern = "".join(pieces)
         naive = re.sub(
-            r"\*\*/|\*$|\*", lambda m: "(.*/)?" if m[0] == "**/" else ".*" if m.end() == len(m.string) else "[^/]*", pattern
+            r"\*\*/|\*$|\*",
+            lambda m: "(.*/)?" if m[0] == "**/" else ".*" if m.end() == len(m.string) else "[^/]*",
+            pattern,
         )
         found = lookup({HEADS + pattern: "yes"})
         matched[pattern] = {name for name in names if found(HEADS + name)}
         assert matched[pattern] == set(filter(re.compile(naive).fullmatch, names)), pattern
-    for one, other in product([pattern for pattern in matched if len(pattern.replace("*", "")) <= 3], repeat=2):
+    for one, other in product(
+        [pattern for pattern in matched if len(pattern.replace("*", "")) <= 3], repeat=2
+    ):
         assert overlap(one, other) == bool(matched[one] & matched[other]), (one, other)
 
 
-@pytest.mark.parametrize(("pattern", "branch"), [("*a" * 90 + "b", "a" * 1000), ("**/a/" * 36 + "b", "a/" * 500 + "a")])
+@pytest.mark.parametrize(
+    ("pattern", "branch"), [("*a" * 90 + "b", "a" * 1000), ("**/a/" * 36 + "b", "a/" * 500 + "a")]
+)
 def test_a_pattern_with_many_wildcards_does_not_backtrack(pattern: str, branch: str) -> None:
     """A backtracking matcher would not finish."""
     check_pattern(HEADS + pattern)
@@ -79,10 +87,14 @@ def test_a_malformed_pattern_is_refused_with_the_reason(pattern: str, reason: st
 
 @pytest.mark.parametrize("pattern", ["refs/heads/*-stable", "refs/heads/hotfix/**"])
 def test_complex_wildcard_patterns_require_cluster_level_3(pattern, tmp_path) -> None:
-    check_level(RepositoryRecord(protect={"refs/heads/hotfix/*": Protection(), "HEAD": Protection()}), 2)
+    check_level(
+        RepositoryRecord(protect={"refs/heads/hotfix/*": Protection(), "HEAD": Protection()}), 2
+    )
     for record in (
         RepositoryRecord(protect={pattern: Protection()}),
-        RepositoryRecord(keys={"ci": Key(key=new_key(tmp_path / "key"), may="write", refs=(pattern,))}),
+        RepositoryRecord(
+            keys={"ci": Key(key=new_key(tmp_path / "key"), may="write", refs=(pattern,))}
+        ),
         User(tokens={"ci": Token(sha256="0" * 64, may="write", refs=(pattern,))}),
     ):
         check_level(record, 3)
@@ -93,4 +105,7 @@ def test_complex_wildcard_patterns_require_cluster_level_3(pattern, tmp_path) ->
 def test_a_branch_rule_applies_to_shadowing_refs_but_not_to_unrelated_refs() -> None:
     rules = {"refs/heads/*/live": {"push": ["admin"]}}
     refs = ("heads/eu/live", "eu/live", "heads/live", "tags/live", "notes/live")
-    assert [ref for ref in refs if told(rules, "bob-all", f"create {ref}")] == ["heads/eu/live", "eu/live"]
+    assert [ref for ref in refs if told(rules, "bob-all", f"create {ref}")] == [
+        "heads/eu/live",
+        "eu/live",
+    ]

@@ -71,7 +71,10 @@ def test_a_lost_term_lifts_no_restriction() -> None:
     real = access(WORLD).updated({tag_of("acme/web"): b"{"})
     state = AccessState(real.blobs, access(WORLD).index)
     assert not state.unreadable
-    assert decide(state, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer is Ruling.FORBIDDEN
+    assert (
+        decide(state, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer
+        is Ruling.FORBIDDEN
+    )
 
 
 def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,7 +84,10 @@ def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatc
     push = partial(decide, state, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web"))
     assert push().answer is Ruling.ALLOWED
     for number in range(500):
-        assert decide(state, shows(f"wrong-{number}"), NOW, Right.READ, RepoId(f"x/{number}")).answer is Ruling.UNIDENTIFIED
+        assert (
+            decide(state, shows(f"wrong-{number}"), NOW, Right.READ, RepoId(f"x/{number}")).answer
+            is Ruling.UNIDENTIFIED
+        )
     monkeypatch.setattr(state.index, "terms", lambda *bounds: reads.append(bounds))
     monkeypatch.setattr(type(state.blobs), "get", lambda _, tag: reads.append(tag))
     assert push().answer == Ruling.ALLOWED
@@ -91,7 +97,9 @@ def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatc
 def test_a_token_secret_can_be_moved_to_another_record() -> None:
     first = access({"bob": user("ada"), "ada": user("bob")})
     second = access({"ada": user("ada"), "bob": user("bob")})
-    assert content(first.updated(blobs({"ada": user("ada"), "bob": user("bob")}))) == content(second)
+    assert content(first.updated(blobs({"ada": user("ada"), "bob": user("bob")}))) == content(
+        second
+    )
 
 
 def test_a_state_never_changes() -> None:
@@ -104,14 +112,23 @@ def test_the_ssh_keys_tag_is_not_treated_as_a_record() -> None:
     assert content(AccessState().updated({KEYS_TAG: b"any"})) == content(AccessState())
 
 
-@pytest.mark.parametrize("tag", ["refs/tags/owner/eve", "refs/tags/repo/acme/api", "refs/tags/hook/ci"])
+@pytest.mark.parametrize(
+    "tag", ["refs/tags/owner/eve", "refs/tags/repo/acme/api", "refs/tags/hook/ci"]
+)
 def test_an_unreadable_record_makes_access_unknown_rather_than_denied(tag: str) -> None:
     world = access(WORLD).updated({RefName(tag): b'{"kind":"user","from":"a newer version"}'})
     assert list(world.unreadable) == [tag]
     for secret in ("wrong", "bob-read"):
-        assert decide(world, shows(secret), NOW, Right.ADMIN, OwnerId("acme")).answer is Ruling.UNKNOWN
-    assert decide(world, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer is Ruling.ALLOWED
-    assert content(access(WORLD)) == content(world.updated({RefName(tag): None} | blobs({"eve": user("eve")})))
+        assert (
+            decide(world, shows(secret), NOW, Right.ADMIN, OwnerId("acme")).answer is Ruling.UNKNOWN
+        )
+    assert (
+        decide(world, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer
+        is Ruling.ALLOWED
+    )
+    assert content(access(WORLD)) == content(
+        world.updated({RefName(tag): None} | blobs({"eve": user("eve")}))
+    )
 
 
 def test_access_that_depends_on_an_unreadable_record_is_not_granted() -> None:
@@ -124,5 +141,8 @@ def test_access_that_depends_on_an_unreadable_record_is_not_granted() -> None:
         ("eve-all", Right.FETCH, Ruling.UNKNOWN),
         ("bob-all", Right.FETCH, Ruling.UNKNOWN),
     ):
-        assert decide(world, shows(secret), NOW, right, RepoId("acme/web")).answer is answer, (secret, right)
+        assert decide(world, shows(secret), NOW, right, RepoId("acme/web")).answer is answer, (
+            secret,
+            right,
+        )
     assert decide(world, shows("ada-all"), NOW, Right.ADMIN, CLUSTER).answer is Ruling.ALLOWED

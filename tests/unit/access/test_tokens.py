@@ -27,14 +27,30 @@ def test_a_token_is_invalid_after_its_expiry_date() -> None:
 
 def test_a_replaced_token_works_until_the_end_of_the_next_day() -> None:
     patch = added("laptop", Token(NEW), Token(OLD, "all", date(2028, 1, 1)), NOW)
-    assert patch["laptop~"] == {"sha256": OLD, "may": "all", "ends": date(2027, 6, 2), "by": "", "expires_at": None, "refs": ()}
+    assert patch["laptop~"] == {
+        "sha256": OLD,
+        "may": "all",
+        "ends": date(2027, 6, 2),
+        "by": "",
+        "expires_at": None,
+        "refs": (),
+    }
 
 
 def test_replacing_a_token_never_extends_its_lifetime() -> None:
     patch = added("laptop", Token(NEW), Token(OLD, ends=NOW.date()), NOW)
-    assert patch["laptop~"] == {"sha256": OLD, "may": "write", "ends": NOW.date(), "by": "", "expires_at": None, "refs": ()}
+    assert patch["laptop~"] == {
+        "sha256": OLD,
+        "may": "write",
+        "ends": NOW.date(),
+        "by": "",
+        "expires_at": None,
+        "refs": (),
+    }
 
 
 def test_a_new_token_inherits_nothing_from_an_old_token_of_the_same_name() -> None:
     kept = {"ci": {"sha256": OLD, "may": "all", "ends": "2020-01-01", "by": "eve"}}
-    assert merged(kept, added("ci", Token(NEW), None, NOW)) == {"ci": {"sha256": NEW, "may": "write", "by": "", "refs": ()}}
+    assert merged(kept, added("ci", Token(NEW), None, NOW)) == {
+        "ci": {"sha256": NEW, "may": "write", "by": "", "refs": ()}
+    }

@@ -1,4 +1,5 @@
-"""Generates random accounts, groups and repositories, and computes their rights with a slow but obviously correct model."""
+"""Generates random accounts, groups and repositories, and computes their rights with a slow but
+obviously correct model."""
 
 from typing import Any
 
@@ -19,7 +20,9 @@ _subjects = st.sampled_from(["1", "2"])
 _jobs = st.fixed_dictionaries({"issuer": st.just("corp"), "sub": _subjects})
 _accounts = {
     name: st.builds(
-        lambda admin, disabled, links, name=name: user(name, admin=admin, disabled=disabled, links=links),
+        lambda admin, disabled, links, name=name: user(
+            name, admin=admin, disabled=disabled, links=links
+        ),
         st.booleans(),
         st.booleans(),
         st.dictionaries(st.just("corp"), _subjects),
@@ -27,7 +30,10 @@ _accounts = {
     for name in ACCOUNTS
 }
 _groups = {
-    name: st.builds(lambda members: {"kind": "group", "members": members}, st.dictionaries(st.sampled_from(ACCOUNTS), _roles))
+    name: st.builds(
+        lambda members: {"kind": "group", "members": members},
+        st.dictionaries(st.sampled_from(ACCOUNTS), _roles),
+    )
     for name in GROUPS
 }
 _repositories = {
@@ -43,11 +49,14 @@ _repositories = {
     ).map(lambda record: record | {"internal": record["internal"] and not record["public"]})
     for name in REPOSITORIES
 }
-worlds: st.SearchStrategy[World] = st.fixed_dictionaries({}, optional={**_accounts, **_groups, **_repositories})
+worlds: st.SearchStrategy[World] = st.fixed_dictionaries(
+    {}, optional={**_accounts, **_groups, **_repositories}
+)
 
 
 def role(world: World, account: str, repository: str) -> str:
-    """Returns an account's strongest role, by checking every record against each rule of the policy."""
+    """Returns an account's strongest role, by checking every record against each rule of the
+    policy."""
     found = ["none"]
     under = repository.split("/")[0]
     settings = world.get(repository, {"public": False, "grants": {}})
@@ -61,7 +70,9 @@ def role(world: World, account: str, repository: str) -> str:
         if record.get("kind") == "group" and account in record["members"]:
             found.append(settings["grants"].get(name, "none"))
     found.append(settings["grants"].get(account, "none"))
-    found.append("read" if settings["public"] or (settings.get("internal") and account in world) else "none")
+    found.append(
+        "read" if settings["public"] or (settings.get("internal") and account in world) else "none"
+    )
     return max(found, key=ROLES.index)
 
 

@@ -46,7 +46,9 @@ def app(service: FakeService, tmp_path: Path) -> Any:
         ("GET", "/docs", 404),
     ],
 )
-async def test_routing_errors_are_problem_documents(app: Any, method: str, target: str, status: int) -> None:
+async def test_routing_errors_are_problem_documents(
+    app: Any, method: str, target: str, status: int
+) -> None:
     answer = await ask(app, method, target)
     assert answer.status == answer.json["status"] == status
     assert answer.headers["content-type"] == "application/problem+json"
@@ -56,9 +58,12 @@ async def test_routing_errors_are_problem_documents(app: Any, method: str, targe
 
 
 @pytest.mark.parametrize(
-    ("target", "allowed"), [("/repos", "GET, POST"), ("/repos/a/b", "DELETE, GET, PATCH"), ("/health", "GET")]
+    ("target", "allowed"),
+    [("/repos", "GET, POST"), ("/repos/a/b", "DELETE, GET, PATCH"), ("/health", "GET")],
 )
-async def test_a_405_response_lists_all_allowed_methods(app: Any, target: str, allowed: str) -> None:
+async def test_a_405_response_lists_all_allowed_methods(
+    app: Any, target: str, allowed: str
+) -> None:
     assert (await ask(app, "PUT", target)).headers["allow"] == allowed
 
 
@@ -84,7 +89,9 @@ async def test_a_client_that_does_not_accept_json_gets_406(app: Any, accept: str
     assert (await ask(app, "GET", "/livez", headers={"Accept": accept})).status == 406
 
 
-@pytest.mark.parametrize("accept", ["*/*", "application/json", "text/html, application/*;q=0.2", ""])
+@pytest.mark.parametrize(
+    "accept", ["*/*", "application/json", "text/html, application/*;q=0.2", ""]
+)
 async def test_a_client_that_accepts_json_is_served(app: Any, accept: str) -> None:
     assert (await ask(app, "GET", "/livez", headers={"Accept": accept})).status == 200
 
@@ -92,7 +99,12 @@ async def test_a_client_that_accepts_json_is_served(app: Any, accept: str) -> No
 async def test_every_problem_type_can_be_looked_up(app: Any) -> None:
     for kind in ALL_KINDS.values():
         answer = await ask(app, "GET", kind.type)
-        assert answer.json == {"type": kind.type, "status": kind.status, "title": kind.title, "advice": kind.advice}
+        assert answer.json == {
+            "type": kind.type,
+            "status": kind.status,
+            "title": kind.title,
+            "advice": kind.advice,
+        }
 
 
 @pytest.mark.parametrize("slug", sorted(ALL_KINDS))
@@ -134,9 +146,13 @@ BAD_JSON: list[tuple[bytes, int]] = [
 ]
 
 
-async def test_malformed_or_deeply_nested_json_is_4xx_and_has_no_effect(app: Any, service: FakeService) -> None:
+async def test_malformed_or_deeply_nested_json_is_4xx_and_has_no_effect(
+    app: Any, service: FakeService
+) -> None:
     for body, status in BAD_JSON:
-        answer = await ask(app, "POST", "/repos", body=body, headers={"Content-Type": "application/json"})
+        answer = await ask(
+            app, "POST", "/repos", body=body, headers={"Content-Type": "application/json"}
+        )
         assert answer.status == status, (body[:80], answer.body)
         assert len(answer.body) < 1500
         assert service.calls == []
@@ -154,7 +170,9 @@ async def test_malformed_or_deeply_nested_json_is_4xx_and_has_no_effect(app: Any
         {"Content-Type": "multipart/form-data; boundary=x"},
     ],
 )
-async def test_an_unsupported_media_type_is_415(app: Any, service: FakeService, headers: dict[str, str]) -> None:
+async def test_an_unsupported_media_type_is_415(
+    app: Any, service: FakeService, headers: dict[str, str]
+) -> None:
     answer = await ask(app, "POST", "/repos", body=b'{"repo_id": "a/b"}', headers=headers)
     assert answer.status == 415
     assert service.calls == []
@@ -162,7 +180,9 @@ async def test_an_unsupported_media_type_is_415(app: Any, service: FakeService, 
 
 async def test_json_with_a_charset_is_accepted(app: Any) -> None:
     headers = {"Content-Type": 'Application/JSON; charset="UTF-8"'}
-    assert (await ask(app, "POST", "/repos", body=b'{"repo_id": "a/b"}', headers=headers)).status == 201
+    assert (
+        await ask(app, "POST", "/repos", body=b'{"repo_id": "a/b"}', headers=headers)
+    ).status == 201
 
 
 async def test_a_body_with_an_oversized_content_length_gets_413_before_it_is_read(app: Any) -> None:
@@ -171,17 +191,29 @@ async def test_a_body_with_an_oversized_content_length_gets_413_before_it_is_rea
 
 
 async def test_a_body_that_grows_too_large_is_413(app: Any) -> None:
-    answer = await ask(app, "POST", "/repos", body=[b" " * 40_000] * 9, headers={"Content-Type": "application/json"})
+    answer = await ask(
+        app,
+        "POST",
+        "/repos",
+        body=[b" " * 40_000] * 9,
+        headers={"Content-Type": "application/json"},
+    )
     assert answer.status == 413
 
 
 async def test_a_stalled_body_gets_408(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path, body_timeout_s=0.05))
-    assert (await ask(app, "POST", "/repos", [], {"Content-Type": "application/json"}, then="stall")).status == 408
+    assert (
+        await ask(app, "POST", "/repos", [], {"Content-Type": "application/json"}, then="stall")
+    ).status == 408
 
 
-async def test_a_request_has_no_effect_if_its_client_disconnects(app: Any, service: FakeService) -> None:
-    answer = await ask(app, "POST", "/repos", [], {"Content-Type": "application/json"}, then="hang up")
+async def test_a_request_has_no_effect_if_its_client_disconnects(
+    app: Any, service: FakeService
+) -> None:
+    answer = await ask(
+        app, "POST", "/repos", [], {"Content-Type": "application/json"}, then="hang up"
+    )
     assert answer.events == []
     assert service.calls == []
 
@@ -190,12 +222,13 @@ def test_the_number_of_remembered_idempotency_keys_is_bounded() -> None:
     memory = KeyMemory(keys_max=3)
     for n in range(10):
         memory.check(f"k{n}", Content(ChangeKind.CREATE, RepoId(f"a/{n}")))
-    memory.check("k0", Content(ChangeKind.CREATE, RepoId("a/other")))  # k0 was evicted, so it can be reused
+    # k0 was evicted, so it can be reused.
+    memory.check("k0", Content(ChangeKind.CREATE, RepoId("a/other")))
     with pytest.raises(Problem):
         memory.check("k9", Content(ChangeKind.CREATE, RepoId("a/other")))
 
 
-# ---------------------------------------------------------------- smart HTTP and the direct endpoint
+# --------------------------------------------------------------- smart HTTP and the direct endpoint
 
 
 @pytest.mark.slow
@@ -222,7 +255,9 @@ async def test_only_git_paths_are_dispatched_to_smart_http(
         await send({"type": "http.response.body", "body": b"git"})
 
     app = create_app(service, make_config(tmp_path), smart_http=smart_http)
-    answer = await ask(app, "GET", target, headers={"Accept": "application/x-git-upload-pack-result"})
+    answer = await ask(
+        app, "GET", target, headers={"Accept": "application/x-git-upload-pack-result"}
+    )
     assert (len(seen) == 1) == smart
     if smart:
         assert answer.headers["x-request-id"] == seen[0]
@@ -268,7 +303,9 @@ class FakeDirect:
             self.closed = True
 
 
-async def test_the_direct_endpoint_receives_envelopes_and_returns_replies(service: FakeService, tmp_path: Path) -> None:
+async def test_the_direct_endpoint_receives_envelopes_and_returns_replies(
+    service: FakeService, tmp_path: Path
+) -> None:
     direct = FakeDirect()
     app = create_app(service, make_config(tmp_path), direct=direct)
     answer = await ask(app, "POST", "/replicate/mail", body=b"envelope")
@@ -288,7 +325,9 @@ async def test_the_direct_endpoint_receives_envelopes_and_returns_replies(servic
 
 async def test_an_oversized_envelope_is_413(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path), direct=FakeDirect())
-    answer = await ask(app, "POST", "/replicate/mail", body=[b"x" * (POSTED_BYTES_MAX // 2 + 1)] * 2)
+    answer = await ask(
+        app, "POST", "/replicate/mail", body=[b"x" * (POSTED_BYTES_MAX // 2 + 1)] * 2
+    )
     assert answer.status == 413
 
 

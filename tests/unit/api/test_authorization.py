@@ -57,27 +57,40 @@ def test_no_route_is_missing(service: FakeService, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("who", COLUMNS)
-async def test_every_route_checks_its_callers(service: FakeService, tmp_path: Path, who: str) -> None:
+async def test_every_route_checks_its_callers(
+    service: FakeService, tmp_path: Path, who: str
+) -> None:
     app = app_of(service, tmp_path)
     shown = [("Authorization", f"Bearer {COLUMNS[who]}")] if COLUMNS[who] else []
     for method, path in TABLE:
         asked = path
         for pattern, value in PATHS.items():
             asked = asked.replace(pattern, value)
-        vars(service).update(vars(await three_repositories()))  # the previous request may have deleted a repository
+        # The previous request may have deleted a repository.
+        vars(service).update(vars(await three_repositories()))
         try:
             answer = await ask(app, method, asked, headers=shown)
         except NotReached:
             status = OK
         else:
-            about = json.loads(answer.body).get("type", "") if answer.status >= 400 and answer.body else ""
-            refused = about in ("/problems/unauthenticated", "/problems/forbidden", "/problems/repository-absent")
+            about = (
+                json.loads(answer.body).get("type", "")
+                if answer.status >= 400 and answer.body
+                else ""
+            )
+            refused = about in (
+                "/problems/unauthenticated",
+                "/problems/forbidden",
+                "/problems/repository-absent",
+            )
             status = answer.status if refused else OK
         assert status == TABLE[method, path][who], f"{method} {path}: {status}"
 
 
 @pytest.mark.parametrize(
-    ("service_name", "wanted"), [("git-upload-pack", READERS), ("git-receive-pack", WRITERS)], ids=["fetch", "push"]
+    ("service_name", "wanted"),
+    [("git-upload-pack", READERS), ("git-receive-pack", WRITERS)],
+    ids=["fetch", "push"],
 )
 @pytest.mark.parametrize("scheme", ["basic", "bearer"])
 async def test_git_paths_admit_exactly_the_expected_callers(
@@ -100,11 +113,16 @@ async def test_git_paths_admit_exactly_the_expected_callers(
             assert ("www-authenticate" in answer.headers) == (status == 401)
 
 
-@pytest.mark.parametrize(("secret", "repository"), [("bob-write", "acme/web"), ("", "acme/open")], ids=["token", "public"])
+@pytest.mark.parametrize(
+    ("secret", "repository"),
+    [("bob-write", "acme/web"), ("", "acme/open")],
+    ids=["token", "public"],
+)
 async def test_a_fetch_fails_if_access_is_revoked_before_its_request_ends(
     service: FakeService, tmp_path: Path, secret: str, repository: str
 ) -> None:
-    """Access is rechecked when the body ends. Otherwise a client could delay the body for hours and still get current refs."""
+    """Access is rechecked when the body ends.
+    Otherwise a client could delay the body for hours and still get current refs."""
 
     def body() -> Iterator[bytes]:
         yield pkt(b"command=ls-refs")
@@ -120,21 +138,38 @@ async def test_a_fetch_fails_if_access_is_revoked_before_its_request_ends(
 
         await app_of(service, tmp_path)(scope, slowly, send)
 
-    headers = [("Content-Type", "application/x-git-upload-pack-request"), ("Git-Protocol", "version=2")]
+    headers = [
+        ("Content-Type", "application/x-git-upload-pack-request"),
+        ("Git-Protocol", "version=2"),
+    ]
     headers += [("Authorization", f"Bearer {secret}")] if secret else []
     answer = await ask(app, "POST", f"/{repository}.git/git-upload-pack", [b""], headers)
     assert answer.status == 401
-    assert not [name for name in answer.headers if name.startswith("x-gitquorum-")], "nor does it tell the version"
+    assert not [name for name in answer.headers if name.startswith("x-gitquorum-")], (
+        "nor does it tell the version"
+    )
 
 
-async def test_private_and_absent_repositories_are_indistinguishable(service: FakeService, tmp_path: Path) -> None:
-    """Response times must not reveal the difference either. So the API may call the node only to check access."""
+async def test_private_and_absent_repositories_are_indistinguishable(
+    service: FakeService, tmp_path: Path
+) -> None:
+    """Response times must not reveal the difference either.
+    So the API may call the node only to check access."""
     watched = Mock(wraps=service, access=service.access)
     app = app_of(watched, tmp_path)
     for secret in ("", "bob-all"):
-        headers = [("X-Request-Id", "same")] + ([("Authorization", f"Bearer {secret}")] if secret else [])
-        for path in ("/repos/eve/{}", "/repos/eve/{}/refs", "/eve/{}.git/info/refs?service=git-upload-pack"):
-            one, other = [await ask(app, "GET", path.format(name), headers=headers) for name in ("secret", "absent")]
+        headers = [("X-Request-Id", "same")] + (
+            [("Authorization", f"Bearer {secret}")] if secret else []
+        )
+        for path in (
+            "/repos/eve/{}",
+            "/repos/eve/{}/refs",
+            "/eve/{}.git/info/refs?service=git-upload-pack",
+        ):
+            one, other = [
+                await ask(app, "GET", path.format(name), headers=headers)
+                for name in ("secret", "absent")
+            ]
             assert one.status == other.status
             assert one.headers.keys() == other.headers.keys()
             assert one.body.replace(b"secret", b"absent") == other.body
@@ -143,13 +178,24 @@ async def test_private_and_absent_repositories_are_indistinguishable(service: Fa
     assert watched.method_calls
 
 
-async def test_a_foreign_web_page_can_neither_read_nor_write(service: FakeService, tmp_path: Path) -> None:
-    """A malicious page runs in a developer's browser. It tries form posts, the browser's saved password, and DNS rebinding."""
+async def test_a_foreign_web_page_can_neither_read_nor_write(
+    service: FakeService, tmp_path: Path
+) -> None:
+    """A malicious page runs in a developer's browser.
+    It tries form posts, the browser's saved password, and DNS rebinding."""
     app = app_of(service, tmp_path)
-    form = [("Content-Type", "application/x-www-form-urlencoded"), ("Origin", "http://evil.example")]
+    form = [
+        ("Content-Type", "application/x-www-form-urlencoded"),
+        ("Origin", "http://evil.example"),
+    ]
     stored = [("Authorization", f"Basic {b64encode(b'ada:ada-all').decode()}")]
     for headers in (form, [*form, *stored]):
-        for method, path in (("POST", "/repos"), ("PATCH", "/access"), ("POST", "/tokens"), ("GET", "/repos/acme/web")):
+        for method, path in (
+            ("POST", "/repos"),
+            ("PATCH", "/access"),
+            ("POST", "/tokens"),
+            ("GET", "/repos/acme/web"),
+        ):
             answer = await ask(app, method, path, b"a=b" if method != "GET" else b"", headers)
             assert answer.status in (400, 401)
             assert not [name for name in answer.headers if name.startswith("access-control-")]
@@ -157,7 +203,9 @@ async def test_a_foreign_web_page_can_neither_read_nor_write(service: FakeServic
     assert rebound.status == 421
 
 
-async def test_paged_lists_show_only_readable_repositories(service: FakeService, tmp_path: Path) -> None:
+async def test_paged_lists_show_only_readable_repositories(
+    service: FakeService, tmp_path: Path
+) -> None:
     app = app_of(service, tmp_path)
     seen = {}
     for who, secret in COLUMNS.items():
@@ -165,7 +213,13 @@ async def test_paged_lists_show_only_readable_repositories(service: FakeService,
         answer = json.loads((await ask(app, "GET", "/repos?limit=1", headers=headers)).body)
         names = [each["repo_id"] for each in answer.get("repositories", [])]
         while answer.get("next"):
-            answer = json.loads((await ask(app, "GET", f"/repos?limit=1&cursor={answer['next']}", headers=headers)).body)
+            answer = json.loads(
+                (
+                    await ask(
+                        app, "GET", f"/repos?limit=1&cursor={answer['next']}", headers=headers
+                    )
+                ).body
+            )
             names += [each["repo_id"] for each in answer["repositories"]]
         seen[who] = names
     assert seen["nobody"] == ["acme/open"]
@@ -175,60 +229,110 @@ async def test_paged_lists_show_only_readable_repositories(service: FakeService,
     assert seen["revoked"] == []
 
 
-async def test_anonymous_clients_see_only_readiness_in_the_health_response(service: FakeService, tmp_path: Path) -> None:
+async def test_anonymous_clients_see_only_readiness_in_the_health_response(
+    service: FakeService, tmp_path: Path
+) -> None:
     app = app_of(service, tmp_path)
-    assert json.loads((await ask(app, "GET", "/health")).body).keys() == {"status", "ready", "write_ready", "timestamp", "time"}
-    root = json.loads((await ask(app, "GET", "/health", headers=[("Authorization", "Bearer root-all")])).body)
+    assert json.loads((await ask(app, "GET", "/health")).body).keys() == {
+        "status",
+        "ready",
+        "write_ready",
+        "timestamp",
+        "time",
+    }
+    root = json.loads(
+        (await ask(app, "GET", "/health", headers=[("Authorization", "Bearer root-all")])).body
+    )
     assert root["node_id"] == "node-1"
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("given", [["Bearer x", "Bearer y"], ["Basic !"], ["Bearer"], ["Digest x"], [""]])
+@pytest.mark.parametrize(
+    "given", [["Bearer x", "Bearer y"], ["Basic !"], ["Bearer"], ["Digest x"], [""]]
+)
 async def test_rest_refuses_malformed_and_conflicting_credentials(
     service: FakeService, tmp_path: Path, given: list[str]
 ) -> None:
-    answer = await ask(app_of(service, tmp_path), "GET", "/repos", headers=[("Authorization", each) for each in given])
+    answer = await ask(
+        app_of(service, tmp_path),
+        "GET",
+        "/repos",
+        headers=[("Authorization", each) for each in given],
+    )
     assert answer.status == 400
     assert "www-authenticate" not in answer.headers
 
 
-async def log_of(service: FakeService, folder: Path, secret: str, query: str = "") -> list[dict[str, Any]]:
+async def log_of(
+    service: FakeService, folder: Path, secret: str, query: str = ""
+) -> list[dict[str, Any]]:
     headers = [("Authorization", f"Bearer {secret}")]
-    answer = json.loads((await ask(app_of(service, folder), "GET", f"/access/log{query}", headers=headers)).body)
+    answer = json.loads(
+        (await ask(app_of(service, folder), "GET", f"/access/log{query}", headers=headers)).body
+    )
     return answer["changes"]
 
 
 @pytest.mark.slow
-async def test_the_access_log_shows_only_records_that_the_caller_may_edit(service: FakeService, tmp_path: Path) -> None:
+async def test_the_access_log_shows_only_records_that_the_caller_may_edit(
+    service: FakeService, tmp_path: Path
+) -> None:
     def changed(version: int, name: str, at_ms: int = NOW_MS + 1) -> RecordChange:
         record = WORLD.records[check_name(name)]
         return RecordChange(version, at_ms, "root/all", ME, check_name(name), None, record)
 
-    service.access_changes = [changed(1, "acme/web", NOW_MS - 1), changed(2, "acme/web"), changed(3, "bob"), changed(4, "eve")]
-    seen = {secret: await log_of(service, tmp_path, secret) for secret in ("root-all", "ada-all", "bob-all", "eve-read")}
+    service.access_changes = [
+        changed(1, "acme/web", NOW_MS - 1),
+        changed(2, "acme/web"),
+        changed(3, "bob"),
+        changed(4, "eve"),
+    ]
+    seen = {
+        secret: await log_of(service, tmp_path, secret)
+        for secret in ("root-all", "ada-all", "bob-all", "eve-read")
+    }
     versions = {secret: [each["version"] for each in found] for secret, found in seen.items()}
-    assert versions == {"root-all": [1, 2, 3, 4], "ada-all": [2], "bob-all": [3], "eve-read": []}, "an earlier repository's"
+    assert versions == {"root-all": [1, 2, 3, 4], "ada-all": [2], "bob-all": [3], "eve-read": []}, (
+        "an earlier repository's"
+    )
     assert "sha256" in json.dumps(seen["root-all"])
     assert "sha256" not in json.dumps(seen["ada-all"] + seen["bob-all"])
     assert seen["ada-all"][0]["after"]["tokens"] == {"read": {"may": "read"}}
-    assert [each["record"] for each in await log_of(service, tmp_path, "gqo_", "?account=bob")] == ["bob"]
+    assert [each["record"] for each in await log_of(service, tmp_path, "gqo_", "?account=bob")] == [
+        "bob"
+    ]
 
 
 async def logged(
     service: FakeService, folder: Path, secret: str, *asked: tuple[str, str], **headers: str
 ) -> list[tuple[str, ...]]:
-    given = {"Authorization": f"Bearer {secret}", **{name.replace("_", "-"): value for name, value in headers.items()}}
+    given = {
+        "Authorization": f"Bearer {secret}",
+        **{name.replace("_", "-"): value for name, value in headers.items()},
+    }
     with capture_logs() as logs:
         for method, target in asked:
             with suppress(NotReached):
-                await ask(app_of(service, folder), method, target, b"0000" if method == "POST" else b"", headers=given)
+                await ask(
+                    app_of(service, folder),
+                    method,
+                    target,
+                    b"0000" if method == "POST" else b"",
+                    headers=given,
+                )
     assert secret not in str(logs)
     assert {line["log_level"] for line in logs if line["event"] == "access"} <= {"info"}
-    return [(line["account"], line["what"], line["repository"]) for line in logs if line["event"] == "access"]
+    return [
+        (line["account"], line["what"], line["repository"])
+        for line in logs
+        if line["event"] == "access"
+    ]
 
 
 @pytest.mark.slow
-async def test_reads_of_private_repositories_are_logged(service: FakeService, tmp_path: Path) -> None:
+async def test_reads_of_private_repositories_are_logged(
+    service: FakeService, tmp_path: Path
+) -> None:
     refs = "GET /repos/{owner}/{repo}/refs"
     asked = [("GET", f"/repos/{name}/refs") for name in ("acme/web", "acme/open", "eve/secret")]
     assert await logged(service, tmp_path, "bob-write", *asked) == [("bob/write", refs, "acme/web")]
@@ -237,8 +341,16 @@ async def test_reads_of_private_repositories_are_logged(service: FakeService, tm
 
 
 @pytest.mark.slow
-async def test_operator_requests_are_logged_except_for_probes(service: FakeService, tmp_path: Path) -> None:
-    asked = [("GET", "/health"), ("GET", "/whoami"), ("GET", "/repos"), ("GET", "/repos/acme/open"), ("POST", "/scrub")]
+async def test_operator_requests_are_logged_except_for_probes(
+    service: FakeService, tmp_path: Path
+) -> None:
+    asked = [
+        ("GET", "/health"),
+        ("GET", "/whoami"),
+        ("GET", "/repos"),
+        ("GET", "/repos/acme/open"),
+        ("POST", "/scrub"),
+    ]
     assert await logged(service, tmp_path, "gqo_1", *asked) == [
         ("operator/node-1", "GET /repos", ""),
         ("operator/node-1", "GET /repos/{owner}/{repo}", "acme/open"),
@@ -252,7 +364,9 @@ async def test_listing_private_refs_is_logged_once(service: FakeService, tmp_pat
     fetch = ("POST", "/acme/web.git/git-upload-pack")
     line = ("bob/read", "git-upload-pack", "acme/web")
     typed = {"Content_Type": "application/x-git-upload-pack-request"}
-    assert await logged(service, tmp_path, "bob-read", refs, fetch, Git_Protocol="version=2", **typed) == [line]
+    assert await logged(
+        service, tmp_path, "bob-read", refs, fetch, Git_Protocol="version=2", **typed
+    ) == [line]
     assert await logged(service, tmp_path, "bob-read", refs) == [line]
     public = refs[0], refs[1].replace("web", "open")
     assert await logged(service, tmp_path, "bob-read", public) == []
@@ -269,7 +383,9 @@ async def test_listing_private_refs_is_logged_once(service: FakeService, tmp_pat
         ("gqo_", "operator/node-1"),
     ],
 )
-async def test_every_read_is_attributed_to_its_client(service: FakeService, tmp_path: Path, secret: str, client: str) -> None:
+async def test_every_read_is_attributed_to_its_client(
+    service: FakeService, tmp_path: Path, secret: str, client: str
+) -> None:
     shown = [("Authorization", f"Bearer {secret}")] if secret else []
     for path in ("/repos/acme/open/refs", "/acme/open.git/info/refs?service=git-upload-pack"):
         service.clients.clear()
@@ -277,7 +393,9 @@ async def test_every_read_is_attributed_to_its_client(service: FakeService, tmp_
         assert service.clients == {client}
 
 
-@pytest.mark.parametrize("path", ["/repos/acme/web/refs", "/acme/web.git/info/refs?service=git-upload-pack"])
+@pytest.mark.parametrize(
+    "path", ["/repos/acme/web/refs", "/acme/web.git/info/refs?service=git-upload-pack"]
+)
 async def test_only_the_client_above_the_rate_limit_gets_429(
     service: FakeService, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, path: str
 ) -> None:
@@ -287,7 +405,12 @@ async def test_only_the_client_above_the_rate_limit_gets_429(
     app = create_app(service, config, smart_http=SmartHttp(service, config))
 
     async def status(secret: str) -> int:
-        answer = await ask(app, "GET", path, headers={"Authorization": f"Bearer {secret}", "User-Agent": "git/2.47"})
+        answer = await ask(
+            app,
+            "GET",
+            path,
+            headers={"Authorization": f"Bearer {secret}", "User-Agent": "git/2.47"},
+        )
         if answer.status != 200:
             assert answer.headers["retry-after"] == "1"
             assert b"ada sends more than 1 requests a second" in answer.body
@@ -301,12 +424,19 @@ async def test_only_the_client_above_the_rate_limit_gets_429(
     assert [await status("ada-all") for _ in range(2)] == [200, 429]
 
 
-@pytest.mark.parametrize("path", ["/repos", "/repos/acme/web/refs", "/acme/web.git/info/refs?service=git-upload-pack"])
-async def test_unidentified_clients_are_rate_limited_by_address(service: FakeService, tmp_path: Path, path: str) -> None:
+@pytest.mark.parametrize(
+    "path", ["/repos", "/repos/acme/web/refs", "/acme/web.git/info/refs?service=git-upload-pack"]
+)
+async def test_unidentified_clients_are_rate_limited_by_address(
+    service: FakeService, tmp_path: Path, path: str
+) -> None:
     """Refused requests must also count toward the rate limit."""
     config = make_config(tmp_path, client_requests_per_s=1)
     app = create_app(service, config, smart_http=SmartHttp(service, config))
-    statuses = [(await ask(app, "GET", path, headers={"Authorization": "Bearer what"})).status for _ in range(12)]
+    statuses = [
+        (await ask(app, "GET", path, headers={"Authorization": "Bearer what"})).status
+        for _ in range(12)
+    ]
     assert 429 not in statuses[:9]
     assert statuses[-1] == 429
 
@@ -318,13 +448,19 @@ async def test_a_transaction_lookup_is_503_if_access_cannot_be_decided(
         return Decision(Ruling.UNKNOWN, ANONYMOUS, "this node cannot ask the others")
 
     app = app_of(service, tmp_path)
-    outcome = await service.names.create(RepositoryName("acme", "new"), by=Credential(), head=None, key=None)
+    outcome = await service.names.create(
+        RepositoryName("acme", "new"), by=Credential(), head=None, key=None
+    )
     monkeypatch.setattr(service.access, "decide", unsure)
-    answer = await ask(app, "GET", f"/transactions/{outcome.txn}", headers={"Authorization": "Bearer ada-all"})
+    answer = await ask(
+        app, "GET", f"/transactions/{outcome.txn}", headers={"Authorization": "Bearer ada-all"}
+    )
     assert answer.status == 503
 
 
-async def test_a_node_is_not_ready_while_its_access_records_are_unconfirmed(service: FakeService, tmp_path: Path) -> None:
+async def test_a_node_is_not_ready_while_its_access_records_are_unconfirmed(
+    service: FakeService, tmp_path: Path
+) -> None:
     service.access = outdated = FakeAccess(WORLD)
     outdated.known = False
     for path in ("/readyz", "/readyz?role=write"):
@@ -338,16 +474,30 @@ async def test_a_node_is_not_ready_while_its_access_records_are_unconfirmed(serv
 async def test_a_push_warns_if_its_token_expires_within_14_days(
     service: FakeService, tmp_path: Path, day: int, warned: bool
 ) -> None:
-    committed = await service.names.create(RepositoryName("late", "web"), by=Credential(), head=None, key=None)
+    committed = await service.names.create(
+        RepositoryName("late", "web"), by=Credential(), head=None, key=None
+    )
     service.pushes.push = AsyncMock(return_value=committed)
     service.access = earlier = FakeAccess(WORLD)
     earlier.now = datetime(2027, 5, day, tzinfo=UTC)
-    body = pkt(f"{'1' * 40} {'0' * 40} refs/heads/x\0report-status side-band-64k quiet".encode()) + FLUSH_PKT
-    headers = {"Authorization": "Bearer late-all", "Content-Type": "application/x-git-receive-pack-request"}
-    answer = await ask(app_of(service, tmp_path), "POST", "/late/web.git/git-receive-pack", body, headers)
+    body = (
+        pkt(f"{'1' * 40} {'0' * 40} refs/heads/x\0report-status side-band-64k quiet".encode())
+        + FLUSH_PKT
+    )
+    headers = {
+        "Authorization": "Bearer late-all",
+        "Content-Type": "application/x-git-receive-pack-request",
+    }
+    answer = await ask(
+        app_of(service, tmp_path), "POST", "/late/web.git/git-receive-pack", body, headers
+    )
     assert b"ok refs/heads/x" in answer.body
     assert (b"\x02warning: the token late/old ends on 2027-05-31" in answer.body) == warned
 
 
-async def test_readers_of_a_repository_see_its_description(service: FakeService, tmp_path: Path) -> None:
-    assert (await ask(app_of(service, tmp_path), "GET", "/repos/acme/open")).json["about"] == "The shop"
+async def test_readers_of_a_repository_see_its_description(
+    service: FakeService, tmp_path: Path
+) -> None:
+    assert (await ask(app_of(service, tmp_path), "GET", "/repos/acme/open")).json[
+        "about"
+    ] == "The shop"

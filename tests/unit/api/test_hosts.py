@@ -10,18 +10,35 @@ from api.git.smart_http import SmartHttp
 from tests.support.asgi import ask
 from tests.support.fakes.service import FakeService, make_config
 
-PATHS = ("/livez", "/alice/project.git/info/refs?service=git-upload-pack", "/nowhere", "/repos/%2f/x")
+PATHS = (
+    "/livez",
+    "/alice/project.git/info/refs?service=git-upload-pack",
+    "/nowhere",
+    "/repos/%2f/x",
+)
 
 
 @pytest.mark.slow
 async def test_a_request_for_an_unknown_host_is_refused(tmp_path: Path) -> None:
     unknown = "example.org", "git.example.org.evil.com", "127.0.0.1.evil.com", "[::1", "", ":3001"
     addresses = "127.0.0.1", "127.0.0.1:3001", "10.1.2.3", "[::1]:3001"
-    names = "localhost", "LocalHost:3001", "git.example.org", "git.example.org:8443", "xn--bcher-kva.example"
+    names = (
+        "localhost",
+        "LocalHost:3001",
+        "git.example.org",
+        "git.example.org:8443",
+        "xn--bcher-kva.example",
+    )
     service = FakeService()
     members = make_config(tmp_path).members
-    members = (members[0], members[1], members[2].model_copy(update={"url": "https://bücher.example"}))
-    config = make_config(tmp_path, public_url="https://git.example.org", members=members, access="tokens")
+    members = (
+        members[0],
+        members[1],
+        members[2].model_copy(update={"url": "https://bücher.example"}),
+    )
+    config = make_config(
+        tmp_path, public_url="https://git.example.org", members=members, access="tokens"
+    )
     app = create_app(service, config, smart_http=SmartHttp(service, config))
     for host, path in product(unknown, PATHS):
         answer = await ask(app, "GET", path, headers={"Host": host})

@@ -22,7 +22,11 @@ PROXY = "X-Forwarded-Proto: https"
         ("Inner.example.org:3001", "", "http://inner.example.org:3001"),
         ("[fd00:0::1]:3001", "", "http://[fd00::1]:3001"),
         ("inner.example.org", PROXY, "https://inner.example.org"),
-        ("127.0.0.1:3001", f"{PROXY}|X-Forwarded-Host: inner.example.org", "https://inner.example.org"),
+        (
+            "127.0.0.1:3001",
+            f"{PROXY}|X-Forwarded-Host: inner.example.org",
+            "https://inner.example.org",
+        ),
         # A proxy may have replaced the host.
         ("127.0.0.1:3001", "", PUBLIC),
         ("127.0.0.1:3001", OLD_NGINX, PUBLIC),
@@ -39,7 +43,12 @@ PROXY = "X-Forwarded-Proto: https"
     ],
 )
 def test_links_use_the_clients_address_unless_there_is_doubt(tmp_path, host, others, expected):
-    config = make_config(tmp_path, public_url=PUBLIC, port=3001, host_names=["inner.example.org", "upstream", "[fd00::1]"])
+    config = make_config(
+        tmp_path,
+        public_url=PUBLIC,
+        port=3001,
+        host_names=["inner.example.org", "upstream", "[fd00::1]"],
+    )
     pairs = [line.split(": ") for line in f"Host: {host}|{others}".split("|") if line]
     headers = [(name.lower().encode(), value.encode()) for name, value in pairs]
     assert base_url(config, {"scheme": "http", "headers": headers}) == expected
@@ -47,4 +56,7 @@ def test_links_use_the_clients_address_unless_there_is_doubt(tmp_path, host, oth
 
 def test_with_trusted_proxies_every_request_without_a_proxys_header_is_direct(tmp_path):
     config = make_config(tmp_path, public_url=f"{PUBLIC}/git", trusted_proxies=["10.0.0.1"])
-    assert base_url(config, {"scheme": "https", "headers": [(b"host", b"10.0.0.2")]}) == "https://10.0.0.2/git"
+    assert (
+        base_url(config, {"scheme": "https", "headers": [(b"host", b"10.0.0.2")]})
+        == "https://10.0.0.2/git"
+    )

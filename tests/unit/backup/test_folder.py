@@ -1,4 +1,5 @@
-"""Tests the backup folder without a cluster. Covers invalid folders, cleanup after failures, and forged backups."""
+"""Tests the backup folder without a cluster.
+Covers invalid folders, cleanup after failures, and forged backups."""
 
 import errno
 import os
@@ -9,7 +10,16 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.backup.folder import Backup, Damaged, Folder, Saved, backup_file, file_of, reading, writing
+from node.backup.folder import (
+    Backup,
+    Damaged,
+    Folder,
+    Saved,
+    backup_file,
+    file_of,
+    reading,
+    writing,
+)
 from node.backup.proof import saved_value
 from node.backup.prune import remove_old
 from node.client.errors import CommandError, Exit
@@ -19,7 +29,9 @@ from tests.support.values.backup import NAME, SIGNERS, snapshot
 
 
 def add(folder: Folder, made: Snapshot) -> Saved:
-    saved = Saved(made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot"))
+    saved = Saved(
+        made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
+    )
     folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, ()))
     return saved
 
@@ -51,7 +63,9 @@ def test_a_running_backup_locks_out_every_other_command(tmp_path: Path) -> None:
         pass
 
 
-def test_a_full_disk_at_any_sync_leaves_only_complete_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_at_any_sync_leaves_only_complete_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     left = [0]
 
     def fsync(descriptor: int) -> None:
@@ -93,14 +107,19 @@ def test_a_forged_snapshot_is_refused_despite_correct_checksums(tmp_path: Path) 
     edited = replace(good, register=replace(good.register, name="acme/WEB"))
     with writing(tmp_path) as folder:
         assert saved_value(folder, NAME, add(folder, good), SIGNERS).value == good.register.value
-        for forged, words in ((edited, "not the value"), (snapshot(Ed25519PrivateKey.generate()), "signature of node-1")):
+        for forged, words in (
+            (edited, "not the value"),
+            (snapshot(Ed25519PrivateKey.generate()), "signature of node-1"),
+        ):
             with pytest.raises(Damaged, match=words):
                 saved_value(folder, NAME, add(folder, forged), SIGNERS)
 
 
 def test_pruning_removes_nothing_while_a_retained_backup_is_damaged(tmp_path: Path) -> None:
     with writing(tmp_path) as folder:
-        _, *kept = (file_of(add(folder, snapshot(at_ms=number)).snapshot, "snapshot") for number in range(3))
+        _, *kept = (
+            file_of(add(folder, snapshot(at_ms=number)).snapshot, "snapshot") for number in range(3)
+        )
         (tmp_path / kept[0]).rename(tmp_path / "aside")
         with pytest.raises(CommandError, match="--give-up 2"):
             remove_old(folder, 2)
@@ -123,7 +142,9 @@ def test_symbolic_links_in_the_folder_do_not_damage_other_files(tmp_path: Path) 
     assert [each.read_text() for each in others] == ["mine", "mine"]
 
 
-def test_the_parent_of_the_folder_need_not_be_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_parent_of_the_folder_need_not_be_readable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def fsync(path: Path) -> None:
         if path == tmp_path.resolve():
             raise PermissionError(errno.EACCES, "Permission denied")
@@ -143,7 +164,12 @@ def test_the_backup_format_follows_the_cluster_level_up_to_4(tmp_path, monkeypat
             newer.setattr("node.backup.folder.FORMAT_MAX", 99)
             folder.add(backup, 99)
         files = sorted(tmp_path.glob("backups/*"))
-        assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [None, 2, 4, 99]
+        assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [
+            None,
+            2,
+            4,
+            99,
+        ]
         assert folder.backup(1) == folder.backup(2) == folder.backup(3) == backup
         with pytest.raises(Damaged, match=r"format 99.*newer"):
             folder.backup(4)

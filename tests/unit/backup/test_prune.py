@@ -8,7 +8,16 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from node.backup.folder import Backup, Folder, OnlyCopy, Saved, backup_file, file_of, reading, writing
+from node.backup.folder import (
+    Backup,
+    Folder,
+    OnlyCopy,
+    Saved,
+    backup_file,
+    file_of,
+    reading,
+    writing,
+)
 from node.client.errors import CommandError, Exit
 from node.command.backup.prune import prune
 from node.command.backup.verify import verify
@@ -23,12 +32,21 @@ def without_syncs(monkeypatch):
 
 
 def fill(path, *changes, level=3):
-    """Adds a backup for each mapping of fields. Their times run backwards, as after a wrong clock."""
+    """Adds a backup for each mapping of fields.
+    Their times run backwards, as after a wrong clock."""
     with writing(path) as folder:
         for number, fields in enumerate(changes, len(folder.numbers())):
             made = snapshot(at_ms=number)
-            saved = Saved(made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot"))
-            folder.add(replace(Backup(f"{2099 - number}-01-01T00:00:00Z", SIGNERS, {NAME: saved}, {}, ()), **fields), level)
+            saved = Saved(
+                made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
+            )
+            folder.add(
+                replace(
+                    Backup(f"{2099 - number}-01-01T00:00:00Z", SIGNERS, {NAME: saved}, {}, ()),
+                    **fields,
+                ),
+                level,
+            )
 
 
 def only_copy(number):
@@ -74,13 +92,17 @@ def test_pruning_can_be_killed_at_any_step(tmp_path):
     def run(step):
         return prune(tmp_path / str(step), 1, Recorder(), give_up=[1])
 
-    for step in killed_at_each_step(run, prepare=lambda step: shutil.copytree(first, tmp_path / str(step)), steps_min=8):
+    for step in killed_at_each_step(
+        run, prepare=lambda step: shutil.copytree(first, tmp_path / str(step)), steps_min=8
+    ):
         verify(tmp_path / str(step), Recorder())
         assert run(step)["kept"] == [5]
         assert len(list(Folder(tmp_path / str(step)).files())) == 1
 
 
-@pytest.mark.parametrize("fields", [{"unsure": (NAME,)}, {"missed": {NAME: "unreadable"}, "repositories": {}}])
+@pytest.mark.parametrize(
+    "fields", [{"unsure": (NAME,)}, {"missed": {NAME: "unreadable"}, "repositories": {}}]
+)
 def test_the_last_complete_copy_is_protected_until_it_is_given_up(tmp_path, fields):
     fill(tmp_path, {}, {}, fields, fields)
     result = prune(tmp_path, 1, Recorder())
@@ -91,7 +113,9 @@ def test_the_last_complete_copy_is_protected_until_it_is_given_up(tmp_path, fiel
 
 def test_a_damaged_last_backup_must_be_given_up_first(tmp_path):
     fill(tmp_path, {}, {}, {})
-    (tmp_path / file_of(Folder(tmp_path).backup(3).repositories[NAME].snapshot, "snapshot")).unlink()
+    (
+        tmp_path / file_of(Folder(tmp_path).backup(3).repositories[NAME].snapshot, "snapshot")
+    ).unlink()
     with pytest.raises(CommandError, match=r"--keep 1 --give-up 3$"):
         prune(tmp_path, 1, Recorder())
     assert prune(tmp_path, 1, Recorder(), give_up=[3])["kept"] == [2]

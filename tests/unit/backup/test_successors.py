@@ -1,4 +1,5 @@
-"""Finding what recoveries have made of a repository costs the same however many repositories there are."""
+"""Finding what recoveries have made of a repository costs the same however many repositories there
+are."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -9,16 +10,24 @@ from node.catalog.repository_edits import SEGMENT_MAX
 
 
 def test_successors_are_found_without_reading_the_whole_list_for_each_repository(monkeypatch):
-    names = [f"acme/web-{number}" for number in range(50)] + [f"acme/{'x' * (SEGMENT_MAX - spare)}" for spare in (0, 14, 20)]
+    names = [f"acme/web-{number}" for number in range(50)] + [
+        f"acme/{'x' * (SEGMENT_MAX - spare)}" for spare in (0, 14, 20)
+    ]
     states = {}
     for name in names:
-        states |= {name: "abandoned", (once := successor_id(name, name)): "abandoned", successor_id(once, once): "live"}
+        states |= {
+            name: "abandoned",
+            (once := successor_id(name, name)): "abandoned",
+            successor_id(once, once): "live",
+        }
     listed = [SimpleNamespace(id=key, name=key, state=state) for key, state in states.items()]
     monkeypatch.setattr(identity, "all_copies", lambda *_, **__: listed)
     asked = Mock(wraps=may_succeed)
     monkeypatch.setattr(identity, "may_succeed", asked)
     found = identity.Identity(Mock(), Mock())
     for name in names:
-        expected = sorted(key for key, state in states.items() if state == "live" and may_succeed(key, name))
+        expected = sorted(
+            key for key, state in states.items() if state == "live" and may_succeed(key, name)
+        )
         assert found.successors(name) == expected != []
     assert asked.call_count < 3 * len(names)

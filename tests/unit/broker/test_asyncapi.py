@@ -1,4 +1,5 @@
-"""The AsyncAPI document conforms to the AsyncAPI schema, is complete, and is strict enough to reject invalid messages."""
+"""The AsyncAPI document conforms to the AsyncAPI schema, is complete, and is strict enough to
+reject invalid messages."""
 
 import json
 from collections.abc import Iterator
@@ -19,13 +20,21 @@ from tools.asyncapi import KINDS, document
 SCHEMA = ROOT / "tests" / "schemas" / "asyncapi-3.0.0.json"
 ONE = NodeId("node-1")
 TWO = NodeId("node-2")
-SAMPLES = {BY_MESSAGE[type(message)].word: message for message in EVERY_KIND if BY_MESSAGE[type(message)] in KINDS}
+SAMPLES = {
+    BY_MESSAGE[type(message)].word: message
+    for message in EVERY_KIND
+    if BY_MESSAGE[type(message)] in KINDS
+}
 
 
 def test_the_document_is_valid_asyncapi_3() -> None:
     schema = Draft7Validator(json.loads(SCHEMA.read_text()))
     schema.validate(document())
-    for broken in ({"asyncapi": "2.0.0"}, {"operations": {"x": {"action": "shout"}}}, {"channels": {"a": {"address": 5}}}):
+    for broken in (
+        {"asyncapi": "2.0.0"},
+        {"operations": {"x": {"action": "shout"}}},
+        {"channels": {"a": {"address": 5}}},
+    ):
         with pytest.raises(ValidationError):
             schema.validate({**document(), **broken})
 
@@ -51,23 +60,42 @@ def test_every_reference_in_the_asyncapi_document_is_valid() -> None:
     for name, operation in page["operations"].items():
         for side in (operation, operation.get("reply", operation)):
             channel = side["channel"]["$ref"]
-            assert all(message["$ref"].startswith(f"{channel}/messages/") for message in side["messages"]), name
+            assert all(
+                message["$ref"].startswith(f"{channel}/messages/") for message in side["messages"]
+            ), name
 
 
 def test_the_documented_queues_match_the_broker_definitions() -> None:
-    made = {queue["name"]: queue["arguments"] for queue in definitions([ONE], {"node-1": "x"}, 1000)["queues"]}
+    made = {
+        queue["name"]: queue["arguments"]
+        for queue in definitions([ONE], {"node-1": "x"}, 1000)["queues"]
+    }
     channels = document()["channels"].values()
-    told = {each["bindings"]["amqp"]["queue"]["name"]: each["x-arguments"] for each in channels if "x-arguments" in each}
+    told = {
+        each["bindings"]["amqp"]["queue"]["name"]: each["x-arguments"]
+        for each in channels
+        if "x-arguments" in each
+    }
     assert told == made
 
 
 def test_only_gitquorum_and_rabbitmq_headers_are_allowed() -> None:
     one = {"sender": "node-1", "receiver": "node-2", "repository": "a/b", "ballot": "3.node-1.1"}
-    many = {"sender": "node-1", "receiver": "node-2", "repositories": ["a/b"], "answers": ["1", "2"], "vote": 2}
+    many = {
+        "sender": "node-1",
+        "receiver": "node-2",
+        "repositories": ["a/b"],
+        "answers": ["1", "2"],
+        "vote": 2,
+    }
     for headers, known, needed in (
         (validator("refused", "headers"), one, "ballot"),
         (validator(REPLIES, "headers"), many, "answers"),
-        (validator(REQUESTS, "headers"), {name: many[name] for name in ("sender", "receiver", "repositories")}, "sender"),
+        (
+            validator(REQUESTS, "headers"),
+            {name: many[name] for name in ("sender", "receiver", "repositories")},
+            "sender",
+        ),
     ):
         for added in (
             {},
@@ -104,7 +132,10 @@ def test_the_schema_accepts_sealed_messages_and_rejects_corrupted_ones(word: str
         {**tagged, "kind": other},
         {**tagged, "id": 1},
         {**tagged, "more": 1},
-        {**tagged, "body": {name: value for name, value in tagged["body"].items() if name != "repository"}},
+        {
+            **tagged,
+            "body": {name: value for name, value in tagged["body"].items() if name != "repository"},
+        },
         {**tagged, "body": {**tagged["body"], "repository": 5}},
     )
     for spoilt in (
@@ -128,6 +159,10 @@ def test_the_schema_accepts_a_batch_only_on_the_matching_channel(word: str) -> N
     replies = envelope(*(SAMPLES[kind.word] for kind in KINDS if kind not in TRANSPORT_REQUESTS))
     good, other = (requests, replies) if word == REQUESTS else (replies, requests)
     payload.validate(good)
-    for spoilt in (other, {**good, "letters": good["letters"][:1]}, {**good, "letters": good["letters"] * 22}):
+    for spoilt in (
+        other,
+        {**good, "letters": good["letters"][:1]},
+        {**good, "letters": good["letters"] * 22},
+    ):
         with pytest.raises(ValidationError):
             payload.validate(spoilt)

@@ -1,4 +1,5 @@
-"""Envelopes round-trip intact, and any change to the signed bytes is refused (node/protocol/RULES.md, "Signatures")."""
+"""Envelopes round-trip intact, and any change to the signed bytes is refused
+(node/protocol/RULES.md, "Signatures")."""
 
 import json
 from base64 import b64encode
@@ -13,19 +14,37 @@ from hypothesis import strategies as st
 from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, Codec, EnvelopeRefused, Sealed
 from broker.kinds import BY_MESSAGE, DECODED_BYTES_MAX, KINDS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
 from node.ports.transport import TaggedMessage
-from node.protocol.messages import InlinePack, Message, Ping, Prepare, Query, TransportReply, TransportRequest
+from node.protocol.messages import (
+    InlinePack,
+    Message,
+    Ping,
+    Prepare,
+    Query,
+    TransportReply,
+    TransportRequest,
+)
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.recovery.epochs import JournalEpoch
 from tests.support.values import broker as broker_samples
-from tests.support.values.broker import EVERY_KIND, VOTERS, claim, keyrings, prepare, refused, tag_all
+from tests.support.values.broker import (
+    EVERY_KIND,
+    VOTERS,
+    claim,
+    keyrings,
+    prepare,
+    refused,
+    tag_all,
+)
 
 RINGS = keyrings("node-1", "node-2", "node-3")
 ONE, TWO, THREE = (NodeId(f"node-{number}") for number in (1, 2, 3))
 QUERY = Query(RepoId("alice/project"))
 
 
-def codec(node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any) -> Codec:
+def codec(
+    node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any
+) -> Codec:
     return broker_samples.codec(node, RINGS, cluster, epoch, wall_ms=lambda: 1_000_000, **options)
 
 
@@ -43,7 +62,9 @@ def reason_of(receiver: Codec, data: bytes) -> str:
 
 
 def changed(data: bytes, **fields: object) -> bytes:
-    return json.dumps({**json.loads(data), **fields}, separators=(",", ":"), ensure_ascii=False).encode()
+    return json.dumps(
+        {**json.loads(data), **fields}, separators=(",", ":"), ensure_ascii=False
+    ).encode()
 
 
 @pytest.mark.parametrize("message", EVERY_KIND, ids=lambda message: type(message).__name__)
@@ -106,7 +127,9 @@ def test_messages_are_batched_up_to_one_mebibyte_per_envelope() -> None:
     assert [size < MESSAGES_BYTES_MAX + 1000 for size in sizes] == [True, True, False, True]
 
 
-def test_an_unsealable_message_is_skipped_without_affecting_other_messages(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unsealable_message_is_skipped_without_affecting_other_messages(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     too_large = prepare(pack_bytes=12 * 1024 * 1024)
     (envelope,) = codec(ONE).seal_all(TWO, tag_all(claim(), too_large, not_unicode(), refused()))
     assert [tagged.id for tagged in codec(TWO).open(envelope.data).messages] == ["1", "4"]
@@ -123,8 +146,11 @@ SPOILERS: dict[str, Callable[[dict[str, Any]], dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize("reason", SPOILERS)
-def test_one_bad_message_does_not_affect_the_others(reason: str, caplog: pytest.LogCaptureFixture) -> None:
-    """A member may sign an invalid message because of a bug, or send a kind that the receiver does not support yet (M3)."""
+def test_one_bad_message_does_not_affect_the_others(
+    reason: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A member may sign an invalid message because of a bug, or send a kind that the receiver does
+    not support yet (M3)."""
     envelope = json.loads(sealed(claim(round_=1), claim(round_=2), claim(round_=3)))
     envelope["letters"][1] = SPOILERS[reason](envelope["letters"][1])
     receiver = codec(TWO)
@@ -152,12 +178,16 @@ def test_only_heartbeats_are_accepted_from_an_older_journal_epoch() -> None:
     assert receiver.open(sealed(claim(), by=before))
     assert receiver.open(sealed(claim(), by=now))
     assert reason_of(receiver, sealed(claim(), refused(), by=before)) == "outdated"
-    assert [type(tagged.message) for tagged in receiver.open(sealed(claim(), Ping(), by=before)).messages] == [Ping]
+    assert [
+        type(tagged.message)
+        for tagged in receiver.open(sealed(claim(), Ping(), by=before)).messages
+    ] == [Ping]
     assert receiver.open(sealed(claim(), by=now))
 
 
 def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
-    """A node journals a promise before it seals the message. So the write count in the envelope includes that promise (M5)."""
+    """A node journals a promise before it seals the message.
+    So the write count in the envelope includes that promise (M5)."""
     sender = codec(ONE)
     for writes in (2, 3):
         sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]
@@ -174,8 +204,14 @@ def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
         ("life", {"incarnation": 2, "journal": "j", "boot": 1, "boot_id": "b", "writes": 1}),
         ("incarnations", [["node-3", 2]]),
         ("sent_at_ms", 1_000_001),
-        ("letters", [{"kind": "gitquorum.query.v1", "id": "1", "body": {"repository": "alice/other"}}]),
-        ("letters", [{"kind": "gitquorum.query.v1", "id": "2", "body": {"repository": "alice/project"}}]),
+        (
+            "letters",
+            [{"kind": "gitquorum.query.v1", "id": "1", "body": {"repository": "alice/other"}}],
+        ),
+        (
+            "letters",
+            [{"kind": "gitquorum.query.v1", "id": "2", "body": {"repository": "alice/project"}}],
+        ),
     ],
 )
 def test_every_field_is_covered_by_the_signature(field: str, value: object) -> None:
@@ -185,7 +221,10 @@ def test_every_field_is_covered_by_the_signature(field: str, value: object) -> N
 
 
 def test_added_whitespace_breaks_the_signature() -> None:
-    assert reason_of(codec(TWO), sealed(QUERY).replace(b'{"repository":', b'{"repository": ')) == "bad signature"
+    assert (
+        reason_of(codec(TWO), sealed(QUERY).replace(b'{"repository":', b'{"repository": '))
+        == "bad signature"
+    )
 
 
 def test_a_message_for_another_node_or_cluster_is_refused() -> None:
@@ -216,27 +255,58 @@ def test_a_reencoded_or_moved_signature_is_refused() -> None:
     assert signature.endswith("==")
     alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
     twin = signature[:-3] + alphabet[alphabet.index(signature[-3]) ^ 1] + "=="
-    for spelling in (twin, signature[:-2], signature + "==", f" {signature}", signature[:-4], "", "é", "=", signature * 2):
+    for spelling in (
+        twin,
+        signature[:-2],
+        signature + "==",
+        f" {signature}",
+        signature[:-4],
+        "",
+        "é",
+        "=",
+        signature * 2,
+    ):
         assert reason_of(codec(TWO), changed(data, signature=spelling)) == "bad signature", spelling
     fields = json.loads(data)
-    moved = json.dumps({"signature": fields.pop("signature"), **fields}, separators=(",", ":")).encode()
-    for place in (moved, data + b" ", data[:-1] + b" }", data.replace(b',"signature"', b', "signature"')):
+    moved = json.dumps(
+        {"signature": fields.pop("signature"), **fields}, separators=(",", ":")
+    ).encode()
+    for place in (
+        moved,
+        data + b" ",
+        data[:-1] + b" }",
+        data.replace(b',"signature"', b', "signature"'),
+    ):
         assert reason_of(codec(TWO), place) == "bad signature", place
 
 
 def test_an_injected_duplicate_field_breaks_the_signature() -> None:
-    """Parsers differ in whether they use the first or last duplicate of a field, so the signature covers every duplicate."""
+    """Parsers differ in whether they use the first or last duplicate of a field, so the signature
+    covers every duplicate."""
     data = sealed(QUERY)
     messages = data[data.index(b'"letters":') : data.index(b',"signature"')]
-    for again in (b'"sender":"node-3"', messages, b'"signature":"x"', b'"signature":"' + b"A" * 86 + b'=="'):
-        assert reason_of(codec(TWO), data.replace(b',"signature"', b"," + again + b',"signature"')) == "bad signature"
-        assert reason_of(codec(TWO), data.replace(b'{"v":', b"{" + again + b',"v":')) == "bad signature"
+    for again in (
+        b'"sender":"node-3"',
+        messages,
+        b'"signature":"x"',
+        b'"signature":"' + b"A" * 86 + b'=="',
+    ):
+        assert (
+            reason_of(codec(TWO), data.replace(b',"signature"', b"," + again + b',"signature"'))
+            == "bad signature"
+        )
+        assert (
+            reason_of(codec(TWO), data.replace(b'{"v":', b"{" + again + b',"v":'))
+            == "bad signature"
+        )
 
 
 def signed(envelope: dict[str, Any], by: NodeId = ONE) -> bytes:
     """Signs an arbitrary envelope, as a buggy or malicious member could."""
     fields = {name: value for name, value in envelope.items() if name != "signature"}
-    return signed_bytes(json.dumps(fields, separators=(",", ":"), ensure_ascii=False).encode()[:-1], by)
+    return signed_bytes(
+        json.dumps(fields, separators=(",", ":"), ensure_ascii=False).encode()[:-1], by
+    )
 
 
 def signed_bytes(before: bytes, by: NodeId = ONE) -> bytes:
@@ -268,7 +338,18 @@ def test_unknown_versions_and_kinds_are_refused_with_a_specific_reason() -> None
         b'{"v":1e400}',
         b'{"v":' + b"9" * 5000 + b"}",
     ],
-    ids=["empty", "null", "array", "deep", "deep letters", "deep object", "no utf-8", "no utf-8 within", "huge", "long number"],
+    ids=[
+        "empty",
+        "null",
+        "array",
+        "deep",
+        "deep letters",
+        "deep object",
+        "no utf-8",
+        "no utf-8 within",
+        "huge",
+        "long number",
+    ],
 )
 def test_malformed_data_is_refused(data: bytes) -> None:
     assert reason_of(codec(TWO), data) == "malformed"
@@ -312,7 +393,12 @@ def test_both_sender_and_receiver_enforce_the_size_limit_of_each_message_kind() 
 
 
 def not_unicode() -> Prepare:
-    change = Change(RepoId("a/b"), Position(0, Digest("0" * 64)), ChangeKind.UPDATE, (Request(TxnId("t"), "\ud800", ONE, 1),))
+    change = Change(
+        RepoId("a/b"),
+        Position(0, Digest("0" * 64)),
+        ChangeKind.UPDATE,
+        (Request(TxnId("t"), "\ud800", ONE, 1),),
+    )
     return Prepare(RepoId("a/b"), VOTERS.digest, Ballot(1, ONE, 1), change, 2, 1.0)
 
 
@@ -342,7 +428,9 @@ def test_an_envelope_with_any_piece_removed_is_refused(place: int, length: int) 
 
 oids = st.text("0123456789abcdef", min_size=40, max_size=40).map(Oid)
 digests = st.text("0123456789abcdef", min_size=64, max_size=64).map(Digest)
-ballots = st.builds(Ballot, st.integers(0, 2**40), st.sampled_from([ONE, TWO]), st.integers(0, 1000))
+ballots = st.builds(
+    Ballot, st.integers(0, 2**40), st.sampled_from([ONE, TWO]), st.integers(0, 1000)
+)
 refs = st.text("abcé-", min_size=1, max_size=20).map(lambda name: RefName("refs/heads/x" + name))
 requests = st.builds(
     Request,
@@ -370,7 +458,9 @@ prepares = st.builds(
     changes,
     st.integers(1, 7),
     st.floats(0, 1e6),
-    st.lists(st.builds(InlinePack, digests, st.binary(max_size=200), st.binary(max_size=200)), max_size=3).map(tuple),
+    st.lists(
+        st.builds(InlinePack, digests, st.binary(max_size=200), st.binary(max_size=200)), max_size=3
+    ).map(tuple),
     st.just((ONE,)),
 )
 
@@ -381,7 +471,9 @@ prepares = st.builds(
 def test_arbitrary_prepare_messages_round_trip_unchanged(messages: list[Prepare]) -> None:
     opened = [tagged.message for tagged in codec(TWO).open(sealed(*messages)).messages]
     assert opened == messages
-    assert [each.change.position for each in opened if isinstance(each, Prepare)] == [each.change.position for each in messages]
+    assert [each.change.position for each in opened if isinstance(each, Prepare)] == [
+        each.change.position for each in messages
+    ]
 
 
 @given(st.binary(max_size=400))

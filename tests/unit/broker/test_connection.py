@@ -1,4 +1,5 @@
-"""A node tries all brokers in its URL in quick succession. If they all fail, it retries with an increasing delay."""
+"""A node tries all brokers in its URL in quick succession.
+If they all fail, it retries with an increasing delay."""
 
 import asyncio
 import errno
@@ -34,7 +35,12 @@ async def test_the_retry_delay_grows_only_after_all_brokers_have_failed(
     async def sleep(pause_s: float) -> None:
         pauses.append(pause_s)
 
-    link = Link("amqp://a:b@one/v, amqp://a:b@two:5673/v,amqps://a:b@three/v", "a link", never, asyncio.Event())
+    link = Link(
+        "amqp://a:b@one/v, amqp://a:b@two:5673/v,amqps://a:b@three/v",
+        "a link",
+        never,
+        asyncio.Event(),
+    )
     monkeypatch.setattr(Link, "_live_once", refused)
     monkeypatch.setattr(connection.random, "uniform", lambda low, high: high)
     real = asyncio.sleep
@@ -63,8 +69,11 @@ class Opened:
         """Does nothing."""
 
 
-async def test_a_connection_that_breaks_during_a_call_is_reopened(monkeypatch: pytest.MonkeyPatch) -> None:
-    """pika raises its own error type if the broker is lost during queue declaration. The link's task must keep running."""
+async def test_a_connection_that_breaks_during_a_call_is_reopened(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """pika raises its own error type if the broker is lost during queue declaration.
+    The link's task must keep running."""
     tries = 0
 
     async def breaks_once(session: Session) -> None:
@@ -94,7 +103,12 @@ async def test_a_connection_error_is_attributed_to_the_right_broker() -> None:
     ignore_stalls()
     server = await asyncio.start_server(hang_up, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
-    link = Link(f"amqp://a:geheim@127.0.0.1:1/v,amqp://a:geheim@127.0.0.1:{port}/v", "a link", never, asyncio.Event())
+    link = Link(
+        f"amqp://a:geheim@127.0.0.1:1/v,amqp://a:geheim@127.0.0.1:{port}/v",
+        "a link",
+        never,
+        asyncio.Event(),
+    )
     link.start()
     seen: dict[str, set[str]] = {}
     async with server, asyncio.timeout(20):
@@ -115,7 +129,8 @@ async def test_a_connection_error_is_attributed_to_the_right_broker() -> None:
 async def test_an_unanswered_handshake_times_out_on_every_attempt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A paused broker accepts connections but sends nothing. If our timeout raced with pika's, pika would fail an assertion."""
+    """A paused broker accepts connections but sends nothing.
+    If our timeout raced with pika's, pika would fail an assertion."""
     monkeypatch.setattr(connection, "CONNECT_TIMEOUT_S", 1.0)
     monkeypatch.setattr(connection, "HANDSHAKE_TIMEOUT_S", 0.3)
     problems: list[object] = []
@@ -137,7 +152,9 @@ async def test_an_unanswered_handshake_times_out_on_every_attempt(
 
 async def test_stopping_a_link_during_a_handshake_closes_its_socket() -> None:
     problems: list[object] = []
-    asyncio.get_running_loop().set_exception_handler(lambda _, context: problems.append(context.get("exception")))
+    asyncio.get_running_loop().set_exception_handler(
+        lambda _, context: problems.append(context.get("exception"))
+    )
     async with silent() as (url, ended):
         link = Link(url, "a link", never, asyncio.Event())
         link.start()
@@ -148,14 +165,18 @@ async def test_stopping_a_link_during_a_handshake_closes_its_socket() -> None:
     assert not problems
 
 
-async def test_an_immediate_tcp_reset_counts_as_a_failed_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_immediate_tcp_reset_counts_as_a_failed_connection(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The reset arrives between ``connect`` and pika's first use of the socket."""
 
     def reset(_: socket.socket) -> None:
         raise OSError(errno.ENOTCONN, "Transport endpoint is not connected")
 
     problems: list[object] = []
-    asyncio.get_running_loop().set_exception_handler(lambda _, context: problems.append(context.get("exception")))
+    asyncio.get_running_loop().set_exception_handler(
+        lambda _, context: problems.append(context.get("exception"))
+    )
     async with silent() as (url, _):
         monkeypatch.setattr(socket.socket, "getpeername", reset)
         session = Session(pika.URLParameters(url), lambda _: None)
@@ -166,7 +187,9 @@ async def test_an_immediate_tcp_reset_counts_as_a_failed_connection(monkeypatch:
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_a_session_does_not_connect_if_closed_right_after_its_dns_lookup(turns, monkeypatch) -> None:
+async def test_a_session_does_not_connect_if_closed_right_after_its_dns_lookup(
+    turns, monkeypatch
+) -> None:
     loop = asyncio.get_running_loop()
     problems: list[object] = []
     loop.set_exception_handler(lambda _, context: problems.append(context.get("exception")))
@@ -182,7 +205,9 @@ async def test_a_session_does_not_connect_if_closed_right_after_its_dns_lookup(t
         monkeypatch.setattr(loop, "getaddrinfo", look_up)
         session = Session(pika.URLParameters("amqp://a:b@broker/v"), lambda _: None)
         await asked.wait()
-        answer.set_result([(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", refusing.getsockname())])
+        answer.set_result(
+            [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", refusing.getsockname())]
+        )
         for _ in range(turns):
             await asyncio.sleep(0)
         await session.close()
@@ -193,7 +218,8 @@ async def test_a_session_does_not_connect_if_closed_right_after_its_dns_lookup(t
 
 @asynccontextmanager
 async def silent() -> AsyncIterator[tuple[str, asyncio.Semaphore]]:
-    """Listens on a port but never replies. The semaphore counts the connections closed by the client."""
+    """Listens on a port but never replies.
+    The semaphore counts the connections closed by the client."""
     ignore_stalls()
     ended = asyncio.Semaphore(0)
 

@@ -24,7 +24,9 @@ TWO = NodeId("node-2")
 RINGS = keyrings(ONE, TWO)
 
 
-async def test_a_fetch_does_not_wait_for_ever_for_a_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_fetch_does_not_wait_for_ever_for_a_connection(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Every connection to the peer is busy with a slow pack download."""
     monkeypatch.setitem(http_peer.CONNECTIONS, "download", 1)
     monkeypatch.setattr(http_peer, "TURN_S", 0.2)
@@ -65,7 +67,8 @@ async def test_a_fetch_does_not_wait_for_ever_for_a_connection(monkeypatch: pyte
 
 
 class Line:
-    """A fake ``HttpPeers`` with one peer. The peer returns an empty response after ``takes_s`` seconds."""
+    """A fake ``HttpPeers`` with one peer.
+    The peer returns an empty response after ``takes_s`` seconds."""
 
     peers = (TWO,)
 
@@ -74,7 +77,9 @@ class Line:
         self.answered = 0
         self._takes_s = takes_s
 
-    async def exchange(self, sealed: Sealed, word: str, answer_bytes_max: int, timeout_s: float) -> bytes:
+    async def exchange(
+        self, sealed: Sealed, word: str, answer_bytes_max: int, timeout_s: float
+    ) -> bytes:
         self.sent.append(sealed)
         await asyncio.sleep(self._takes_s)
         self.answered += 1
@@ -108,13 +113,16 @@ async def test_a_response_is_delayed_up_to_a_second_to_collect_outgoing_messages
     began = loop.time()
     assert await transport.receive(REQUEST) == b""
     assert loop.time() - began == pytest.approx(HOLD_S)
-    assert await transport.receive(Opened(TWO, tuple(tag_all(refused())))) == b"", "a reply is not replied to"
+    assert await transport.receive(Opened(TWO, tuple(tag_all(refused())))) == b"", (
+        "a reply is not replied to"
+    )
     assert loop.time() - began == pytest.approx(HOLD_S)
 
 
 @simulated
 async def test_a_message_is_not_lost_if_it_races_with_the_response_timeout() -> None:
-    """The message is posted just before the timeout in one run, and just after the timeout in the other."""
+    """The message is posted just before the timeout in one run, and just after the timeout in the
+    other."""
     line = Line()
     transport = await transport_over(line)
     loop = asyncio.get_running_loop()
@@ -157,7 +165,9 @@ async def test_the_oldest_response_is_sent_early_if_too_many_responses_are_waiti
 
 @simulated
 @pytest.mark.parametrize(("takes_s", "answered"), [(STOP_S / 2, 1), (60.0, 0)])
-async def test_stopping_waits_a_limited_time_for_unsent_messages(takes_s: float, answered: int) -> None:
+async def test_stopping_waits_a_limited_time_for_unsent_messages(
+    takes_s: float, answered: int
+) -> None:
     line = Line(takes_s)
     transport = await transport_over(line)
     loop = asyncio.get_running_loop()
@@ -175,5 +185,9 @@ async def test_stopping_waits_a_limited_time_for_unsent_messages(takes_s: float,
 
 @pytest.mark.parametrize("reason", ["wrong version", "unknown kind"])
 def test_only_a_peers_own_words_mean_that_its_version_is_wrong(reason) -> None:
-    answer = problem(HTTPStatus.BAD_REQUEST, str(EnvelopeRefused(reason, '"detail":"wrong version: 6"')))
-    assert http_peer._refusal(TWO, "ping", answer.status, answer.body).wrong_version == (reason == "wrong version")
+    answer = problem(
+        HTTPStatus.BAD_REQUEST, str(EnvelopeRefused(reason, '"detail":"wrong version: 6"'))
+    )
+    assert http_peer._refusal(TWO, "ping", answer.status, answer.body).wrong_version == (
+        reason == "wrong version"
+    )

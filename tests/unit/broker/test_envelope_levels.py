@@ -14,7 +14,9 @@ RINGS = keyrings("node-1", "node-2")
 
 
 def pair(first, second):
-    return codec("node-1", RINGS, levels=LevelState(first)), codec("node-2", RINGS, levels=LevelState(second))
+    return codec("node-1", RINGS, levels=LevelState(first)), codec(
+        "node-2", RINGS, levels=LevelState(second)
+    )
 
 
 def sealed(sender, *messages):

@@ -21,7 +21,8 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nyes"
 
 
 class Server:
-    """Reads whole requests, responds to each according to ``answers``, and counts the connections."""
+    """Reads whole requests, responds to each according to ``answers``, and counts the
+    connections."""
 
     def __init__(self, *answers: bytes, then_close: bool = False, wait_s: float = 0.0) -> None:
         self.answers = list(answers)
@@ -52,7 +53,9 @@ class Server:
 async def peer_of(serve: Serve, path: str = "") -> AsyncIterator[HttpPeer]:
     ignore_stalls()
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    peer = HttpPeer("node-2", f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{path}", peer_context)
+    peer = HttpPeer(
+        "node-2", f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{path}", peer_context
+    )
     try:
         async with asyncio.timeout(10):
             yield peer
@@ -72,7 +75,10 @@ async def test_a_connection_is_reused() -> None:
         for _ in range(3):
             assert await post(peer) == b"yes"
     assert server.connections == 1
-    assert all(request.startswith(b"POST /prefix/replicate/ping HTTP/1.1\r\nHost: 127.0.0.1:") for request in server.requests)
+    assert all(
+        request.startswith(b"POST /prefix/replicate/ping HTTP/1.1\r\nHost: 127.0.0.1:")
+        for request in server.requests
+    )
 
 
 async def test_concurrent_exchanges_use_separate_connections_up_to_the_limit(monkeypatch) -> None:
@@ -113,7 +119,9 @@ async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response(
         (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\nyes", "did not answer"),
     ],
 )
-async def test_an_invalid_or_oversized_response_closes_the_connection(answer: bytes, said: str) -> None:
+async def test_an_invalid_or_oversized_response_closes_the_connection(
+    answer: bytes, said: str
+) -> None:
     server = Server(answer, OK)
     async with peer_of(server) as peer:
         with pytest.raises(NoAnswer, match=said):
@@ -123,14 +131,21 @@ async def test_an_invalid_or_oversized_response_closes_the_connection(answer: by
 
 
 async def test_only_the_beginning_of_an_error_response_is_read() -> None:
-    server = Server(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 9999999\r\n\r\n" + b"x" * (REFUSAL_BYTES_MAX + 1))
+    server = Server(
+        b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 9999999\r\n\r\n"
+        + b"x" * (REFUSAL_BYTES_MAX + 1)
+    )
     async with peer_of(server) as peer:
         with pytest.raises(NoAnswer, match=r"refused a ping: 502 x{300}$"):
             await post(peer)
 
 
-@pytest.mark.parametrize(("sent", "silent"), [(b"", True), (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nye", False)])
-async def test_a_dropped_connection_reports_whether_a_response_had_begun(sent: bytes, silent: bool) -> None:
+@pytest.mark.parametrize(
+    ("sent", "silent"), [(b"", True), (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nye", False)]
+)
+async def test_a_dropped_connection_reports_whether_a_response_had_begun(
+    sent: bytes, silent: bool
+) -> None:
     async with peer_of(Server(sent, then_close=True)) as peer:
         with pytest.raises(NoAnswer) as dropped:
             await post(peer)
@@ -176,7 +191,9 @@ async def test_cancelling_a_large_request_leaves_no_unhandled_exception() -> Non
     connected = asyncio.Event()
     over = asyncio.Event()
     said = []
-    asyncio.get_running_loop().set_exception_handler(lambda _, context: said.append(context["message"]))
+    asyncio.get_running_loop().set_exception_handler(
+        lambda _, context: said.append(context["message"])
+    )
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connected.set()
@@ -185,7 +202,8 @@ async def test_cancelling_a_large_request_leaves_no_unhandled_exception() -> Non
 
     async with peer_of(serve) as peer:
         posting = asyncio.create_task(post(peer, b"x" * 32 * 1024**2))
-        await connected.wait()  # a cancelled connect leaves its socket to the garbage collector, which warns
+        # A cancelled connect leaves its socket to the garbage collector, which warns.
+        await connected.wait()
         await asyncio.sleep(0.1)
         posting.cancel()
         with pytest.raises(asyncio.CancelledError):
@@ -232,13 +250,16 @@ async def test_a_trusted_peer_certificate_is_accepted_even_if_it_has_expired(
     ignore_stalls()
     certificate, key = certify(tmp_path, timedelta(days=days))
     answering = Server(OK)
-    server = await asyncio.start_server(answering, "127.0.0.1", 0, ssl=ServerCertificate(certificate, key).context)
+    server = await asyncio.start_server(
+        answering, "127.0.0.1", 0, ssl=ServerCertificate(certificate, key).context
+    )
     port = server.sockets[0].getsockname()[1]
     distrusting = peer_context()
     stranger = HttpPeer("node-2", f"https://localhost:{port}", lambda: distrusting)
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     trusted, otherwise_named = (
-        HttpPeer("node-2", f"https://{host}:{port}", peer_context) for host in ("localhost", "127.0.0.1")
+        HttpPeer("node-2", f"https://{host}:{port}", peer_context)
+        for host in ("localhost", "127.0.0.1")
     )
     try:
         async with asyncio.timeout(10):
@@ -273,12 +294,19 @@ async def test_a_hint_replaces_dns_but_not_the_check_of_the_certificate(
     ignore_stalls()
     certificate, key = certify(tmp_path, timedelta(days=1))
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
-    server = await asyncio.start_server(Server(OK), "127.0.0.2", 0, ssl=ServerCertificate(certificate, key).context)
+    server = await asyncio.start_server(
+        Server(OK), "127.0.0.2", 0, ssl=ServerCertificate(certificate, key).context
+    )
     port = server.sockets[0].getsockname()[1]
     hints = dict.fromkeys(("localhost", "pod.invalid"), ("127.0.0.2",))
-    async with server, aclosing(HttpPeer("node-2", f"https://localhost:{port}", peer_context, hints)) as peer:
+    async with (
+        server,
+        aclosing(HttpPeer("node-2", f"https://localhost:{port}", peer_context, hints)) as peer,
+    ):
         assert await post(peer) == b"yes"
-        async with aclosing(HttpPeer("node-2", f"https://pod.invalid:{port}", peer_context, hints)) as misnamed:
+        async with aclosing(
+            HttpPeer("node-2", f"https://pod.invalid:{port}", peer_context, hints)
+        ) as misnamed:
             with pytest.raises(PeerUnreachable, match="certificate verify failed"):
                 await post(misnamed)
 

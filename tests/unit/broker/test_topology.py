@@ -1,4 +1,5 @@
-"""Tests the broker topology: the nodes' declarations, the contents of definitions.json, and the broker users' permissions."""
+"""Tests the broker topology: the nodes' declarations, the contents of definitions.json, and the
+broker users' permissions."""
 
 import re
 from base64 import b64decode
@@ -46,22 +47,35 @@ def emitted() -> dict[str, Any]:
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
 def test_the_broker_definitions_match_what_the_nodes_declare(queue_type: QueueType) -> None:
     parts = [for_node(node, 1000, queue_type) for node in MEMBERS]
-    queues = {q.name: dict(q.arguments) for part in parts for q in (*part.queues, part.inspect) if q}
-    bindings = {(b.source, b.queue, b.key) for part in parts for b in (*part.bindings, *part.inspect_bindings)}
+    queues = {
+        q.name: dict(q.arguments) for part in parts for q in (*part.queues, part.inspect) if q
+    }
+    bindings = {
+        (b.source, b.queue, b.key)
+        for part in parts
+        for b in (*part.bindings, *part.inspect_bindings)
+    }
     exchanges = {(e.name, e.type) for part in parts for e in part.exchanges}
     data = definitions(MEMBERS, PASSWORDS, 1000, queue_type=queue_type)
     assert {q["name"]: q["arguments"] for q in data["queues"]} == queues
     assert {(b["source"], b["destination"], b["routing_key"]) for b in data["bindings"]} == bindings
     assert {(e["name"], e["type"]) for e in data["exchanges"]} == exchanges
-    assert all(item["durable"] and not item["auto_delete"] for item in data["queues"] + data["exchanges"])
+    assert all(
+        item["durable"] and not item["auto_delete"] for item in data["queues"] + data["exchanges"]
+    )
 
 
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
-def test_every_queue_has_the_requested_type_and_limits_on_length_bytes_and_age(queue_type: QueueType) -> None:
+def test_every_queue_has_the_requested_type_and_limits_on_length_bytes_and_age(
+    queue_type: QueueType,
+) -> None:
     for queue in definitions(MEMBERS, PASSWORDS, 1000, queue_type=queue_type)["queues"]:
         arguments = queue["arguments"]
         assert arguments["x-queue-type"] == queue_type
-        assert min(arguments[name] for name in ("x-max-length", "x-max-length-bytes", "x-message-ttl")) > 0
+        assert (
+            min(arguments[name] for name in ("x-max-length", "x-max-length-bytes", "x-message-ttl"))
+            > 0
+        )
         assert arguments["x-overflow"] == "drop-head"
 
 
@@ -72,32 +86,50 @@ def test_quorum_queues_have_explicit_settings() -> None:
         assert arguments["x-delivery-limit"] == (INSPECTIONS_MAX if shelf else DELIVERIES_MAX)
         assert arguments["x-quorum-initial-group-size"] == 3
         assert arguments["x-queue-leader-locator"] == "balanced"
-        assert ("x-dead-letter-strategy" in arguments) == ("x-dead-letter-exchange" in arguments) == (not shelf)
+        assert (
+            ("x-dead-letter-strategy" in arguments)
+            == ("x-dead-letter-exchange" in arguments)
+            == (not shelf)
+        )
 
 
 def test_broker_users_and_the_vhost_have_the_expected_limits() -> None:
     data = emitted()
     limits = {user["name"]: user["limits"] for user in data["users"]}
     for node in MEMBERS:
-        assert limits[node] == {"max-connections": NODE_CONNECTIONS_MAX, "max-channels": NODE_CHANNELS_MAX}
-    assert limits[OPERATOR] == {"max-connections": OPERATOR_CONNECTIONS_MAX, "max-channels": OPERATOR_CHANNELS_MAX}
+        assert limits[node] == {
+            "max-connections": NODE_CONNECTIONS_MAX,
+            "max-channels": NODE_CHANNELS_MAX,
+        }
+    assert limits[OPERATOR] == {
+        "max-connections": OPERATOR_CONNECTIONS_MAX,
+        "max-channels": OPERATOR_CHANNELS_MAX,
+    }
     (parameter,) = data["parameters"]
     assert parameter["vhost"] == VHOST
     assert parameter["component"] == "vhost-limits"
     assert parameter["name"] == "limits"
     # The vhost's limit is the sum of the users' limits, so no user can be locked out by the others.
-    assert parameter["value"]["max-connections"] == sum(each["max-connections"] for each in limits.values())
+    assert parameter["value"]["max-connections"] == sum(
+        each["max-connections"] for each in limits.values()
+    )
     assert parameter["value"]["max-queues"] == len(data["queues"]) + SPARE_QUEUES_MAX
 
 
 def test_every_consumed_queue_has_a_dead_letter_exchange() -> None:
     data = {q["name"]: q["arguments"] for q in emitted()["queues"]}
     for node in MEMBERS:
-        assert data[inbox(node)]["x-dead-letter-exchange"] == data[replies(node)]["x-dead-letter-exchange"] == DEAD_EXCHANGE
+        assert (
+            data[inbox(node)]["x-dead-letter-exchange"]
+            == data[replies(node)]["x-dead-letter-exchange"]
+            == DEAD_EXCHANGE
+        )
 
 
 def test_the_inspect_queue_can_be_resized_or_disabled() -> None:
-    (inspect,) = (q for q in definitions(MEMBERS, PASSWORDS, 42)["queues"] if q["name"] == INSPECT_QUEUE)
+    (inspect,) = (
+        q for q in definitions(MEMBERS, PASSWORDS, 42)["queues"] if q["name"] == INSPECT_QUEUE
+    )
     assert inspect["arguments"]["x-max-length"] == 42
     without = definitions(MEMBERS, PASSWORDS, 0)
     assert INSPECT_QUEUE not in {q["name"] for q in without["queues"]}
@@ -109,7 +141,9 @@ def matches(binding: str, key: str) -> bool:
     """Implements AMQP topic matching, without ``#``."""
     pattern = binding.split(".")
     words = key.split(".")
-    return len(pattern) == len(words) and all(p in ("*", w) for p, w in zip(pattern, words, strict=True))
+    return len(pattern) == len(words) and all(
+        p in ("*", w) for p, w in zip(pattern, words, strict=True)
+    )
 
 
 def test_a_message_is_routed_only_to_the_receiver_queue_and_the_inspect_queue() -> None:
@@ -120,7 +154,9 @@ def test_a_message_is_routed_only_to_the_receiver_queue_and_the_inspect_queue() 
             for words, queue in ((REQUEST_WORDS, inbox), (REPLY_WORDS, replies)):
                 for word in words:
                     key = routing_key(sender, receiver, word)
-                    reached = sorted(b.queue for b in every if b.source == EXCHANGE and matches(b.key, key))
+                    reached = sorted(
+                        b.queue for b in every if b.source == EXCHANGE and matches(b.key, key)
+                    )
                     assert reached == sorted([queue(receiver), INSPECT_QUEUE])
 
 
@@ -130,7 +166,9 @@ def test_every_dead_letter_is_routed_to_the_dead_letter_queue() -> None:
     for sender in MEMBERS:
         for receiver in MEMBERS:
             for word in REQUEST_WORDS + REPLY_WORDS:
-                assert [b.queue for b in dead if matches(b.key, routing_key(sender, receiver, word))] == [DEAD_QUEUE]
+                assert [
+                    b.queue for b in dead if matches(b.key, routing_key(sender, receiver, word))
+                ] == [DEAD_QUEUE]
 
 
 def test_a_message_for_a_node_without_queues_matches_no_binding() -> None:
@@ -149,10 +187,20 @@ def test_a_node_has_permissions_only_for_its_own_resources() -> None:
         assert own == [inbox(node), replies(node), INSPECT_QUEUE]
         assert shared == [EXCHANGE, DEAD_EXCHANGE, DEAD_QUEUE]
         for name in own + shared:
-            assert bool(re.search(mine.configure, name)) == (name in own), "what one may configure one may delete"
+            assert bool(re.search(mine.configure, name)) == (name in own), (
+                "what one may configure one may delete"
+            )
             assert re.search(mine.write, name)
         foreign = [queue(other) for other in MEMBERS if other != node for queue in (inbox, replies)]
-        for name in [*foreign, "amq.default", "", "amq.topic", "gitquorum.other", inbox(node) + "x", "x" + inbox(node)]:
+        for name in [
+            *foreign,
+            "amq.default",
+            "",
+            "amq.topic",
+            "gitquorum.other",
+            inbox(node) + "x",
+            "x" + inbox(node),
+        ]:
             assert not any(re.search(p, name) for p in (mine.configure, mine.write, mine.read))
         assert not re.search(mine.read, INSPECT_QUEUE)
         assert re.search(mine.read, inbox(node))
@@ -175,7 +223,9 @@ def test_a_node_may_publish_and_bind_only_under_its_own_name() -> None:
             for binding in (*for_node(other, 10).bindings, *for_node(other, 10).inspect_bindings):
                 assert bool(re.search(topics[binding.source][1], binding.key)) == (other == node)
             for key in (routing_key(other, node, REQUESTS), routing_key(node, other, REQUESTS)):
-                assert not re.search(topics[DEAD_EXCHANGE][0], key), "dead letters are the broker's to write"
+                assert not re.search(topics[DEAD_EXCHANGE][0], key), (
+                    "dead letters are the broker's to write"
+                )
         assert not re.search(read, "#")
         assert not re.search(topics[DEAD_EXCHANGE][1], "#")
 

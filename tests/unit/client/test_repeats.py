@@ -23,7 +23,11 @@ from tests.support.fakes.command_cluster import Recorder
 READY = "GET /readyz?role=write"
 LOOKUP = "/transactions/tx-7?repo=a/b&base=0"
 UNKNOWN: Answer = (202, {}, {"Location": LOOKUP})
-DONE: Answer = (200, {"version": 1, "quorum": 2, "transaction_id": "tx-1", "committed_on": [], "changed": True}, {})
+DONE: Answer = (
+    200,
+    {"version": 1, "quorum": 2, "transaction_id": "tx-1", "committed_on": [], "changed": True},
+    {},
+)
 
 
 @pytest.fixture(autouse=True)
@@ -41,7 +45,8 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 
 
 def script(server: Server, *answers: Answer) -> list[Asked]:
-    """Gives the answers in turn, and then repeats the last. Returns the requests that have received them."""
+    """Gives the answers in turn, and then repeats the last.
+    Returns the requests that have received them."""
     asked: list[Asked] = []
 
     def answer(each: Asked) -> Answer:
@@ -53,7 +58,11 @@ def script(server: Server, *answers: Answer) -> list[Asked]:
 
 
 def refusal(slug: str, status: int = 503, after: str = "0") -> Answer:
-    return status, {"type": f"/problems/{slug}", "detail": "not now"}, {"Retry-After": after} if after else {}
+    return (
+        status,
+        {"type": f"/problems/{slug}", "detail": "not now"},
+        {"Retry-After": after} if after else {},
+    )
 
 
 @pytest.mark.parametrize(
@@ -72,14 +81,20 @@ def refusal(slug: str, status: int = 503, after: str = "0") -> Answer:
         ("GET", refusal("internal-error", 500), False),
     ],
 )
-def test_only_a_safe_request_is_repeated(server: Server, capsys: Any, method: str, first: Answer, is_repeated: bool) -> None:
+def test_only_a_safe_request_is_repeated(
+    server: Server, capsys: Any, method: str, first: Answer, is_repeated: bool
+) -> None:
     asked = script(server, first, DONE)
     assert request(server.url, method, "/thing").ok is is_repeated
-    assert (len(asked), capsys.readouterr().err) == ((2, "trying again in 0 s: not now\n") if is_repeated else (1, ""))
+    assert (len(asked), capsys.readouterr().err) == (
+        (2, "trying again in 0 s: not now\n") if is_repeated else (1, "")
+    )
 
 
 @pytest.mark.parametrize(("readiness", "attempts"), [(200, 4), (503, 1)])
-def test_repeats_are_bounded_and_need_a_quorum(server: Server, readiness: int, attempts: int) -> None:
+def test_repeats_are_bounded_and_need_a_quorum(
+    server: Server, readiness: int, attempts: int
+) -> None:
     server.answer(READY, readiness, {})
     asked = script(server, refusal("quorum-not-reached"))
     with refused(Exit.UNAVAILABLE, "a/b was not created: not now"):
@@ -94,14 +109,18 @@ def test_a_probe_is_not_repeated(server: Server) -> None:
 
 
 @pytest.mark.parametrize(("outcome", "attempts"), [("aborted", 2), ("committed", 1)])
-def test_an_unknown_edit_is_repeated_only_if_it_was_aborted(server: Server, outcome: str, attempts: int) -> None:
+def test_an_unknown_edit_is_repeated_only_if_it_was_aborted(
+    server: Server, outcome: str, attempts: int
+) -> None:
     server.answer(f"GET {LOOKUP}", 200, {"outcome": outcome})
     asked = script(server, UNKNOWN, DONE)
     assert change(server.url, {"ada": {"kind": "user"}}, "failed", check_with="")
     assert len(asked) == attempts
 
 
-def test_an_edit_that_stays_unknown_is_not_repeated(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_edit_that_stays_unknown_is_not_repeated(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(writes, "LOOKUP_S", 0.05)
     monkeypatch.setattr(writes, "POLL_S", 0.01)
     server.answer(f"GET {LOOKUP}", 200, {"outcome": "unknown"})

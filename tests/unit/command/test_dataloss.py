@@ -1,4 +1,5 @@
-"""``gitquorum dataloss`` lists the refs stored only on an unreachable node, and reports whether other losses are possible."""
+"""``gitquorum dataloss`` lists the refs stored only on an unreachable node, and reports whether
+other losses are possible."""
 
 import shutil
 from dataclasses import replace
@@ -17,7 +18,18 @@ from node.ports.errors import JournalDamaged
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
 from node.storage.journal.journal import SqliteJournal
-from tests.support.values.journal import MAIN, ME, REPO, accept, ballot, commit, create, oid, point, update
+from tests.support.values.journal import (
+    MAIN,
+    ME,
+    REPO,
+    accept,
+    ballot,
+    commit,
+    create,
+    oid,
+    point,
+    update,
+)
 
 OLD = Holding(3, "a" * 64, {"refs/heads/main": "1", "refs/heads/gone": "2"})
 NEW = Holding(4, "b" * 64, {"refs/heads/main": "3", "refs/heads/new": "4"})
@@ -42,7 +54,14 @@ def test_refs_stored_only_on_an_unreachable_node_are_listed() -> None:
 
 
 def test_no_loss_is_reported_for_a_disk_that_is_behind() -> None:
-    assert lost(source("node-1", "answers", NEW), source("node-2", "disk", OLD), source("node-3", "disk", None)) == []
+    assert (
+        lost(
+            source("node-1", "answers", NEW),
+            source("node-2", "disk", OLD),
+            source("node-3", "disk", None),
+        )
+        == []
+    )
 
 
 def test_diverged_replicas_at_the_same_version_are_reported_as_data_loss() -> None:
@@ -64,14 +83,19 @@ async def test_reading_the_journal_of_a_dead_node_does_not_modify_it(tmp_path: P
     for change in (first, second):
         await journal.write(commit(change), at_ms=1)
     await journal.write(accept(ballot(1, 1), update(second, "t-3", point(new=6, old=5))), at_ms=1)
-    before = sorted((path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir())
+    before = sorted(
+        (path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir()
+    )
     holds, _ = _read(place)
     held = holds[str(REPO)]
     assert held.version == 2
     assert held.in_doubt is True
     assert list(_read_refs(place, [REPO])) == [(REPO, {str(MAIN): oid(5)})]
     assert held.accepted == ((str(MAIN), oid(6)),)
-    assert sorted((path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir()) == before
+    assert (
+        sorted((path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir())
+        == before
+    )
     await journal.close()
     with pytest.raises(FileNotFoundError):
         _read(ClusterNode("node-2", 3002, tmp_path / "nowhere"))
@@ -92,14 +116,23 @@ def run(monkeypatch: pytest.MonkeyPatch, *sources: Source) -> tuple[dict[str, An
     return said[0], ""
 
 
-def test_a_change_accepted_by_an_unreachable_node_is_reported_as_possibly_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The lost coordinator may have counted the unreachable node's vote and acknowledged the push."""
+def test_a_change_accepted_by_an_unreachable_node_is_reported_as_possibly_acknowledged(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The lost coordinator may have counted the unreachable node's vote and acknowledged the
+    push."""
     silent = Holding(3, "a" * 64, OLD.refs, in_doubt=True, accepted=(("refs/heads/main", "7"),))
-    sources = source("node-1", "answers", OLD), source("node-2", "disk", silent), source("node-3", "nothing", None)
+    sources = (
+        source("node-1", "answers", OLD),
+        source("node-2", "disk", silent),
+        source("node-3", "nothing", None),
+    )
     result, said = run(monkeypatch, *sources)
     assert "may have been acknowledged" in said
     (repository,) = result["repositories"]
-    assert repository["undecided"] == [{"node_id": "node-2", "ref": "refs/heads/main", "oid": "7", "kept": "1"}]
+    assert repository["undecided"] == [
+        {"node_id": "node-2", "ref": "refs/heads/main", "oid": "7", "kept": "1"}
+    ]
     settled = Holding(4, "b" * 64, NEW.refs)
     result, said = run(monkeypatch, source("node-1", "answers", settled), *sources[1:])
     # Version 4 is decided, whatever it is.
@@ -107,7 +140,9 @@ def test_a_change_accepted_by_an_unreachable_node_is_reported_as_possibly_acknow
     assert said == ""
 
 
-async def test_dataloss_reads_every_page_of_repositories(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_dataloss_reads_every_page_of_repositories(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """Stopping after one page would wrongly report that nothing would be lost."""
     monkeypatch.setattr(command, "PAGE", 2)
     place = ClusterNode("node-1", 3001, tmp_path)
@@ -118,18 +153,38 @@ async def test_dataloss_reads_every_page_of_repositories(monkeypatch: pytest.Mon
         await journal.write(commit(change), at_ms=1)
     await journal.close()
     holds = {
-        str(change.repository): Holding(1, change.position.digest, spelled=change.repository.upper()) for change in created
+        str(change.repository): Holding(
+            1, change.position.digest, spelled=change.repository.upper()
+        )
+        for change in created
     }
-    sources = [Source("node-1", "disk", holds=_read(place)[0]), Source("node-2", "answers", holds=holds)]
-    monkeypatch.setattr(command, "_queried_refs", lambda node, names: [(name, {}) for name in names if name.isupper()])
+    sources = [
+        Source("node-1", "disk", holds=_read(place)[0]),
+        Source("node-2", "answers", holds=holds),
+    ]
+    monkeypatch.setattr(
+        command,
+        "_queried_refs",
+        lambda node, names: [(name, {}) for name in names if name.isupper()],
+    )
     command._add_refs([place, place], sources, sorted(holds))
-    assert [name for source in sources for name, held in source.holds.items() if held.refs is not None] == ["o/r4"] * 2
-    assert _repository("o/r4", sources)["lost"] == [{"node_id": "node-1", "ref": MAIN, "oid": oid(5), "kept": None}]
+    assert [
+        name for source in sources for name, held in source.holds.items() if held.refs is not None
+    ] == ["o/r4"] * 2
+    assert _repository("o/r4", sources)["lost"] == [
+        {"node_id": "node-1", "ref": MAIN, "oid": oid(5), "kept": None}
+    ]
 
 
-def test_the_report_is_uncertain_if_a_node_has_lost_its_journal(monkeypatch: pytest.MonkeyPatch) -> None:
-    wiped = Source("node-2", "disk", "503", forgot="it has lost its earlier data: its journal is empty")
-    result, said = run(monkeypatch, source("node-1", "answers", OLD), wiped, source("node-3", "nothing", None))
+def test_the_report_is_uncertain_if_a_node_has_lost_its_journal(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    wiped = Source(
+        "node-2", "disk", "503", forgot="it has lost its earlier data: its journal is empty"
+    )
+    result, said = run(
+        monkeypatch, source("node-1", "answers", OLD), wiped, source("node-3", "nothing", None)
+    )
     assert not result["certain"]
     assert "only node-2, node-3 held" in said
 
@@ -150,7 +205,9 @@ async def test_dataloss_reads_from_the_journal_whether_a_node_has_lost_data(tmp_
     await journal.close()
 
 
-def test_the_journal_is_copied_again_if_its_wal_was_reset_meanwhile(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_the_journal_is_copied_again_if_its_wal_was_reset_meanwhile(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     database = tmp_path / "journal.sqlite"
     log = tmp_path / "journal.sqlite-wal"
     folder = tmp_path / "copy"
@@ -174,13 +231,30 @@ def test_the_journal_is_copied_again_if_its_wal_was_reset_meanwhile(monkeypatch:
 
 @pytest.mark.parametrize(
     ("voters", "proposed", "unrestored", "certain"),
-    [("125", "", "", True), ("156", "", "", False), ("125", "156", "", False), ("125", "", "2", False)],
+    [
+        ("125", "", "", True),
+        ("156", "", "", False),
+        ("125", "156", "", False),
+        ("125", "", "2", False),
+    ],
 )
-def test_the_report_is_certain_only_if_every_majority_includes_an_inspected_node(voters, proposed, unrestored, certain):
+def test_the_report_is_certain_only_if_every_majority_includes_an_inspected_node(
+    voters, proposed, unrestored, certain
+):
     held = replace(OLD, voters=VoterSet.of(f"node-{n}" for n in voters))
-    held.next_voters = held.voters.successor((f"node-{n}" for n in proposed), 1) if proposed else None
+    held.next_voters = (
+        held.voters.successor((f"node-{n}" for n in proposed), 1) if proposed else None
+    )
     known = [
         source("node-1", "disk", held),
-        *(Source(f"node-{n}", "answers", unrestored={"alice/one"} if n == unrestored else set()) for n in "234"),
+        *(
+            Source(f"node-{n}", "answers", unrestored={"alice/one"} if n == unrestored else set())
+            for n in "234"
+        ),
     ]
-    assert command._certain("alice/one", [*known, Source("node-5", "nothing"), Source("node-6", "nothing")], known) == certain
+    assert (
+        command._certain(
+            "alice/one", [*known, Source("node-5", "nothing"), Source("node-6", "nothing")], known
+        )
+        == certain
+    )

@@ -1,4 +1,5 @@
-"""No suggested command destroys data. Destructive commands prompt in interactive use, but not in scripts."""
+"""No suggested command destroys data.
+Destructive commands prompt in interactive use, but not in scripts."""
 
 import io
 import os
@@ -32,9 +33,12 @@ def type_on_terminal(monkeypatch, answer):
 
 @pytest.mark.parametrize("command", ["down --purge", "init --force"])
 @pytest.mark.parametrize(
-    ("answer", "flag", "deleted"), [("\n", "", False), ("y\n", "", True), ("", "-y", True), (None, "", True)]
+    ("answer", "flag", "deleted"),
+    [("\n", "", False), ("y\n", "", True), ("", "-y", True), (None, "", True)],
 )
-def test_deleting_a_cluster_lists_what_will_be_lost(home, monkeypatch, capsys, command, answer, flag, deleted):
+def test_deleting_a_cluster_lists_what_will_be_lost(
+    home, monkeypatch, capsys, command, answer, flag, deleted
+):
     (home.folder / "node-fetch").mkdir()
     if answer is not None:
         type_on_terminal(monkeypatch, answer)

@@ -27,7 +27,11 @@ def node():
 
 def problems(node, capsys):
     code = main(["doctor", "--node", node.url, "--json"])
-    found = {each["check"]: each["detail"] for each in json.loads(capsys.readouterr().out) if each["state"] == "problem"}
+    found = {
+        each["check"]: each["detail"]
+        for each in json.loads(capsys.readouterr().out)
+        if each["state"] == "problem"
+    }
     assert code == bool(found)
     return found
 
@@ -36,14 +40,22 @@ def problems(node, capsys):
     ("health", "expected"),
     [
         ({"lfs_store_problem": ""}, {}),
-        ({"lfs_store_problem": "403 InvalidAccessKeyId"}, {"bucket": "node-1: 403 InvalidAccessKeyId"}),
+        (
+            {"lfs_store_problem": "403 InvalidAccessKeyId"},
+            {"bucket": "node-1: 403 InvalidAccessKeyId"},
+        ),
         ({"problem": "permission denied: HEAD"}, {"nodes": "node-1: permission denied: HEAD"}),
-        ({"degraded": "disk_slow", "problem": "disk slow"}, {"nodes": "node-1 is degraded (disk_slow): disk slow"}),
+        (
+            {"degraded": "disk_slow", "problem": "disk slow"},
+            {"nodes": "node-1 is degraded (disk_slow): disk slow"},
+        ),
         ({"degraded": "behind", "problem": "it lacks changes"}, {}),
         ({"ssh": "closed"}, {"ssh": "the SSH port is closed on node-1"}),
     ],
 )
-def test_a_broken_component_of_a_ready_node_is_reported(node, capsys, monkeypatch, health, expected):
+def test_a_broken_component_of_a_ready_node_is_reported(
+    node, capsys, monkeypatch, health, expected
+):
     monkeypatch.setattr("node.command.doctor.run.RECHECK_S", 0)
     node.answer("GET /health", 200, HEALTH | health)
     assert problems(node, capsys) == expected
@@ -58,12 +70,20 @@ def test_doctor_asks_the_cluster_about_an_unreachable_member(node, capsys, state
 
 
 async def test_an_ssh_port_that_drops_every_connection_is_reported(node, capsys):
-    async with await asyncio.start_server(lambda _, writer: writer.transport.abort(), "127.0.0.1") as server:
-        node.answer("GET /-/ssh", 200, {"url": f"ssh://git@127.0.0.1:{server.sockets[0].getsockname()[1]}", "known_hosts": []})
+    async with await asyncio.start_server(
+        lambda _, writer: writer.transport.abort(), "127.0.0.1"
+    ) as server:
+        node.answer(
+            "GET /-/ssh",
+            200,
+            {"url": f"ssh://git@127.0.0.1:{server.sockets[0].getsockname()[1]}", "known_hosts": []},
+        )
         assert "the handshake failed" in (await asyncio.to_thread(problems, node, capsys))["ssh"]
 
 
-@pytest.mark.parametrize(("encoding", "cause"), [("utf-8-sig", "with a byte order mark"), ("utf-16", "as UTF-16")])
+@pytest.mark.parametrize(
+    ("encoding", "cause"), [("utf-8-sig", "with a byte order mark"), ("utf-16", "as UTF-16")]
+)
 def test_a_webhook_key_altered_by_an_editor_is_reported_with_the_cause(tmp_path, encoding, cause):
     here = init(Home(tmp_path), nodes=2).nodes[0]
     here.config.write_text('hook_targets = ["https://ci.example.org"]\n' + here.config.read_text())
@@ -77,7 +97,9 @@ def test_a_webhook_key_altered_by_an_editor_is_reported_with_the_cause(tmp_path,
         return found
 
     assert check(plain, plain).state == "ok"
-    assert check(plain, resaved).detail.endswith(f"node-2: fingerprint {fingerprint(resaved.strip())} (saved {cause})")
+    assert check(plain, resaved).detail.endswith(
+        f"node-2: fingerprint {fingerprint(resaved.strip())} (saved {cause})"
+    )
     file.write_bytes(resaved)
     assert f"changed on node-1 (saved {cause})" in check(plain, plain).detail
     assert check(resaved, resaved).state == "note"

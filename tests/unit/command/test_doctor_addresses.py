@@ -12,7 +12,10 @@ UPDATE = (f"gitquorum node update node-2 --url {OLD} --node node-1",)
 def statuses(folder, *, known_at, serving):
     peer = {"node_id": "node-2", "url": NEW, "state": "suspected", "reason": "refused"}
     return {
-        ClusterNode("node-1", 0, folder, "http://127.0.0.1:3001"): {"serving": True, "health": {"peers": [peer]}},
+        ClusterNode("node-1", 0, folder, "http://127.0.0.1:3001"): {
+            "serving": True,
+            "health": {"peers": [peer]},
+        },
         ClusterNode("node-2", 0, folder / "node-2", known_at): {"serving": serving, "health": None},
     }
 

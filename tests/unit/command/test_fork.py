@@ -1,4 +1,5 @@
-"""``gitquorum repo fork`` explains a 404: either the parent is hidden, or the target namespace belongs to another owner."""
+"""``gitquorum repo fork`` explains a 404: either the parent is hidden, or the target namespace
+belongs to another owner."""
 
 import pytest
 
@@ -9,9 +10,12 @@ from node.command.repo import repositories as repos
 
 
 @pytest.mark.parametrize(
-    ("parent", "said"), [(200, "^alice/copy is outside your namespace"), (404, "^alice/web was not found")]
+    ("parent", "said"),
+    [(200, "^alice/copy is outside your namespace"), (404, "^alice/web was not found")],
 )
-def test_a_refused_fork_reports_a_single_cause(monkeypatch: pytest.MonkeyPatch, parent: int, said: str) -> None:
+def test_a_refused_fork_reports_a_single_cause(
+    monkeypatch: pytest.MonkeyPatch, parent: int, said: str
+) -> None:
     monkeypatch.setattr(repos, "write", lambda *_, **__: NodeAnswer(404, {}))
     monkeypatch.setattr(repos, "get", lambda *_: NodeAnswer(parent, {}))
     with pytest.raises(CommandError, match=said):

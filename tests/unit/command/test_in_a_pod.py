@@ -23,7 +23,9 @@ members = [{{id = "git-0", url = "{POD}", public_keys = ["{"A" * 43}="]}}]
 def test_doctor_tries_ssh_for_a_user_without_a_name(monkeypatch, tmp_path):
     monkeypatch.setattr("os.environ", {"HOME": str(tmp_path)})
     monkeypatch.setattr(pwd, "getpwuid", {}.__getitem__)
-    assert "the handshake failed" in asyncio.run(_handshake(f"ssh://git@127.0.0.1:{free_port_range(1)}", []))
+    assert "the handshake failed" in asyncio.run(
+        _handshake(f"ssh://git@127.0.0.1:{free_port_range(1)}", [])
+    )
 
 
 def test_advice_names_the_public_url_of_the_pods_own_cluster(tmp_path):

@@ -13,7 +13,14 @@ from node.client.errors import Exit
 from node.client.urls import may_share_token, node_url
 from tests.support.fakes.canned_server import Server, answering
 
-ADA = {"access": "tokens", "name": "ada/laptop", "account": "ada", "may": "write", "cluster_admin": False, "ends": None}
+ADA = {
+    "access": "tokens",
+    "name": "ada/laptop",
+    "account": "ada",
+    "may": "write",
+    "cluster_admin": False,
+    "ends": None,
+}
 
 
 @pytest.fixture
@@ -23,10 +30,21 @@ def node(tmp_path, monkeypatch):
     def answer(asked):
         if asked.path != "/git/whoami":
             return 404, {}, {}
-        return (200, ADA, {}) if asked.headers.get("Authorization") == "Bearer gqt_good" else (401, {"detail": "Unknown."}, {})
+        return (
+            (200, ADA, {})
+            if asked.headers.get("Authorization") == "Bearer gqt_good"
+            else (401, {"detail": "Unknown."}, {})
+        )
 
     monkeypatch.chdir(tmp_path)
-    for name in ("GITQUORUM_HOME", "GITQUORUM_NODE", "GITQUORUM_TOKEN", "XDG_CONFIG_HOME", "GIT_CONFIG_GLOBAL", "GIT_ASKPASS"):
+    for name in (
+        "GITQUORUM_HOME",
+        "GITQUORUM_NODE",
+        "GITQUORUM_TOKEN",
+        "XDG_CONFIG_HOME",
+        "GIT_CONFIG_GLOBAL",
+        "GIT_ASKPASS",
+    ):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("GIT_TERMINAL_PROMPT", "0")
@@ -39,14 +57,22 @@ def node(tmp_path, monkeypatch):
 @pytest.fixture
 def login(monkeypatch):
     def run(*urls, token="gqt_good"):
-        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(f"{token}\r\n".encode("utf-8-sig"))))
+        monkeypatch.setattr(
+            sys, "stdin", io.TextIOWrapper(io.BytesIO(f"{token}\r\n".encode("utf-8-sig")))
+        )
         return main(["login", *urls])
 
     return run
 
 
 def git_password(url):
-    done = subprocess.run(["git", "credential", "fill"], input=f"url={url}\n", text=True, capture_output=True, check=False)
+    done = subprocess.run(
+        ["git", "credential", "fill"],
+        input=f"url={url}\n",
+        text=True,
+        capture_output=True,
+        check=False,
+    )
     return done.stdout.partition("password=")[2].strip()
 
 
@@ -99,9 +125,20 @@ def test_a_command_with_a_mistyped_folder_does_not_use_the_saved_login(node, log
 
 @pytest.mark.parametrize(
     "command",
-    ["status", "verify", "doctor", "selfcheck", "dataloss", "repair a/b --node 2", "rejoin --node 2", "ssh known-hosts"],
+    [
+        "status",
+        "verify",
+        "doctor",
+        "selfcheck",
+        "dataloss",
+        "repair a/b --node 2",
+        "rejoin --node 2",
+        "ssh known-hosts",
+    ],
 )
-def test_cluster_wide_commands_use_the_node_url_from_the_environment(node, monkeypatch, capsys, command):
+def test_cluster_wide_commands_use_the_node_url_from_the_environment(
+    node, monkeypatch, capsys, command
+):
     monkeypatch.setenv("GITQUORUM_NODE", node.url)
     monkeypatch.setenv("GITQUORUM_TOKEN", "\ufeffgqt_good\r")
     assert main(command.split()) != Exit.OK
@@ -110,7 +147,12 @@ def test_cluster_wide_commands_use_the_node_url_from_the_environment(node, monke
 
 
 def test_pagination_works_if_the_node_url_has_a_path_prefix(node, capsys):
-    node.answer("GET /git/repos?limit=100", 200, {"repositories": []}, Link='</git/repos?cursor=a>; rel="next"')
+    node.answer(
+        "GET /git/repos?limit=100",
+        200,
+        {"repositories": []},
+        Link='</git/repos?cursor=a>; rel="next"',
+    )
     node.answer("GET /git/repos?cursor=a", 200, {"repositories": [{"repo_id": "ada/web"}]})
     assert main(["repo", "list", "--node", node.url]) == Exit.OK
     assert "ada/web" in capsys.readouterr().out
@@ -123,7 +165,11 @@ def test_a_token_is_never_shared_with_a_plain_http_node():
     assert not may_share_token("http://a.example", "http://127.0.0.1:3002")
 
 
-def test_a_ca_file_with_trust_settings_is_refused_with_the_command_that_converts_it(tmp_path, capsys, node):
-    (tmp_path / "ca.pem").write_text("-----BEGIN TRUSTED CERTIFICATE-----\nMIIB\n-----END TRUSTED CERTIFICATE-----\n")
+def test_a_ca_file_with_trust_settings_is_refused_with_the_command_that_converts_it(
+    tmp_path, capsys, node
+):
+    (tmp_path / "ca.pem").write_text(
+        "-----BEGIN TRUSTED CERTIFICATE-----\nMIIB\n-----END TRUSTED CERTIFICATE-----\n"
+    )
     assert main(["login", node.url, "--ca-file", "ca.pem"]) == Exit.USAGE
     assert "openssl x509 -in ca.pem" in " ".join(capsys.readouterr().err.split())

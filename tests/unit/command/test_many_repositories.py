@@ -37,8 +37,14 @@ def test_a_disk_map_iterates_in_order_even_if_modified_between_pages(monkeypatch
     assert list(numbers.items()) == [("a", 4), ("c", 2), ("e", 0)]
     assert len(numbers) == 3
     assert "z" not in numbers
-    encoded = "".join(json_pieces({"keys": numbers.keys(), "values": numbers.values(), "none": {}.keys()}, indent=2))
-    assert encoded == json.dumps({"keys": ["a", "c", "e"], "values": [4, 2, 0], "none": []}, indent=2)
+    encoded = "".join(
+        json_pieces(
+            {"keys": numbers.keys(), "values": numbers.values(), "none": {}.keys()}, indent=2
+        )
+    )
+    assert encoded == json.dumps(
+        {"keys": ["a", "c", "e"], "values": [4, 2, 0], "none": []}, indent=2
+    )
 
 
 def test_a_full_temporary_folder_is_reported_with_advice():
@@ -51,7 +57,11 @@ def test_a_full_temporary_folder_is_reported_with_advice():
 def test_a_missing_temporary_folder_is_not_blamed_on_the_backup_folder(tmp_path, monkeypatch):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
     register = replace(snapshot().register, packs={})
-    with pytest.raises(TemporaryFileFailed, match="set TMPDIR"), writing(tmp_path) as folder, objects_of(folder, register):
+    with (
+        pytest.raises(TemporaryFileFailed, match="set TMPDIR"),
+        writing(tmp_path) as folder,
+        objects_of(folder, register),
+    ):
         pass
 
 
@@ -73,15 +83,28 @@ def test_pruning_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monke
 def test_verifying_a_snapshot_does_not_load_the_repository_list_into_memory(monkeypatch):
     monkeypatch.setattr("node.protocol.recovery.snapshot.REFS_PER_PAGE", 2)
     monkeypatch.setattr("node.protocol.model.certificate.Certificate.flaw", lambda *_: None)
-    refs = {"refs/tags/ada": Ref("1" * 40)} | {entry_tag(f"acme/{name}"): Ref("2" * 40) for name in "abc"}
+    refs = {"refs/tags/ada": Ref("1" * 40)} | {
+        entry_tag(f"acme/{name}"): Ref("2" * 40) for name in "abc"
+    }
     made = snapshot()
     register = replace(made.register, repository=ACCESS_REPOSITORY.key, refs=RefTable(refs))
-    change = replace(made.entry.change, repository=ACCESS_REPOSITORY.key, name=ACCESS_REPOSITORY.key, value=register.value)
-    certificate = replace(made.entry.certificate, repository=ACCESS_REPOSITORY.key, position=change.position)
-    made = replace(made, register=register, entry=replace(made.entry, change=change, certificate=certificate))
+    change = replace(
+        made.entry.change,
+        repository=ACCESS_REPOSITORY.key,
+        name=ACCESS_REPOSITORY.key,
+        value=register.value,
+    )
+    certificate = replace(
+        made.entry.certificate, repository=ACCESS_REPOSITORY.key, position=change.position
+    )
+    made = replace(
+        made, register=register, entry=replace(made.entry, change=change, certificate=certificate)
+    )
     first, second = (msgspec.json.encode(made.page(number)) for number in range(2))
     assert list(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS).refs) == ["refs/tags/ada"]
-    assert dict(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS, with_list=True).refs) == refs
+    assert (
+        dict(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS, with_list=True).refs) == refs
+    )
     for lines in ([first], [first, second, second], [first, second.replace(b"acme/c", b"acme/d")]):
         with pytest.raises(HistoryRefused, match="not the value"):
             value_in(lines, ACCESS_REPOSITORY.key, SIGNERS)
@@ -91,10 +114,14 @@ def test_a_large_backup_uses_separate_table_files_in_format_3(tmp_path, monkeypa
     monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 0)
     made = snapshot()
     with writing(tmp_path) as folder:
-        saved = Saved(made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot"))
+        saved = Saved(
+            made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
+        )
         for level, name in ((2, "acme/Web"), (3, "acme/old"), (3, "acme/new"), (3, "acme/new")):
             folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: name}), level)
-        assert json.loads((tmp_path / backup_file(1)).read_bytes())["backup"]["names"] == {NAME: "acme/Web"}
+        assert json.loads((tmp_path / backup_file(1)).read_bytes())["backup"]["names"] == {
+            NAME: "acme/Web"
+        }
         assert remove_old(folder, 2).removed == [1, 2]
         last = folder.backup(4)
         tables = [file_of(digest, "table") for digest in last.tables]
@@ -114,17 +141,29 @@ def test_dataloss_loads_only_the_relevant_entries_of_the_repository_list(monkeyp
     stays = {"same": "1", "moved": "2", "deleted": "3", "accepted": "4", "recent": "5"}
     disks = {"node-2": {**stays, "moved": "6", "new": "7"}, "node-3": {"same": "0"}}
     del disks["node-2"]["deleted"]
-    monkeypatch.setattr(dataloss, "_queried_refs", lambda node, names: [(ACCESS_REPOSITORY.key, stays)])
-    monkeypatch.setattr(dataloss, "_read_refs", lambda node, names: [(ACCESS_REPOSITORY.key, disks[node.id])])
+    monkeypatch.setattr(
+        dataloss, "_queried_refs", lambda node, names: [(ACCESS_REPOSITORY.key, stays)]
+    )
+    monkeypatch.setattr(
+        dataloss, "_read_refs", lambda node, names: [(ACCESS_REPOSITORY.key, disks[node.id])]
+    )
     sources = [Source("node-1", "answers"), Source("node-2", "disk"), Source("node-3", "disk")]
     for source, held in zip(
-        sources, (Holding(3, "a"), Holding(4, "b", accepted=(("accepted", "8"),)), Holding(1, "c")), strict=True
+        sources,
+        (Holding(3, "a"), Holding(4, "b", accepted=(("accepted", "8"),)), Holding(1, "c")),
+        strict=True,
     ):
         source.holds[ACCESS_REPOSITORY.key] = held
-    dataloss._add_refs([ClusterNode(source.id, 3000, Path("/nowhere")) for source in sources], sources, [ACCESS_REPOSITORY.key])
+    dataloss._add_refs(
+        [ClusterNode(source.id, 3000, Path("/nowhere")) for source in sources],
+        sources,
+        [ACCESS_REPOSITORY.key],
+    )
     assert set(sources[0].holds[ACCESS_REPOSITORY.key].refs) == {"moved", "deleted", "accepted"}
     found = dataloss._repository(ACCESS_REPOSITORY.key, sources)
-    assert [(each["ref"], each["oid"], each["kept"]) for each in (*found["lost"], *found["undecided"])] == [
+    assert [
+        (each["ref"], each["oid"], each["kept"]) for each in (*found["lost"], *found["undecided"])
+    ] == [
         ("moved", "6", "2"),
         ("new", "7", None),
         ("deleted", None, "3"),

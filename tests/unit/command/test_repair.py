@@ -1,4 +1,5 @@
-"""Tests the requests and output of ``gitquorum repair``, for both existing and missing repositories."""
+"""Tests the requests and output of ``gitquorum repair``, for both existing and missing
+repositories."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -11,10 +12,14 @@ from node.command.integrity import repair as command
 from node.command.output import Output
 from tests.support.exits import refused
 
-HOME: Any = SimpleNamespace(load=lambda: SimpleNamespace(node=lambda name: SimpleNamespace(id=name, url="http://node")))
+HOME: Any = SimpleNamespace(
+    load=lambda: SimpleNamespace(node=lambda name: SimpleNamespace(id=name, url="http://node"))
+)
 
 
-def answers(monkeypatch: pytest.MonkeyPatch, known: NodeAnswer, found: tuple[str, ...] = (), would: str = "") -> list[str]:
+def answers(
+    monkeypatch: pytest.MonkeyPatch, known: NodeAnswer, found: tuple[str, ...] = (), would: str = ""
+) -> list[str]:
     asked: list[str] = []
 
     def get(url: str, path: str, *_: object, **__: object) -> NodeAnswer:
@@ -48,7 +53,9 @@ def test_a_missing_repository_is_reported_as_not_found(monkeypatch: pytest.Monke
 def test_repair_only_prints_its_plan_without_the_yes_flag(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], status: int
 ) -> None:
-    asked = answers(monkeypatch, NodeAnswer(status, {}), ("pack: p is corrupt",), "the whole node would rejoin")
+    asked = answers(
+        monkeypatch, NodeAnswer(status, {}), ("pack: p is corrupt",), "the whole node would rejoin"
+    )
     command.repair(HOME, "alice/one", "node-2", Output(), yes=False)
     said = capsys.readouterr().out
     assert "pack: p is corrupt" in said
@@ -57,7 +64,9 @@ def test_repair_only_prints_its_plan_without_the_yes_flag(
     assert not any(path.startswith("POST") for path in asked)
 
 
-def test_repair_runs_with_the_yes_flag(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_repair_runs_with_the_yes_flag(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     asked = answers(monkeypatch, NodeAnswer(200, {}), ("pack: p is corrupt",))
     command.repair(HOME, "alice/one", "node-2", Output(), yes=True)
     assert "pack fetched" in capsys.readouterr().out
@@ -67,7 +76,11 @@ def test_repair_runs_with_the_yes_flag(monkeypatch: pytest.MonkeyPatch, capsys: 
 def test_a_replica_that_is_set_aside_is_not_reported_as_intact(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    answers(monkeypatch, NodeAnswer(503, {}), would="it would stay set aside, for what no repair ends: two digests")
+    answers(
+        monkeypatch,
+        NodeAnswer(503, {}),
+        would="it would stay set aside, for what no repair ends: two digests",
+    )
     command.repair(HOME, "alice/one", "node-2", Output(), yes=False)
     said = capsys.readouterr().out
     assert "two digests" in said

@@ -1,4 +1,5 @@
-"""``gitquorum repo`` and ``tx`` against a scripted server. Each outcome of a write has its own exit code."""
+"""``gitquorum repo`` and ``tx`` against a scripted server.
+Each outcome of a write has its own exit code."""
 
 import json
 import socket
@@ -17,7 +18,12 @@ from tests.support.exits import refused
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder
 
-COMMITTED = {"version": 1, "quorum": 2, "transaction_id": "tx-1", "committed_on": ["node-1", "node-2"]}
+COMMITTED = {
+    "version": 1,
+    "quorum": 2,
+    "transaction_id": "tx-1",
+    "committed_on": ["node-1", "node-2"],
+}
 
 
 @pytest.fixture
@@ -41,7 +47,11 @@ def test_creating_an_existing_repository_fails(server: Server) -> None:
 
 
 def test_an_aborted_write_exits_with_4_and_prints_the_reason(server: Server) -> None:
-    server.answer("POST /repos", 503, {"title": "Quorum not reached", "detail": "quorum not reached (1/2): node-2 no answer"})
+    server.answer(
+        "POST /repos",
+        503,
+        {"title": "Quorum not reached", "detail": "quorum not reached (1/2): node-2 no answer"},
+    )
     with refused(Exit.UNAVAILABLE, r"alice/project was not created: quorum not reached \(1/2\)"):
         repos.create(server.url, "alice/project", Recorder())
 
@@ -53,14 +63,20 @@ def test_an_unknown_outcome_exits_with_5_and_names_the_transaction(server: Serve
 
 
 @pytest.mark.parametrize("status", [502, 504])
-def test_a_write_that_a_proxy_gives_up_on_is_reported_as_unknown(server: Server, status: int) -> None:
+def test_a_write_that_a_proxy_gives_up_on_is_reported_as_unknown(
+    server: Server, status: int
+) -> None:
     server.answer("POST /repos", status, b"<h1>Gateway</h1>")
     with refused(Exit.UNKNOWN, f"outcome unknown: HTTP {status}"):
         repos.create(server.url, "alice/project", Recorder())
 
 
-def test_an_unanswered_write_is_reported_as_unknown_not_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writes, "request", lambda *what, **how: rest.request(*what, **how | {"timeout_s": 0.3}))
+def test_an_unanswered_write_is_reported_as_unknown_not_failed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(
+        writes, "request", lambda *what, **how: rest.request(*what, **how | {"timeout_s": 0.3})
+    )
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         with refused(Exit.UNKNOWN, "outcome unknown: .* timed out"):
@@ -107,7 +123,9 @@ def test_delete_proceeds_after_confirmation(server: Server) -> None:
     server.answer("GET /repos/alice/project/deletion-preview", 404, {})
     server.answer("GET /repos/alice/project", 200, {"version": 7})
     server.answer("DELETE /repos/alice/project", 200, {"deleted": True, **COMMITTED})
-    assert deletion.delete(server.url, "alice/project", Recorder(as_json=True), lambda _: True)["deleted"]
+    assert deletion.delete(server.url, "alice/project", Recorder(as_json=True), lambda _: True)[
+        "deleted"
+    ]
 
 
 def test_a_missing_repository_is_reported_as_not_found(server: Server) -> None:
@@ -162,7 +180,12 @@ def test_tx_show_returns_the_transaction_record(server: Server) -> None:
 def test_tx_show_accepts_a_transaction_url_but_queries_the_configured_node(server: Server) -> None:
     record = {"outcome": "aborted"}
     server.answer("GET /transactions/tx-1.2?repo=a/b&base=0", 200, record)
-    assert transactions.show(server.url, "http://gone:1/transactions/tx-1.2?repo=a/b&base=0", Recorder()) == record
+    assert (
+        transactions.show(
+            server.url, "http://gone:1/transactions/tx-1.2?repo=a/b&base=0", Recorder()
+        )
+        == record
+    )
     assert transactions.show(server.url, "tx-1.2", Recorder(), "a/b", 0) == record
     with refused(Exit.USAGE, "put the URL in quotes"):
         transactions.show(server.url, "http://gone:1/transactions/tx-1.2?repo=a/b", Recorder())
@@ -186,14 +209,20 @@ def test_the_first_reachable_node_is_used(server: Server) -> None:
         rest.first_alive([dead])
 
 
-def test_the_proxy_in_the_environment_is_ignored(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_proxy_in_the_environment_is_ignored(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:9")
     server.answer("GET /livez", 200, {})
     assert rest.get(server.url, "/livez").ok
 
 
-def test_the_owner_filter_is_applied_locally_if_the_node_does_not_support_it(server: Server) -> None:
+def test_the_owner_filter_is_applied_locally_if_the_node_does_not_support_it(
+    server: Server,
+) -> None:
     server.answer("GET /repos?limit=1000&owner=b", 422, {"title": "Invalid request"})
     server.answer("GET /repos?limit=1000", 200, {"repositories": [{"repo_id": "a/a"}], "next": "c"})
-    server.answer("GET /repos?limit=1000&cursor=c", 200, {"repositories": [{"repo_id": "B/b"}], "next": None})
+    server.answer(
+        "GET /repos?limit=1000&cursor=c", 200, {"repositories": [{"repo_id": "B/b"}], "next": None}
+    )
     assert list(repos.each_listed(server.url, owner="b")) == [{"repo_id": "B/b"}]

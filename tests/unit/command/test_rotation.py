@@ -1,4 +1,5 @@
-"""Rotating the shared keys. The folders, signatures and encryption are real; requests go straight to each node's service."""
+"""Rotating the shared keys.
+The folders, signatures and encryption are real; requests go straight to each node's service."""
 
 import asyncio
 import errno
@@ -57,14 +58,20 @@ class Machines:
         self.folders = {number: parent / name for number, name in zip(URLS, made, strict=True)}
         for folder in self.folders.values():
             file = folder / "node.toml"
-            file.write_text('hook_targets = ["https://ci.example.org"]\nssh_port = 22\n' + file.read_text())
-        self.configs = {number: Config.from_file(folder / "node.toml") for number, folder in self.folders.items()}
+            file.write_text(
+                'hook_targets = ["https://ci.example.org"]\nssh_port = 22\n' + file.read_text()
+            )
+        self.configs = {
+            number: Config.from_file(folder / "node.toml")
+            for number, folder in self.folders.items()
+        }
         self.down = set()
         self.removed = set()
         self.wire = []
         self._capsys = capsys
         by_path = {config.private_key.parent: config for config in self.configs.values()}
-        monkeypatch.setattr(Config, "from_file", lambda path: by_path[path.parent])  # parsing the file is slow
+        # Parsing the file is slow.
+        monkeypatch.setattr(Config, "from_file", lambda path: by_path[path.parent])
         monkeypatch.setattr("node.command.rotation.holders.request", self.request)
 
     def exchange(self, number, question):
@@ -73,10 +80,18 @@ class Machines:
         signer = Keyring(config.me, read_private(config.private_key), nodes.public_keys)
 
         async def refresh():
-            gone = {f"node-{each}": NodeRecord(URLS[each], state="removed") for each in self.removed}
-            nodes._set(msgspec.structs.replace(nodes.current, nodes={**nodes.current.nodes, **gone}))
+            gone = {
+                f"node-{each}": NodeRecord(URLS[each], state="removed") for each in self.removed
+            }
+            nodes._set(
+                msgspec.structs.replace(nodes.current, nodes={**nodes.current.nodes, **gone})
+            )
 
-        return asyncio.run(SharedKeyService(config, nodes, signer, SimpleNamespace(refresh=refresh)).exchange(question))
+        return asyncio.run(
+            SharedKeyService(config, nodes, signer, SimpleNamespace(refresh=refresh)).exchange(
+                question
+            )
+        )
 
     def request(self, url, method, path, *, body, verify):
         number = next(number for number in URLS if URLS[number] == url)
@@ -91,7 +106,9 @@ class Machines:
         return NodeAnswer(200, {"sealed": b64encode(sealed).decode()})
 
     def run(self, number, command):
-        code = main(["-C", str(self.folders[number]), *shlex.split(command.removeprefix("gitquorum "))])
+        code = main(
+            ["-C", str(self.folders[number]), *shlex.split(command.removeprefix("gitquorum "))]
+        )
         self.said = "".join(self._capsys.readouterr())
         return code
 
@@ -107,12 +124,18 @@ class Machines:
         assert [self.run(1, command) for command in finding.commands] == [Exit.OK], self.said
 
     def all_trust_each_other(self):
-        return all(trusts(one / "ca.pem", other) for one in self.folders.values() for other in self.folders.values())
+        return all(
+            trusts(one / "ca.pem", other)
+            for one in self.folders.values()
+            for other in self.folders.values()
+        )
 
 
 def trusts(ca_file, folder):
     certificate = x509.load_pem_x509_certificate((folder / "cert.pem").read_bytes())
-    return certificate.issuer in [each.subject for each in x509.load_pem_x509_certificates(ca_file.read_bytes())]
+    return certificate.issuer in [
+        each.subject for each in x509.load_pem_x509_certificates(ca_file.read_bytes())
+    ]
 
 
 def no_node(*_, **__):
@@ -129,7 +152,8 @@ def _without_network(monkeypatch):
 
 @pytest.fixture(autouse=True)
 def _parsing_each_key_once(monkeypatch):
-    """Every step reads all keys of all machines, and the library validates a private key whenever it parses one."""
+    """Every step reads all keys of all machines, and the library validates a private key whenever
+    it parses one."""
     monkeypatch.setattr("node.crypto.authority.load_pem_private_key", cache(load_pem_private_key))
     monkeypatch.setattr("node.crypto.host_keys.load_ssh_private_key", cache(load_ssh_private_key))
 
@@ -141,7 +165,9 @@ def machines(tmp_path, monkeypatch, capsys):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(machines, monkeypatch, kind):
+def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(
+    machines, monkeypatch, kind
+):
     left = 0
 
     def run(number, step):
@@ -176,7 +202,9 @@ def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(mach
         assert machines.all_trust_each_other()
         if kind == "ca":
             for folder in machines.folders.values():
-                ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(folder / "cert.pem", folder / "tls.pem")
+                ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(
+                    folder / "cert.pem", folder / "tls.pem"
+                )
         if not killed:
             break
     assert step > 6
@@ -230,25 +258,33 @@ def test_a_node_sends_no_secrets_unless_it_can_confirm_the_member_list(machines)
     assert machines.wire == []
 
 
-def test_a_rotation_run_in_a_copied_folder_does_not_affect_running_nodes(machines, monkeypatch, tmp_path):
+def test_a_rotation_run_in_a_copied_folder_does_not_affect_running_nodes(
+    machines, monkeypatch, tmp_path
+):
     before = machines.keys("ssh")
     machines.folders[4] = shutil.copytree(machines.folders[1], tmp_path / "staging")
     monkeypatch.setattr(Config, "from_file", FROM_FILE)
     assert machines.run(4, "ssh rotate --now --yes") == Exit.UNAVAILABLE
     assert "only a copy" in machines.said
     assert machines.keys("ssh") == before
-    assert (machines.folders[4] / "ssh.key").read_bytes() != (machines.folders[1] / "ssh.key").read_bytes()
+    assert (machines.folders[4] / "ssh.key").read_bytes() != (
+        machines.folders[1] / "ssh.key"
+    ).read_bytes()
 
 
 def test_messages_are_encrypted_and_bound_to_their_sender_and_recipient(machines):
     assert machines.run(1, "hook rotate") == Exit.OK
     secret = (machines.folders[1] / "hook.key.next").read_bytes().strip()
     for _, question, sealed in machines.wire:
-        assert not [form for form in (secret, b64encode(secret)) if form in question.change + sealed]
+        assert not [
+            form for form in (secret, b64encode(secret)) if form in question.change + sealed
+        ]
     number, question, sealed = machines.wire[-1]
     stranger = Ed25519PrivateKey.generate()
     with pytest.raises(KeyRefused, match="not signed"):
-        machines.exchange(number, msgspec.structs.replace(question, answer_key=public_text(stranger)))
+        machines.exchange(
+            number, msgspec.structs.replace(question, answer_key=public_text(stranger))
+        )
     with pytest.raises(KeyRefused, match="for another node"):
         machines.exchange(2, question)
     with pytest.raises(KeyRefused, match="not signed by node-3"):
@@ -266,8 +302,12 @@ def test_a_machine_that_joins_during_a_rotation_gets_both_keys(machines, tmp_pat
         (folder / name).touch(0o600)
         (folder / name).write_bytes(content)
     authority.issue(folder, ["127.0.0.1"])
-    joined = KeyFiles(folder / "hook.key", folder / "ssh.key", (folder / "cert.pem", folder / "tls.pem")).read()
-    assert [joined[kind].fingerprints for kind in KINDS] == [machines.keys(kind)[0] for kind in KINDS]
+    joined = KeyFiles(
+        folder / "hook.key", folder / "ssh.key", (folder / "cert.pem", folder / "tls.pem")
+    ).read()
+    assert [joined[kind].fingerprints for kind in KINDS] == [
+        machines.keys(kind)[0] for kind in KINDS
+    ]
 
 
 def test_a_rotation_fails_while_the_folder_of_a_node_is_read_only(machines, monkeypatch):
@@ -283,7 +323,9 @@ def test_a_rotation_fails_while_the_folder_of_a_node_is_read_only(machines, monk
         assert machines.run(3, "hook rotate") == Exit.FAILED
         assert list(map(len, machines.keys("hook"))) == [1, 1, 1]
         assert machines.run(1, "hook rotate") == Exit.UNAVAILABLE
-        assert f"node-3: cannot write to {machines.folders[3]}: Read-only file system" in machines.said
+        assert (
+            f"node-3: cannot write to {machines.folders[3]}: Read-only file system" in machines.said
+        )
     assert machines.run(3, "hook rotate") == Exit.OK
     assert len(set(machines.keys("hook"))) == 1
 
@@ -360,9 +402,9 @@ def test_rotating_the_ca_of_a_helm_release_also_replaces_its_tls_key(tmp_path, c
     for name in ("tls.pem", "ca.key"):
         assert (old / name).read_bytes() not in (keys / name).read_bytes()
     names = [
-        x509.load_pem_x509_certificate((each / "cert.pem").read_bytes()).extensions.get_extension_for_class(
-            x509.SubjectAlternativeName
-        )
+        x509.load_pem_x509_certificate(
+            (each / "cert.pem").read_bytes()
+        ).extensions.get_extension_for_class(x509.SubjectAlternativeName)
         for each in (old, keys)
     ]
     assert names[0] == names[1]

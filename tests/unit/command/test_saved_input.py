@@ -14,7 +14,9 @@ from node.crypto.certificates import issued_by_cluster
 from node.crypto.invitations import InvitationText
 
 
-@pytest.fixture(params=[("utf-8", "\r"), ("utf-8-sig", "\r\n"), ("utf-16", "\n")], ids=["CR", "BOM", "UTF-16"])
+@pytest.fixture(
+    params=[("utf-8", "\r"), ("utf-8-sig", "\r\n"), ("utf-16", "\n")], ids=["CR", "BOM", "UTF-16"]
+)
 def saved(request):
     encoding, ending = request.param
     return lambda text: text.replace("\n", ending).encode(encoding)
@@ -23,7 +25,9 @@ def saved(request):
 @pytest.fixture
 def pipe_in(saved, monkeypatch):
     def redirect(text):
-        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(saved(text)), "utf-8", newline="\n"))
+        monkeypatch.setattr(
+            "sys.stdin", io.TextIOWrapper(io.BytesIO(saved(text)), "utf-8", newline="\n")
+        )
 
     return redirect
 

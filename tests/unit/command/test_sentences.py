@@ -17,10 +17,22 @@ from node.protocol.model.released_text import Symptom
 @pytest.mark.parametrize(
     ("reason", "code", "path"),
     [
-        (unknown_notice(Outcome(OutcomeKind.UNKNOWN, "t1", reason="why"), "http://a/git"), Exit.UNKNOWN, "/transactions/t1"),
-        (unknown_notice(Outcome(OutcomeKind.UNKNOWN, "", reason="see a/transactions/b"), ""), Exit.UNKNOWN, None),
+        (
+            unknown_notice(Outcome(OutcomeKind.UNKNOWN, "t1", reason="why"), "http://a/git"),
+            Exit.UNKNOWN,
+            "/transactions/t1",
+        ),
+        (
+            unknown_notice(Outcome(OutcomeKind.UNKNOWN, "", reason="see a/transactions/b"), ""),
+            Exit.UNKNOWN,
+            None,
+        ),
         ("quorum not reached (1/2): node-2 no answer", Exit.UNAVAILABLE, None),
-        ("no majority promised this node the repository (1/2); nothing was sent", Exit.UNAVAILABLE, None),
+        (
+            "no majority promised this node the repository (1/2); nothing was sent",
+            Exit.UNAVAILABLE,
+            None,
+        ),
         ("declined: outcome unknown, transaction t1; nothing was sent", Exit.FAILED, None),
     ],
 )
@@ -36,7 +48,10 @@ def test_only_the_nodes_own_words_determine_the_outcome_of_a_push(reason, code, 
         ("Disk failed: I/O error. Try again, or ask another node.", "DISK_FAILED"),
         ("alarm on a/b: version 3 cannot be applied: disk full", "DISK_FULL"),
         ("alarm on a/b: permission denied: repos/disk full", "PERMISSION_DENIED"),
-        ('node-2 refused a ping: 503 {"detail":"this node is rejoining"}', "PEER_REFUSES_WHILE_REJOINING"),
+        (
+            'node-2 refused a ping: 503 {"detail":"this node is rejoining"}',
+            "PEER_REFUSES_WHILE_REJOINING",
+        ),
         ("unreachable (it is new)", "UNREACHABLE"),
         ("node-1 cannot reach it", "UNREACHABLE"),
         ("acme/outreach: the copy is damaged", ""),
@@ -48,5 +63,7 @@ def test_doctor_sees_a_symptom_only_in_the_nodes_own_words(sentence, symptoms):
 
 def test_a_removal_is_repeated_until_the_node_has_checked_every_repository(monkeypatch):
     partly = NodeAnswer(409, {"detail": Reason.PARTLY_CHECKED.sentence("node-4", "acme/web")})
-    monkeypatch.setattr(nodes, "request", Mock(side_effect=[partly, partly, NodeAnswer(200, {"version": 7})]))
+    monkeypatch.setattr(
+        nodes, "request", Mock(side_effect=[partly, partly, NodeAnswer(200, {"version": 7})])
+    )
     assert removal._removed("", "node-4", Mock()) == {"version": 7}

@@ -17,7 +17,9 @@ def test_the_command_polls_infrequently_during_a_long_sweep(
     def get(url: str, path: str) -> NodeAnswer:
         return NodeAnswer(200, {"running": sum(pauses) < 600, "size": 324_500_000})
 
-    monkeypatch.setattr(sweep, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append))
+    monkeypatch.setattr(
+        sweep, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append)
+    )
     monkeypatch.setattr(sweep, "get", get)
     monkeypatch.setattr(sweep, "write", lambda *_, **__: NodeAnswer(200, {"keeps_from": 4}))
     sweep.sweep("http://node", "git/git", Output(), lambda _: True, now=True, wait_s=3600)

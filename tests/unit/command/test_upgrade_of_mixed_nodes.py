@@ -1,4 +1,5 @@
-"""Tests ``gitquorum upgrade`` while some nodes still run the previous release, which does not support the new level."""
+"""Tests ``gitquorum upgrade`` while some nodes still run the previous release, which does not
+support the new level."""
 
 import json
 
@@ -27,7 +28,9 @@ def answer(state, *supported):
         }
         for number, level in enumerate(supported, start=1)
     ]
-    return NodeAnswer(200, {"state": state, "level": OLD, "supported_level": supported[0], "members": members})
+    return NodeAnswer(
+        200, {"state": state, "level": OLD, "supported_level": supported[0], "members": members}
+    )
 
 
 def test_finalize_fails_even_if_an_old_node_reports_the_cluster_as_finalized(monkeypatch):
@@ -36,7 +39,9 @@ def test_finalize_fails_even_if_an_old_node_reports_the_cluster_as_finalized(mon
         upgrade.finalize(["old"], Recorder(), pytest.fail)
 
 
-@pytest.mark.parametrize(("urls", "state"), [(["old", "new"], "finalizing"), (["old", "old"], "finalized")])
+@pytest.mark.parametrize(
+    ("urls", "state"), [(["old", "new"], "finalizing"), (["old", "old"], "finalized")]
+)
 def test_status_prefers_a_node_that_runs_the_new_release(monkeypatch, capsys, urls, state):
     answers = {"old": answer("finalized", OLD, None), "new": answer("finalizing", HIGHEST, OLD)}
     monkeypatch.setattr(upgrade, "get", lambda url, _: answers[url])

@@ -1,4 +1,5 @@
-"""A simulated cluster with accounts and a webhook receiver. ada is the admin. bob and eve each own their own namespace."""
+"""A simulated cluster with accounts and a webhook receiver. ada is the admin. bob and eve each own
+their own namespace."""
 
 import asyncio
 from collections import Counter
@@ -50,7 +51,9 @@ class HookCluster(InProcessCluster):
     async def edit(self, patch: dict[str, Any], by: Credential = OPERATOR) -> None:
         _committed(await self.service.edits.edit(by, patch))
 
-    async def hook(self, *repos: str, name: str = "ci", by: Credential = BOB, url: str = URL) -> str:
+    async def hook(
+        self, *repos: str, name: str = "ci", by: Credential = BOB, url: str = URL
+    ) -> str:
         """Adds a hook and returns its secret."""
         await asyncio.sleep(0.01)
         made = await self.service.hooks.add(by, name, url, repos)
@@ -59,7 +62,11 @@ class HookCluster(InProcessCluster):
 
     async def make(self, *names: str) -> None:
         for name in names:
-            _committed(await self.service.names.create(RepositoryName.parse(name), by=ADA, head=None, key=None))
+            _committed(
+                await self.service.names.create(
+                    RepositoryName.parse(name), by=ADA, head=None, key=None
+                )
+            )
 
     async def finalize(self) -> None:
         for box in self.boxes.values():
@@ -67,7 +74,11 @@ class HookCluster(InProcessCluster):
 
     async def rename(self, old: str, new: str, *, keep_access: bool = False) -> None:
         name = await self._resolved(old)
-        _committed(await self.service.names.rename(name, RepositoryName.parse(new), by=ADA, keep_access=keep_access))
+        _committed(
+            await self.service.names.rename(
+                name, RepositoryName.parse(new), by=ADA, keep_access=keep_access
+            )
+        )
 
     async def _resolved(self, name: str) -> RepositoryName:
         return await self.service.access.resolve(RepositoryName.parse(name), ADA)
@@ -76,16 +87,25 @@ class HookCluster(InProcessCluster):
         _committed(await self.service.names.delete(await self._resolved(name), by=ADA, key=None))
         self._tips = Counter({key: tip for key, tip in self._tips.items() if key[0] != name})
 
-    async def move(self, name: str, branches: Sequence[str] = ("main",), by: Credential = ADA) -> int:
-        """Moves all ``branches`` forward in one push, and returns the new version of the repository."""
+    async def move(
+        self, name: str, branches: Sequence[str] = ("main",), by: Credential = ADA
+    ) -> int:
+        """Moves all ``branches`` forward in one push, and returns the new version of the
+        repository."""
         tips = self._tips
-        commands = [Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1)) for b in branches]
-        outcome = _committed(await push_to(self.service, await self._resolved(name), commands, by=by))
+        commands = [
+            Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1))
+            for b in branches
+        ]
+        outcome = _committed(
+            await push_to(self.service, await self._resolved(name), commands, by=by)
+        )
         tips.update((name, branch) for branch in branches)
         return outcome.position.version if outcome.position else 0
 
     def spans(self) -> list[tuple[str, int, int]]:
-        """Returns (repository, old version, new version) for each event that the receiver accepted."""
+        """Returns (repository, old version, new version) for each event that the receiver
+        accepted."""
         return [(event["repository"], event["from"], event["to"]) for event in self.receiver.events]
 
 

@@ -1,4 +1,5 @@
-"""Webhooks keep their events, and gain no readers, when the people and the names around them change."""
+"""Webhooks keep their events, and gain no readers, when the people and the names around them
+change."""
 
 import pytest
 
@@ -40,7 +41,10 @@ async def test_a_hook_that_is_given_a_former_name_of_its_owner_reports_events():
         assert await world.service.owners.unfinished("", 10) == ([("acme", "corp")], None)
         assert any("the webhook late" in text for text in await effects(world, "corp"))
         await rename(world, "acme", "corp")
-        assert await listed(world, EVE, repository="corp/web") == {"ci": ("corp/*",), "late": ("corp/*",)}
+        assert await listed(world, EVE, repository="corp/web") == {
+            "ci": ("corp/*",),
+            "late": ("corp/*",),
+        }
 
 
 @simulated
@@ -93,7 +97,9 @@ async def test_a_handover_does_not_resume_a_hook_whose_creator_had_lost_the_righ
         await world.make("eve/web")
         await world.edit({"hook:old": HOOK | {"repos": ["eve/web"], "owned": False}})
         await world.edit({"bob": patch})
-        await world.service.departures.settle(OPERATOR, Departure("bob", patch is None, True, "ada"), "")
+        await world.service.departures.settle(
+            OPERATOR, Departure("bob", patch is None, True, "ada"), ""
+        )
         await world.move("eve/web", ["private"])
         await world.settle()
         assert pushed(world) == []
@@ -105,7 +111,10 @@ async def test_a_departure_names_the_part_of_a_hook_that_survives():
         await world.edit(ACME)
         await world.make("acme/web")
         await world.hook("bob/*", "acme/web", "acme/*")
-        text = "the webhook ci to https://ci.example.org, for bob/*, which bob created; it survives for acme/web, acme/*"
+        text = (
+            "the webhook ci to https://ci.example.org, for bob/*, which bob created; "
+            "it survives for acme/web, acme/*"
+        )
         assert (await effects(world, "bob"))[text] == "stops"
 
 
@@ -114,9 +123,16 @@ async def test_at_level_3_a_handover_resumes_only_the_hooks_whose_creator_had_th
     async with HookCluster(level=3) as world:
         await world.make("eve/web", "eve/shared")
         await world.edit({"eve/shared": {"grants": {"bob": "read"}}})
-        await world.edit({"hook:old": HOOK | {"repos": ["eve/web"]}, "hook:fine": HOOK | {"repos": ["eve/shared"]}})
+        await world.edit(
+            {
+                "hook:old": HOOK | {"repos": ["eve/web"]},
+                "hook:fine": HOOK | {"repos": ["eve/shared"]},
+            }
+        )
         await world.edit({"bob": {"disabled": True}})
-        assert any("adopt old" in text and "finalized" in text for text in await effects(world, "bob"))
+        assert any(
+            "adopt old" in text and "finalized" in text for text in await effects(world, "bob")
+        )
         await world.service.departures.settle(OPERATOR, Departure("bob", False, False, "ada"), "")
         await world.move("eve/web", ["private"])
         await world.move("eve/shared", ["shared"])

@@ -43,11 +43,15 @@ async def test_a_hook_receives_signed_events_only_for_pushes_made_after_its_crea
             "changes_left_out": 0,
         }
         at = datetime.fromtimestamp(int(posted.headers["webhook-timestamp"]), UTC)
-        assert posted.headers["webhook-signature"] == Webhook(secret).sign(posted.headers["webhook-id"], at, posted.body)
+        assert posted.headers["webhook-signature"] == Webhook(secret).sign(
+            posted.headers["webhook-id"], at, posted.body
+        )
 
 
 @simulated
-async def test_a_hook_added_on_a_node_with_a_fast_clock_misses_no_events(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hook_added_on_a_node_with_a_fast_clock_misses_no_events(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         with monkeypatch.context() as patch:
@@ -60,8 +64,11 @@ async def test_a_hook_added_on_a_node_with_a_fast_clock_misses_no_events(monkeyp
 
 
 @simulated
-async def test_a_push_is_reported_even_if_the_next_change_has_an_earlier_timestamp(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A later push can have an earlier timestamp if a clock is slow, or if the push was checked before the hook was added."""
+async def test_a_push_is_reported_even_if_the_next_change_has_an_earlier_timestamp(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A later push can have an earlier timestamp if a clock is slow, or if the push was checked
+    before the hook was added."""
     async with HookCluster() as world:
         await world.make("bob/web")
         before_ms = world[A].clock.wall_ms()
@@ -90,9 +97,14 @@ async def test_pushes_are_merged_into_one_event_while_the_receiver_is_down() -> 
         assert event["to"] == 4
         assert event["pushes"] == 3
         assert event["by"] == ["ada", "bob"]
-        assert [(ref["before"], ref["after"]) for ref in event["refs"]] == [(oid(0), oid(3)), (oid(0), oid(1))]
+        assert [(ref["before"], ref["after"]) for ref in event["refs"]] == [
+            (oid(0), oid(3)),
+            (oid(0), oid(1)),
+        ]
         ids = {(posted.data["to"], posted.headers["webhook-id"]) for posted in world.receiver.tried}
-        assert len(world.receiver.tried) > len(ids) == len({name for _, name in ids}) == 3, "an event keeps its id"
+        assert len(world.receiver.tried) > len(ids) == len({name for _, name in ids}) == 3, (
+            "an event keeps its id"
+        )
 
 
 @simulated
@@ -103,7 +115,9 @@ async def test_a_change_that_updates_no_refs_produces_no_event() -> None:
         await world.settle()
         await world.move("bob/web", ["main", "next"])
         await world.settle()
-        await world.service.pushes.set_head(RepositoryName("bob", "web"), RefName("refs/heads/next"), by=BOB)
+        await world.service.pushes.set_head(
+            RepositoryName("bob", "web"), RefName("refs/heads/next"), by=BOB
+        )
         await world.settle()
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
         await world.move("bob/web")
@@ -129,7 +143,9 @@ async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
 
 
 @simulated
-async def test_excess_refs_and_changes_are_omitted_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_excess_refs_and_changes_are_omitted_and_counted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(events, "CHANGES_MAX", 70)
     async with HookCluster() as world:
         await world.make("bob/web")
@@ -142,13 +158,18 @@ async def test_excess_refs_and_changes_are_omitted_and_counted(monkeypatch: pyte
         await world.settle()
         world.receiver.status = lambda posted: 200
         await world.settle()
-        counts = [(len(each["refs"]), each["refs_left_out"], each["changes_left_out"]) for each in world.receiver.events]
+        counts = [
+            (len(each["refs"]), each["refs_left_out"], each["changes_left_out"])
+            for each in world.receiver.events
+        ]
         assert counts == [(100, 3, 0), (0, 1, 5)]
         assert world.spans()[-1] == ("bob/web", 2, 77)
 
 
 @simulated
-async def test_a_push_is_reported_even_after_many_commit_status_updates(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_push_is_reported_even_after_many_commit_status_updates(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
     async with HookCluster() as world:
         await world.make("bob/web")
@@ -156,11 +177,15 @@ async def test_a_push_is_reported_even_after_many_commit_status_updates(monkeypa
         for number in range(8):
             command = Command(f"{STATUSES_PREFIX}0{number}", ZERO_OID, oid(1))
             name = RepositoryName.parse("bob/web")
-            outcome = await push_to(world.service, name, [command], by=OPERATOR, options=[RESTORE_OPTION])
+            outcome = await push_to(
+                world.service, name, [command], by=OPERATOR, options=[RESTORE_OPTION]
+            )
             assert outcome.position
         await world.move("bob/web")
         await world.settle(30)
-        assert [[ref["ref"] for ref in each["refs"]] for each in world.receiver.events] == [["refs/heads/main"]]
+        assert [[ref["ref"] for ref in each["refs"]] for each in world.receiver.events] == [
+            ["refs/heads/main"]
+        ]
 
 
 @simulated

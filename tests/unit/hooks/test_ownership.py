@@ -1,4 +1,5 @@
-"""A hook belongs to its repository or its owner, whoever has created it and whatever the repository is called."""
+"""A hook belongs to its repository or its owner, whoever has created it and whatever the repository
+is called."""
 
 import pytest
 
@@ -14,7 +15,9 @@ from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, URL, HookCluster
 BOB_IS_ADMIN = {"eve/web": {"grants": {"bob": "admin"}}}
 
 
-@pytest.mark.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])
+@pytest.mark.parametrize(
+    "patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}]
+)
 @simulated
 async def test_a_hook_survives_its_creator_and_a_rename(patch):
     async with HookCluster() as world:
@@ -54,7 +57,9 @@ async def test_the_hook_of_a_group_survives_its_creator_but_that_of_an_account_s
 
 @pytest.mark.parametrize("settings", [{}, {"replicas": 3}, {"trash_days": 7}], ids=str)
 @simulated
-async def test_a_hook_reports_the_deletion_and_does_not_pass_to_a_new_repository_of_that_name(settings):
+async def test_a_hook_reports_the_deletion_and_does_not_pass_to_a_new_repository_of_that_name(
+    settings,
+):
     async with HookCluster(**settings) as world:
         await world.make("eve/web")
         await world.edit(BOB_IS_ADMIN)
@@ -85,7 +90,8 @@ async def test_only_the_owner_can_add_a_hook_for_the_next_repository_of_a_name(s
         await world.rename("eve/web", "bob/web")
         await world.drop("bob/web")
         with pytest.raises(AccessRefused):
-            await world.hook("eve/web", name="next")  # this name still leads to bob's deleted repository
+            # This name still leads to bob's deleted repository.
+            await world.hook("eve/web", name="next")
 
 
 @pytest.mark.parametrize(("to", "told"), [("eve/site", ["before", "after"]), ("bob/web", [])])
@@ -125,12 +131,18 @@ async def test_the_record_of_an_ended_hook_is_removed_once_its_last_event_has_ha
         monkeypatch.setattr(hook_upkeep, "ENDED_MS", 1000)
         monkeypatch.setattr(hook_upkeep, "EXPIRY_ROUNDS", 2)
         await world.settle(30)
-        assert {name: hook.deleted for name, hook in world.service.access.state.hooks.items()} == {"hook:both": ()}
+        assert {name: hook.deleted for name, hook in world.service.access.state.hooks.items()} == {
+            "hook:both": ()
+        }
 
 
-@pytest.mark.parametrize(("by", "keep_access", "kept"), [(EVE, False, False), (EVE, True, True), (ADA, False, True)])
+@pytest.mark.parametrize(
+    ("by", "keep_access", "kept"), [(EVE, False, False), (EVE, True, True), (ADA, False, True)]
+)
 @simulated
-async def test_a_transfer_drops_a_hook_unless_access_is_kept_or_its_creator_is_still_an_admin(by, keep_access, kept):
+async def test_a_transfer_drops_a_hook_unless_access_is_kept_or_its_creator_is_still_an_admin(
+    by, keep_access, kept
+):
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"public": True}})
@@ -141,7 +153,9 @@ async def test_a_transfer_drops_a_hook_unless_access_is_kept_or_its_creator_is_s
         await world.move("bob/web", ["moved"])
         await world.move("eve/web", ["new"])
         await world.settle(3)
-        assert (pushed(world), await listed(world, ADA)) == ((["moved"], {"ci": ("bob/web",)}) if kept else ([], {}))
+        assert (pushed(world), await listed(world, ADA)) == (
+            (["moved"], {"ci": ("bob/web",)}) if kept else ([], {})
+        )
 
 
 @simulated
@@ -152,9 +166,17 @@ async def test_the_admin_of_one_repository_sees_and_removes_only_that_part_of_a_
         await world.hook("eve/web", "eve/secret", by=EVE)
         await world.hook("eve/*", name="all", by=EVE)
         hooks = world.service.hooks
-        assert await listed(world, BOB) == await listed(world, BOB, repository="eve/web") == {"ci": ("eve/web",)}
+        assert (
+            await listed(world, BOB)
+            == await listed(world, BOB, repository="eve/web")
+            == {"ci": ("eve/web",)}
+        )
         assert await listed(world, BOB, repository="eve/secret") == {}
-        for refused in (hooks.test(BOB, "ci"), hooks.adopt(BOB, "ci"), hooks.update(BOB, "ci", url=f"{URL}/mine")):
+        for refused in (
+            hooks.test(BOB, "ci"),
+            hooks.adopt(BOB, "ci"),
+            hooks.update(BOB, "ci", url=f"{URL}/mine"),
+        ):
             with pytest.raises(RecordRefused, match="repositories that you do not administer"):
                 await refused
         await hooks.remove(BOB, "ci")
@@ -169,7 +191,13 @@ async def test_the_pages_of_a_listing_have_each_hook_once(monkeypatch, limit):
         names = [f"eve/r{number}" for number in range(5)]
         await world.make("bob/web", *names)
         await world.edit({name: {"grants": {"bob": "admin"}} for name in names})
-        wanted = {"a": [names[4]], "b": names[1:4], "c": ["bob/web", names[0]], "d": ["bob/*"], "e": [names[2]]}
+        wanted = {
+            "a": [names[4]],
+            "b": names[1:4],
+            "c": ["bob/web", names[0]],
+            "d": ["bob/*"],
+            "e": [names[2]],
+        }
         for name, repos in wanted.items():
             await world.hook(*repos, name=name, by=BOB if name == "e" else ADA)
         for by in (BOB, ADA):
@@ -188,7 +216,9 @@ async def test_a_hook_that_is_limited_to_refs_reports_no_other_push():
         await world.make("bob/web")
         with pytest.raises(RecordRefused, match="invalid ref pattern"):
             await world.service.hooks.add(BOB, "ci", URL, ["bob/web"], refs=("main",))
-        await world.service.hooks.add(BOB, "ci", URL, ["bob/web"], refs=("refs/heads/main", "refs/heads/env/*/live"))
+        await world.service.hooks.add(
+            BOB, "ci", URL, ["bob/web"], refs=("refs/heads/main", "refs/heads/env/*/live")
+        )
         for branches in (["topic"], ["main", "topic"], ["env/a/test"], ["env/a/live"]):
             await world.move("bob/web", branches)
             await world.settle()
@@ -205,7 +235,9 @@ async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_ri
             await world.hook(f"eve/{name}", name=name)
         with pytest.raises(RecordRefused, match="needs cluster level 4"):
             await world.service.hooks.add(BOB, "new", URL, ["bob/*"], refs=("refs/heads/main",))
-        await world.edit({"eve/lost": {"grants": {"bob": None}}, "eve/read": {"grants": {"bob": "read"}}})
+        await world.edit(
+            {"eve/lost": {"grants": {"bob": None}}, "eve/read": {"grants": {"bob": "read"}}}
+        )
         await world.drop("eve/gone")
         await world.move("eve/web", ["one"])
         await world.settle(10)
@@ -217,7 +249,9 @@ async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_ri
         await world.settle(10)
         after = dict(world.service.access.state.hooks)
         assert [name for name, hook in after.items() if hook.owned] == ["hook:web"]
-        assert [delivery.secret(*each) for each in after.items()] == [delivery.secret(*each) for each in before.items()]
+        assert [delivery.secret(*each) for each in after.items()] == [
+            delivery.secret(*each) for each in before.items()
+        ]
         await world.make("eve/gone")
         for name in ("web", "lost", "read", "gone"):
             await world.move(f"eve/{name}", [name], by=OPERATOR)
@@ -225,7 +259,10 @@ async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_ri
         assert pushed(world) == ["one", "web", "read"]
 
         (state,) = await world.service.hooks.states(EVE, "eve/lost")
-        assert state.problem == "bob may no longer read eve/lost: to resume, run gitquorum hook adopt lost"
+        assert (
+            state.problem
+            == "bob may no longer read eve/lost: to resume, run gitquorum hook adopt lost"
+        )
         with pytest.raises(RecordRefused, match="hook adopt lost"):
             await world.service.hooks.test(EVE, "lost")
         with pytest.raises(AccessRefused):

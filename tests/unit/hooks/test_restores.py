@@ -23,7 +23,11 @@ def test_a_saved_hook_is_written_back_only_to_the_repositories_that_it_had(saved
 
 
 def test_a_new_cluster_gets_no_hooks_of_deleted_repositories():
-    saved = {"hook:a": {"repos": [], "deleted": [TRASHED]}, "hook:b": {"repos": ["acme/*"], "deleted": [TRASHED]}, "ada": {}}
+    saved = {
+        "hook:a": {"repos": [], "deleted": [TRASHED]},
+        "hook:b": {"repos": ["acme/*"], "deleted": [TRASHED]},
+        "ada": {},
+    }
     assert for_new_cluster(saved) == {"hook:b": {"repos": ["acme/*"]}, "ada": {}}
 
 

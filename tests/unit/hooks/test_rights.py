@@ -22,8 +22,17 @@ from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, TARGET, URL, HookCluste
 async def test_adding_a_hook_requires_admin_rights_on_all_its_repositories() -> None:
     async with HookCluster() as world:
         await world.make("eve/web", "eve/api")
-        await world.edit({"eve/web": {"grants": {"bob": "write"}}, "eve/api": {"grants": {"bob": "admin"}}})
-        for repos in (["*"], ["eve/*"], ["eve/web"], ["eve/absent"], ["bob/*", "eve/web"], ["gitquorum/access"]):
+        await world.edit(
+            {"eve/web": {"grants": {"bob": "write"}}, "eve/api": {"grants": {"bob": "admin"}}}
+        )
+        for repos in (
+            ["*"],
+            ["eve/*"],
+            ["eve/web"],
+            ["eve/absent"],
+            ["bob/*", "eve/web"],
+            ["gitquorum/access"],
+        ):
             with pytest.raises(AccessRefused):
                 await world.hook(*repos)
         for weak in (Credential.of("bob-write"), Credential()):
@@ -65,12 +74,18 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
     async with HookCluster() as world:
         await world.hook("bob/*")
         record = as_json(world.service.access.state.hooks["hook:ci"], hashes=True)
-        for patch in ({"hook:ci": {"by": "ada"}}, {"hook:ci": {"repos": ["*"]}}, {"hook:new": record}):
+        for patch in (
+            {"hook:ci": {"by": "ada"}},
+            {"hook:ci": {"repos": ["*"]}},
+            {"hook:new": record},
+        ):
             with pytest.raises(AccessRefused):
                 await world.edit(patch, BOB)
         await world.service.hooks.test(BOB, "ci")
         await world.edit({"hook:ci": None}, BOB)
-        await world.edit({"hook:ci": record, "hook:evil": {**record, "url": "http://169.254.169.254/"}}, ADA)
+        await world.edit(
+            {"hook:ci": record, "hook:evil": {**record, "url": "http://169.254.169.254/"}}, ADA
+        )
         assert as_json(world.service.access.state.hooks["hook:ci"], hashes=True) == record
         await world.make("bob/web")
         await world.move("bob/web")
@@ -80,7 +95,9 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
 
 
 @simulated
-async def test_each_pattern_has_a_limit_on_hooks_and_each_account_on_concurrent_test_deliveries() -> None:
+async def test_each_pattern_has_a_limit_on_hooks_and_each_account_on_concurrent_test_deliveries() -> (
+    None
+):
     async with HookCluster() as world:
         for number in range(HOOKS_MAX):
             await world.hook("bob/*", name=f"h{number}")
@@ -89,13 +106,19 @@ async def test_each_pattern_has_a_limit_on_hooks_and_each_account_on_concurrent_
         await world.hook("bob/web", name="web")
         await world.hook("eve/*", by=EVE)
         world.receiver.status, test = lambda posted: HANGS, world.service.hooks.test
-        found = await asyncio.gather(test(BOB, "h1"), test(BOB, "h2"), test(EVE, "ci"), return_exceptions=True)
+        found = await asyncio.gather(
+            test(BOB, "h1"), test(BOB, "h2"), test(EVE, "ci"), return_exceptions=True
+        )
         assert [isinstance(each, Busy) for each in found] == [False, True, False]
 
 
-@pytest.mark.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])
+@pytest.mark.parametrize(
+    "patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}]
+)
 @simulated
-async def test_a_hook_of_level_3_receives_nothing_once_its_creator_loses_read_access(patch: dict[str, Any]) -> None:
+async def test_a_hook_of_level_3_receives_nothing_once_its_creator_loses_read_access(
+    patch: dict[str, Any],
+) -> None:
     """Events that were already pending are not delivered either."""
     async with HookCluster(level=3) as world:
         await world.make("eve/web")
@@ -153,14 +176,16 @@ async def test_stale_access_records_do_not_leak_events_of_a_recreated_repository
         await world.make("eve/web")
         await world.move("eve/web", ["secret"])
         await world.settle(0.001)
-        access.state, access.refs, access._loaded = old, refs, taken  # as if the sender had missed the change
+        # As if the sender had missed the change.
+        access.state, access.refs, access._loaded = old, refs, taken
         await world.settle()
         assert not [posted for posted in world.receiver.tried if posted.data["exists"]]
 
 
 @simulated
 async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_predecessor() -> None:
-    """An event of the deleted repository is still pending when the sender loads the access records of the new repository."""
+    """An event of the deleted repository is still pending when the sender loads the access records
+    of the new repository."""
     async with HookCluster(level=3) as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -174,19 +199,28 @@ async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_pr
         hook = world.service.access.state.hooks["hook:ci"]
         for version in (pushed, pushed + 1):
             with pytest.raises(Superseded):
-                await world[A].runtime.hooks.delivery.deliver("hook:ci", hook, "eve/web", 0, version)  # type: ignore[arg-type]
+                await world[A].runtime.hooks.delivery.deliver(
+                    "hook:ci", hook, "eve/web", 0, version
+                )  # type: ignore[arg-type]
         assert not any(posted.data["refs"] or posted.data["by"] for posted in world.receiver.tried)
 
 
 @simulated
 async def test_hooks_deliver_only_to_targets_on_the_allowlist() -> None:
     async with HookCluster() as world:
-        for url in ("http://ci.example.org/", "https://ci.example.org:8443/", "https://ci.example.org.evil.org/"):
+        for url in (
+            "http://ci.example.org/",
+            "https://ci.example.org:8443/",
+            "https://ci.example.org.evil.org/",
+        ):
             with pytest.raises(RecordRefused, match="is not in hook_targets"):
                 await world.hook("bob/*", url=url)
         await world.hook("bob/*", url="https://CI.example.org:443/x")
         await world.make("bob/web")
-        for targets, problem in (((), f"the target {TARGET} is not in hook_targets of node-1"), ((TARGET,), "")):
+        for targets, problem in (
+            ((), f"the target {TARGET} is not in hook_targets of node-1"),
+            ((TARGET,), ""),
+        ):
             assert not world.receiver.tried
             world.set(hook_targets=targets)
             for box in world.boxes.values():
@@ -232,5 +266,7 @@ async def test_a_failure_is_logged_once_and_without_the_url_path() -> None:
             await world.move("bob/web")
             await world.settle()
         assert len(world.receiver.tried) > 3
-        assert [line["reason"] for line in lines if line["event"] == "hook event not taken"] == ["the receiver answered 502"]
+        assert [line["reason"] for line in lines if line["event"] == "hook event not taken"] == [
+            "the receiver answered 502"
+        ]
         assert "s3cr3t" not in repr(lines)

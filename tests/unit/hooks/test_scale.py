@@ -1,4 +1,5 @@
-"""The hooks of other repositories cost a push and a start nothing. These tests count work, and do not measure time."""
+"""The hooks of other repositories cost a push and a start nothing.
+These tests count work, and do not measure time."""
 
 from collections import Counter
 
@@ -12,8 +13,12 @@ from tests.unit.hooks.hook_cluster import BOB, TARGET, URL, HookCluster
 
 
 async def work_beside(count, monkeypatch):
-    """Counts what the nodes read and exchange for a push, while ``count`` idle repositories each have a hook and a cursor."""
-    idle = {f"hook:h{number}": Hook(URL, (f"eve/r{number}",), "eve", 1, owned=True) for number in range(count)}
+    """Counts what the nodes read and exchange for a push, while ``count`` idle repositories each
+    have a hook and a cursor."""
+    idle = {
+        f"hook:h{number}": Hook(URL, (f"eve/r{number}",), "eve", 1, owned=True)
+        for number in range(count)
+    }
     others = AccessState().updated({tag_of(name): encode(hook) for name, hook in idle.items()})
     work = Counter()
     stored = AccessState.stored
@@ -27,11 +32,15 @@ async def work_beside(count, monkeypatch):
         await world.hook("bob/web")
         await world.settle()
         access = world.service.access.state
-        both = others.updated({tag_of(name): encode(record) for name, record in access.records.items()})
+        both = others.updated(
+            {tag_of(name): encode(record) for name, record in access.records.items()}
+        )
         for box in world.boxes.values():
-            box.service.access.state = both  # writing this many records through the protocol would take minutes
+            # Writing this many records through the protocol would take minutes.
+            box.service.access.state = both
             box.cursors.cursors |= {
-                (f"{name}@1", *hook.repos): HookCursor(f"{name}@1", *hook.repos, 2, 2) for name, hook in idle.items()
+                (f"{name}@1", *hook.repos): HookCursor(f"{name}@1", *hook.repos, 2, 2)
+                for name, hook in idle.items()
             }
             box.cursors.read_count = 0
         world.network.log.clear()
@@ -42,8 +51,12 @@ async def work_beside(count, monkeypatch):
         assert world.spans() == [("bob/web", 1, 2)]
         assert all(len(box.service.access.state.hooks) == count + 1 for box in world.boxes.values())
         work["cursors read"] = sum(box.cursors.read_count for box in world.boxes.values())
-        work["cursors asked for"] = sum(len(each.events) for *_, each in world.network.log if isinstance(each, HookCursors))
-        assert not [backlog for box in world.boxes.values() for backlog in box.runtime.hooks.backlogs]
+        work["cursors asked for"] = sum(
+            len(each.events) for *_, each in world.network.log if isinstance(each, HookCursors)
+        )
+        assert not [
+            backlog for box in world.boxes.values() for backlog in box.runtime.hooks.backlogs
+        ]
     return work
 
 
@@ -62,7 +75,9 @@ async def test_a_restarted_node_reads_only_the_repositories_that_have_events_wai
         await world.make(*names)
         for number, name in enumerate(names):
             await world.hook(name, name=f"h{number}")
-        world.receiver.status = lambda posted: 503 if posted.data["repository"] == names[-1] else 200
+        world.receiver.status = lambda posted: (
+            503 if posted.data["repository"] == names[-1] else 200
+        )
         for name in names:
             await world.move(name)
         await world.settle(70)
@@ -76,7 +91,9 @@ async def test_a_restarted_node_reads_only_the_repositories_that_have_events_wai
 
 
 @simulated
-async def test_a_push_is_reported_promptly_while_more_hooks_are_failing_than_a_round_examines(monkeypatch):
+async def test_a_push_is_reported_promptly_while_more_hooks_are_failing_than_a_round_examines(
+    monkeypatch,
+):
     monkeypatch.setattr(backlogs, "ROTATED_MAX", 1)
     async with HookCluster() as world:
         await world.make("bob/web", "bob/api")
@@ -101,20 +118,26 @@ async def test_an_imported_hook_reports_the_pushes_since_its_creation():
         await world.hook("bob/other")
         await world.move("bob/web")
         await world.settle()
-        await world.edit({"hook:old": {"url": URL, "repos": ["bob/*"], "by": "bob", "since": 1, "owned": True}})
+        await world.edit(
+            {"hook:old": {"url": URL, "repos": ["bob/*"], "by": "bob", "since": 1, "owned": True}}
+        )
         await world.settle()
         assert world.spans() == [("bob/web", 0, 2)]
 
 
 @simulated
-async def test_a_sender_that_has_passed_over_an_event_learns_of_it_from_the_other_voters(monkeypatch):
+async def test_a_sender_that_has_passed_over_an_event_learns_of_it_from_the_other_voters(
+    monkeypatch,
+):
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/web")
         await world.settle()
         first = world.sender("bob/web")
         skipped = []
-        monkeypatch.setattr(world[first].runtime.hooks._follower, "_hooks_of", lambda row: skipped.append(row) or {})
+        monkeypatch.setattr(
+            world[first].runtime.hooks._follower, "_hooks_of", lambda row: skipped.append(row) or {}
+        )
         await world.move("bob/web")
         await world.settle()
         assert skipped

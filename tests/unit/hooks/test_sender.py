@@ -73,7 +73,9 @@ async def test_another_node_delivers_the_events_if_the_sender_is_partitioned() -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("level", "lost", "repeated"), [(3, 1, False), (4, 0, False), (4, 1, False), (4, 3, True)])
+@pytest.mark.parametrize(
+    ("level", "lost", "repeated"), [(3, 1, False), (4, 0, False), (4, 1, False), (4, 3, True)]
+)
 @simulated
 async def test_events_are_repeated_only_if_several_nodes_forget_what_was_delivered(
     level: int, lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
@@ -116,7 +118,9 @@ async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers()
         world.receiver.status = lambda posted: 200
         await world.settle(5)
         assert sorted(world.spans()) == sorted((name, 0, 2) for name in MANY)
-        told = sum((box.runtime.hooks.delivery.results for box in world.boxes.values()), Counter[str]())
+        told = sum(
+            (box.runtime.hooks.delivery.results for box in world.boxes.values()), Counter[str]()
+        )
         assert told == {"ok": len(MANY), "failed": len(world.receiver.tried) - len(MANY)}
         await world.settle(2)
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
@@ -127,7 +131,8 @@ async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers()
 async def test_failed_deliveries_for_some_repositories_do_not_delay_other_repositories(
     bad: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(backlog, "PAUSE_SHARE", 1000)  # the second failure is followed by the longest pause
+    # The second failure is followed by the longest pause.
+    monkeypatch.setattr(backlog, "PAUSE_SHARE", 1000)
     async with HookCluster() as world:
         good, *others = [name for name in MANY if world.sender(name) == A]
         await world.hook("bob/*")
@@ -149,7 +154,9 @@ async def test_failed_deliveries_for_some_repositories_do_not_delay_other_reposi
 async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
     async with HookCluster() as world:
         mine = [name for name in MANY if world.sender(name) == A][: backlog.AT_ONCE + 1]
-        other = next(name for name in (f"eve/r{number}" for number in range(30)) if world.sender(name) == A)
+        other = next(
+            name for name in (f"eve/r{number}" for number in range(30)) if world.sender(name) == A
+        )
         await world.make(other, *mine)
         for number in range(3):
             await world.hook("bob/*", name=f"dead-{number}")
@@ -178,7 +185,9 @@ async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
 
 
 @simulated
-async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with HookCluster() as world:
         sender = world[A].runtime.hooks
         calls = Counter[str]()
@@ -215,7 +224,8 @@ async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(monk
 
 
 async def pause_by(world, status):
-    """Makes the receiver answer only the first event with ``status``. Then pushes, so that every sender has an event."""
+    """Makes the receiver answer only the first event with ``status``.
+    Then pushes, so that every sender has an event."""
     await world.make(*FEW)
     assert len({world.sender(name) for name in FEW}) == 3
     await world.hook("bob/*")

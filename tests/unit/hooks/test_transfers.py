@@ -13,13 +13,20 @@ from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, URL, HookCluster
 def branches_told(world):
     told = b" ".join(posted.body for posted in world.receiver.taken).decode()
     return [
-        branch for branch in ("before", "abroad", "after") if f'"refs/heads/{branch}"' in told or f"created {branch}" in told
+        branch
+        for branch in ("before", "abroad", "after")
+        if f'"refs/heads/{branch}"' in told or f"created {branch}" in told
     ]
 
 
-@pytest.mark.parametrize(("form", "pattern"), [("github", "eve/*"), ("github", "eve/web"), ("slack", "eve/*"), (None, "eve/*")])
+@pytest.mark.parametrize(
+    ("form", "pattern"),
+    [("github", "eve/*"), ("github", "eve/web"), ("slack", "eve/*"), (None, "eve/*")],
+)
 @simulated
-async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_transfer(monkeypatch, form, pattern):
+async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_transfer(
+    monkeypatch, form, pattern
+):
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
     async with HookCluster() as world:
         await world.make("bob/web")
@@ -42,10 +49,16 @@ async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_trans
 
 @pytest.mark.parametrize(
     ("by", "pattern", "told"),
-    [(BOB, "bob/*", ["after"]), (ADA, "*", ["abroad", "after"]), (ADA, "bob/web", ["abroad", "after"])],
+    [
+        (BOB, "bob/*", ["after"]),
+        (ADA, "*", ["abroad", "after"]),
+        (ADA, "bob/web", ["abroad", "after"]),
+    ],
 )
 @simulated
-async def test_a_hook_skips_pushes_made_while_the_repository_was_outside_its_scope(by, pattern, told):
+async def test_a_hook_skips_pushes_made_while_the_repository_was_outside_its_scope(
+    by, pattern, told
+):
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.service.hooks.add(by, "ci", URL, [pattern], "github")

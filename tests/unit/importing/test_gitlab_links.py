@@ -16,7 +16,10 @@ class Api:
     """Lists one release with one link, and no packages."""
 
     def __init__(self, link):
-        self._body = b'[{"tag_name": "v1", "assets": {"links": [{"name": "app", "url": "%b"}]}}]' % link.encode()
+        self._body = (
+            b'[{"tag_name": "v1", "assets": {"links": [{"name": "app", "url": "%b"}]}}]'
+            % link.encode()
+        )
 
     def items(self, first, shape, what):
         return Response("", 200, {}, self._body).decoded(list[shape], what)
@@ -31,7 +34,11 @@ def fetched(link, web=HOST):
     project = HostedRepository(path_with_namespace="acme/web.js", id=7)
     (release,) = releases(Api(link), host, project, None)
     assert len(release.files) + len(release.links) == 1
-    return release.files[0].url.removeprefix(f"{web}/api/v4/projects/acme%2Fweb.js/") if release.files else None
+    return (
+        release.files[0].url.removeprefix(f"{web}/api/v4/projects/acme%2Fweb.js/")
+        if release.files
+        else None
+    )
 
 
 @pytest.mark.parametrize(
@@ -40,9 +47,11 @@ def fetched(link, web=HOST):
         (f"{HOST}/-/project/7/{UPLOAD}", UPLOAD),  # glab and semantic-release
         (f"{HOST}/acme/web.js/{UPLOAD}", UPLOAD),  # the same, before GitLab 17
         (f"{HOST}//-/project/7/{UPLOAD}", UPLOAD),  # GoReleaser
-        (f"{HOST}/api/v4/projects/acme%2Fweb%2Ejs/packages/generic/app/1%2E0/app%2Ezip", PACKAGE),  # glab and GoReleaser
+        # Glab and GoReleaser.
+        (f"{HOST}/api/v4/projects/acme%2Fweb%2Ejs/packages/generic/app/1%2E0/app%2Ezip", PACKAGE),
         (f"{HOST}/api/v4/projects/acme%2Fweb.js/{PACKAGE}", PACKAGE),  # semantic-release
-        (f"{HOST}:443/api/v4/projects/7/{PACKAGE}", PACKAGE),  # a job's variables, passed to release-cli
+        # A job's variables, passed to release-cli.
+        (f"{HOST}:443/api/v4/projects/7/{PACKAGE}", PACKAGE),
         (f"{HOST}:8443/-/project/7/{UPLOAD}", None),
         (f"{HOST}.example.com/-/project/7/{UPLOAD}", None),
         (f"{HOST}@example.com/-/project/7/{UPLOAD}", None),

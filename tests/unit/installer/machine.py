@@ -1,4 +1,5 @@
-"""A machine below a temporary root, with a fake ``systemctl`` and releases whose programs print prepared answers."""
+"""A machine below a temporary root, with a fake ``systemctl`` and releases whose programs print
+prepared answers."""
 
 import json
 import os
@@ -34,11 +35,23 @@ def status(*, down=(), level=3, replicas=(("current", 5), ("current", 5))):
     nodes = [
         {"id": name, "ready": False, "reason": "no answer", "health": None}
         if name in down
-        else {"id": name, "ready": True, "reason": None, "health": {"ready": True, "prepared_level": level}}
+        else {
+            "id": name,
+            "ready": True,
+            "reason": None,
+            "health": {"ready": True, "prepared_level": level},
+        }
         for name in ("node-1", "node-2", "node-3")
     ]
-    copies = [{"node_id": f"node-{at}", "state": state, "version": version} for at, (state, version) in enumerate(replicas, 1)]
-    return {"nodes": nodes, "repositories": [{"repo_id": "ada/web", "replicas": copies}], "more_repositories": False}
+    copies = [
+        {"node_id": f"node-{at}", "state": state, "version": version}
+        for at, (state, version) in enumerate(replicas, 1)
+    ]
+    return {
+        "nodes": nodes,
+        "repositories": [{"repo_id": "ada/web", "replicas": copies}],
+        "more_repositories": False,
+    }
 
 
 def script(path: Path, text: str) -> None:
@@ -54,7 +67,9 @@ class Machine:
         self._monkeypatch = monkeypatch
         self.systemd = root / "systemd"
         script(self.systemd / "systemctl", SYSTEMCTL)
-        self.set(load="not-found", state="inactive", pid=0, restarts="", program=self.releases.launcher)
+        self.set(
+            load="not-found", state="inactive", pid=0, restarts="", program=self.releases.launcher
+        )
         self.set(status=json.dumps(status()))
         monkeypatch.setenv("PATH", f"{self.systemd}:{os.environ['PATH']}")
 
@@ -62,17 +77,35 @@ class Machine:
         for name, value in files.items():
             (self.systemd / name).write_text(str(value))
 
-    def release(self, name: str, *, level=4, refusal="", journal_is_too_new=False, then=None, crashes=False) -> Release:
-        """Makes a release. ``then`` is the cluster's status once the node has been restarted with it."""
+    def release(
+        self, name: str, *, level=4, refusal="", journal_is_too_new=False, then=None, crashes=False
+    ) -> Release:
+        """Makes a release.
+        ``then`` is the cluster's status once the node has been restarted with it."""
         release = self.releases.named(name)
-        answer = {"node_id": "node-1", "supported_level": level, "journal_is_too_new": False, "suspect_after_s": 1.5}
+        answer = {
+            "node_id": "node-1",
+            "supported_level": level,
+            "journal_is_too_new": False,
+            "suspect_after_s": 1.5,
+        }
         with_journal = answer | {"journal_is_too_new": journal_is_too_new}
-        probe = f"if [ \"$4\" = --journal ]; then echo '{json.dumps(with_journal)}'; else echo '{json.dumps(answer)}'; fi"
-        script(release.python, "#!/bin/sh\n" + (f"echo '{refusal}' >&2; exit 1" if refusal else probe))
-        script(self.releases.launcher if name == "pip" else release.program, f"#!/bin/sh\ncat {self.systemd}/status\n")
+        probe = (
+            f"if [ \"$4\" = --journal ]; then echo '{json.dumps(with_journal)}'; "
+            f"else echo '{json.dumps(answer)}'; fi"
+        )
+        script(
+            release.python, "#!/bin/sh\n" + (f"echo '{refusal}' >&2; exit 1" if refusal else probe)
+        )
+        script(
+            self.releases.launcher if name == "pip" else release.program,
+            f"#!/bin/sh\ncat {self.systemd}/status\n",
+        )
         for folder in (release.folder, release.python.parents[1]):
             folder.mkdir(parents=True, exist_ok=True)
-            (folder / "status").write_text(json.dumps(then or status(down=["node-1"] if crashes else [])))
+            (folder / "status").write_text(
+                json.dumps(then or status(down=["node-1"] if crashes else []))
+            )
         if crashes:
             (release.folder / "crashes").touch()
         if name != "pip":

@@ -9,7 +9,9 @@ from tools.installer.output import InstallError
 
 @pytest.mark.parametrize("number", [1, 2, 3])
 @pytest.mark.parametrize("skew_s", [0, -11])
-def test_a_node_checks_the_others_and_stops_within_its_own_slot_of_the_first_nodes_clock(clock, number, skew_s):
+def test_a_node_checks_the_others_and_stops_within_its_own_slot_of_the_first_nodes_clock(
+    clock, number, skew_s
+):
     state = status()
     began = []
     state["nodes"][number - 1]["health"]["clock_offsets_s"] = {"node-1": skew_s}
@@ -21,7 +23,9 @@ def test_a_node_checks_the_others_and_stops_within_its_own_slot_of_the_first_nod
 
     for clock.now in range(24):
         await_turn(read, f"node-{number}")
-        assert {(at + skew_s) // SLOT_S % 3 for at in (began[-1], clock.now + STOP_S - 0.01)} == {number - 1}
+        assert {(at + skew_s) // SLOT_S % 3 for at in (began[-1], clock.now + STOP_S - 0.01)} == {
+            number - 1
+        }
 
 
 def test_a_node_that_stops_during_the_wait_for_the_turn_is_noticed(clock):
@@ -35,7 +39,10 @@ def test_a_status_that_outlasts_every_turn_is_not_trusted(clock):
 
 
 def test_a_node_is_current_in_a_busy_repository_once_it_has_the_version_first_seen(clock):
-    states = [status(replicas=each) for each in ([], [("lagging", 3), ("current", 9)], [("lagging", 9), ("current", 10)])]
+    states = [
+        status(replicas=each)
+        for each in ([], [("lagging", 3), ("current", 9)], [("lagging", 9), ("current", 10)])
+    ]
     await_current(lambda: Status(states.pop(0)), "node-1", bool, 600)
     assert states == []
 
@@ -52,17 +59,24 @@ def test_the_wait_covers_the_repositories_that_the_status_does_not_list(clock):
 
 def test_a_divergent_replica_is_not_current(clock):
     with pytest.raises(InstallError, match="ada/web"):
-        await_current(lambda: Status(status(replicas=[("divergent", 5), ("current", 5)])), "node-1", bool, 600)
+        await_current(
+            lambda: Status(status(replicas=[("divergent", 5), ("current", 5)])), "node-1", bool, 600
+        )
 
 
 def suspecting(node, by, **health):
     state = status()
-    state["nodes"][by - 1]["health"] |= {"peers": [{"node_id": f"node-{node}", "state": "suspected"}], **health}
+    state["nodes"][by - 1]["health"] |= {
+        "peers": [{"node_id": f"node-{node}", "state": "suspected"}],
+        **health,
+    }
     return Status(state)
 
 
 def test_a_node_is_not_current_until_the_peers_of_its_region_count_it(clock):
-    await_current(lambda: suspecting(1, by=2, region="us" if clock.now >= 30 else None), "node-1", bool, 600)
+    await_current(
+        lambda: suspecting(1, by=2, region="us" if clock.now >= 30 else None), "node-1", bool, 600
+    )
     assert clock.now == 30
 
 

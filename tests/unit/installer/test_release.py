@@ -21,7 +21,14 @@ from tools.installer.switch import PROBE
 
 @pytest.fixture
 def checkout(tmp_path):
-    for name in ("pyproject.toml", "README.md", build.RUNTIME_LOCK, build.BUILD_LOCK, "node/__init__.py", "api/__pycache__/a"):
+    for name in (
+        "pyproject.toml",
+        "README.md",
+        build.RUNTIME_LOCK,
+        build.BUILD_LOCK,
+        "node/__init__.py",
+        "api/__pycache__/a",
+    ):
         path = tmp_path / "checkout" / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text('__version__ = "1.0"\n')
@@ -29,12 +36,20 @@ def checkout(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("name", "is_new"), [("node/new.py", True), (build.RUNTIME_LOCK, True), ("README.md", False), ("api/__pycache__/a", False)]
+    ("name", "is_new"),
+    [
+        ("node/new.py", True),
+        (build.RUNTIME_LOCK, True),
+        ("README.md", False),
+        ("api/__pycache__/a", False),
+    ],
 )
 def test_only_a_change_to_what_runs_makes_another_release(checkout, name, is_new):
     before = build.read_sources(checkout)
     (checkout / name).write_text("changed")
-    assert (build.digest(before, Path()) != build.digest(build.read_sources(checkout), Path())) == is_new
+    assert (
+        build.digest(before, Path()) != build.digest(build.read_sources(checkout), Path())
+    ) == is_new
 
 
 def test_a_failed_build_leaves_nothing_and_a_complete_one_is_reused(fresh, checkout, monkeypatch):
@@ -43,15 +58,29 @@ def test_a_failed_build_leaves_nothing_and_a_complete_one_is_reused(fresh, check
         with pytest.raises(InstallError, match="cannot create a virtual environment"):
             build.build(checkout, fresh.releases, lock)
         assert fresh.kept == []
-        complete = fresh.release(f"1.0-{build.digest(build.read_sources(checkout), Path('/bin/false'))}")
+        complete = fresh.release(
+            f"1.0-{build.digest(build.read_sources(checkout), Path('/bin/false'))}"
+        )
         assert build.build(checkout, fresh.releases, lock) == complete
 
 
 def test_the_units_variables_are_read_as_systemd_reads_them(fresh):
-    fresh.set(load="loaded", variables='# A=1\nB = two words \nC=\'$x\ny\'\nD="a\\"b\\n"\nE=one\\\ntwo # three\n')
-    files = "".join(f"EnvironmentFiles={fresh.systemd / name} (ignore_errors=yes)\n" for name in ("variables", "missing"))
+    fresh.set(
+        load="loaded",
+        variables='# A=1\nB = two words \nC=\'$x\ny\'\nD="a\\"b\\n"\nE=one\\\ntwo # three\n',
+    )
+    files = "".join(
+        f"EnvironmentFiles={fresh.systemd / name} (ignore_errors=yes)\n"
+        for name in ("variables", "missing")
+    )
     fresh.set(unit=f'Environment=B=0 "F=a b"\n{files}')
-    assert Service.find().environment == {"B": "two words", "C": "$x\ny", "D": 'a"b\\n', "E": "onetwo # three", "F": "a b"}
+    assert Service.find().environment == {
+        "B": "two words",
+        "C": "$x\ny",
+        "D": 'a"b\\n',
+        "E": "onetwo # three",
+        "F": "a b",
+    }
 
 
 @pytest.mark.slow
@@ -62,11 +91,18 @@ def test_the_probe_reads_a_real_configuration_and_journal(tmp_path, capsys):
     data = tmp_path / "git1.example.org/data"
     data.mkdir()
     with closing(open_database(data, "node-1", "gitquorum")[0]) as db:
-        expected = {"node_id": "node-1", "supported_level": HIGHEST, "journal_is_too_new": False, "suspect_after_s": 1.5}
+        expected = {
+            "node_id": "node-1",
+            "supported_level": HIGHEST,
+            "journal_is_too_new": False,
+            "suspect_after_s": 1.5,
+        }
         probe(config, read_journal=True)
         assert json.loads(capsys.readouterr().out) == expected
         db.execute("UPDATE identity SET schema = 999")
-        printed = subprocess.check_output([sys.executable, "-c", PROBE.read_text(), config, "--journal"])
+        printed = subprocess.check_output(
+            [sys.executable, "-c", PROBE.read_text(), config, "--journal"]
+        )
         assert json.loads(printed) == expected | {"journal_is_too_new": True}
     config.write_text(f"colour = 1\n{config.read_text()}")
     with pytest.raises(SystemExit, match="colour"):

@@ -16,7 +16,9 @@ def test_everybody_can_start_a_first_installation_whatever_the_umask(fresh):
     assert fresh.install("a") == 0
     assert fresh.active == "a"
     assert fresh.restarts == []
-    folders = [path for top in ("opt", "usr") for path in (fresh.root / top).rglob("*") if path.is_dir()]
+    folders = [
+        path for top in ("opt", "usr") for path in (fresh.root / top).rglob("*") if path.is_dir()
+    ]
     assert {path.stat().st_mode & 0o777 for path in folders} == {0o755}
 
 
@@ -38,7 +40,9 @@ def test_a_rollback_needs_an_earlier_release(machine, capsys):
     assert "no earlier release" in capsys.readouterr().err
 
 
-def test_an_upgrade_and_a_rollback_are_refused_while_another_node_is_down_unless_forced(machine, capsys):
+def test_an_upgrade_and_a_rollback_are_refused_while_another_node_is_down_unless_forced(
+    machine, capsys
+):
     machine.set(status=json.dumps(status(down=["node-3"])))
     assert machine.install("b") == 4
     assert machine.active == "a"
@@ -82,7 +86,10 @@ def test_a_rollback_after_failed_upgrades_returns_to_the_release_that_worked(mac
 
 
 def test_the_wait_for_a_lagging_node_is_bounded_and_can_be_resumed(machine, capsys):
-    assert machine.install("b", "--wait", "2", then=status(replicas=[("lagging", 4), ("current", 5)])) == 4
+    assert (
+        machine.install("b", "--wait", "2", then=status(replicas=[("lagging", 4), ("current", 5)]))
+        == 4
+    )
     assert "behind in ada/web" in capsys.readouterr().err
     machine.set(status=json.dumps(status()))
     assert machine.install("b") == 0
@@ -128,7 +135,9 @@ def test_a_folder_that_others_can_write_is_refused(machine):
 
 
 @pytest.mark.slow
-def test_a_node_that_pip_installed_is_upgraded_and_goes_back_after_an_interruption_at_any_write(fresh, monkeypatch):
+def test_a_node_that_pip_installed_is_upgraded_and_goes_back_after_an_interruption_at_any_write(
+    fresh, monkeypatch
+):
     fresh.release("pip")
     program = fresh.releases.launcher.read_bytes()
     sync = releases.sync

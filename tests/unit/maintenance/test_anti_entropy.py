@@ -1,4 +1,5 @@
-"""Tests anti-entropy in simulated time. It must find missed changes, set divergent replicas aside, and be cheap when idle."""
+"""Tests anti-entropy in simulated time.
+It must find missed changes, set divergent replicas aside, and be cheap when idle."""
 
 import asyncio
 
@@ -8,7 +9,17 @@ from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from tests.support.in_process.insides import followed
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, NodeId, cluster_with_repository, oid, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    NodeId,
+    cluster_with_repository,
+    oid,
+    simulated,
+)
 
 OFTEN = {"anti_entropy_interval_s": 5.0}
 
@@ -51,7 +62,9 @@ async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -
         await cluster.settle(3)
         base = (await cluster[C].replica()).register.position
         update = RefUpdate(RefName("refs/heads/other"), ZERO_OID, oid(9))
-        wrong = Change(NAME.key, base, ChangeKind.UPDATE, (Request(TxnId("wrong"), "nobody", C, 1, (update,)),))
+        wrong = Change(
+            NAME.key, base, ChangeKind.UPDATE, (Request(TxnId("wrong"), "nobody", C, 1, (update,)),)
+        )
         await cluster[C].crash()
         await cluster[C].journal.write(CommitOp(NAME.key, wrong), at_ms=1)
         cluster.network.down.add(C)
@@ -86,4 +99,8 @@ async def test_building_the_hash_tree_does_not_delay_heartbeat_replies() -> None
         assert box.runtime.repairs.anti_entropy.root() == ""
         made.set()
         await cluster.settle(3)
-        assert box.runtime.repairs.anti_entropy.root() == cluster[A].runtime.repairs.anti_entropy.root() != ""
+        assert (
+            box.runtime.repairs.anti_entropy.root()
+            == cluster[A].runtime.repairs.anti_entropy.root()
+            != ""
+        )

@@ -1,4 +1,5 @@
-"""A node reads a peer's journal from the last bookmark, or from the beginning if the journal was replaced."""
+"""A node reads a peer's journal from the last bookmark, or from the beginning if the journal was
+replaced."""
 
 import asyncio
 from dataclasses import replace
@@ -47,10 +48,13 @@ class Peer:
 
 @simulated
 async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> None:
-    """After a rejoin, the journal reuses the sequence numbers of dropped rows, so new rows may go unnoticed."""
+    """After a rejoin, the journal reuses the sequence numbers of dropped rows, so new rows may go
+    unnoticed."""
     peer = Peer()
     nobody_is_loaded = None
-    lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    lag_detector = LagDetector(
+        peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks()
+    )  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
     await asyncio.sleep(10)
@@ -67,7 +71,9 @@ async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> No
 async def test_a_reply_from_an_old_incarnation_is_not_attributed_to_the_new_incarnation() -> None:
     peer = Peer()
     nobody_is_loaded = None
-    lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    lag_detector = LagDetector(
+        peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks()
+    )  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
     await asyncio.sleep(0.5)
@@ -80,7 +86,9 @@ async def test_a_reply_from_an_old_incarnation_is_not_attributed_to_the_new_inca
 async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
     peer = Peer()
     nobody_is_loaded = None
-    lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    lag_detector = LagDetector(
+        peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks()
+    )  # type: ignore[arg-type]
     for heartbeats in (1, 2, 3):
         peer.sequence += 1
         lag_detector.on_pong(A, peer.pong(1))
@@ -96,7 +104,12 @@ async def test_heartbeat_summaries_are_ignored_if_the_peer_has_a_new_incarnation
     peer = Peer()
     lag_detector = LagDetector(peer, None, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     for peer.sequence, incarnation, asked in ((5, 1, [0]), (7, 1, [0]), (9, 2, [0, 0])):
-        lag_detector.on_pong(A, structs.replace(peer.pong(incarnation), changes=SummaryPage("journal", peer.sequence, ())))
+        lag_detector.on_pong(
+            A,
+            structs.replace(
+                peer.pong(incarnation), changes=SummaryPage("journal", peer.sequence, ())
+            ),
+        )
         assert lag_detector.since(A) is UNSET
         await asyncio.sleep(5)
         assert peer.asked == asked
@@ -147,7 +160,9 @@ async def test_a_heartbeat_reply_omits_changes_if_the_replying_node_was_rolled_b
 async def test_a_node_does_not_count_as_lagging_behind_a_removed_peer() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
-        lost = cluster.lose(lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver)
+        lost = cluster.lose(
+            lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver
+        )
         cluster[cluster.spare].runtime.cluster.peers.heartbeats.subscribe(lambda peer: UNSET)
         await cluster.push(cluster.first, 2, 1)
         await cluster.wait_for(lambda: lost)
@@ -177,11 +192,15 @@ async def test_a_failed_query_makes_a_node_count_as_lagging_only_until_the_next_
     assert lag_detector._seen[A].ahead is None
 
 
-@pytest.mark.parametrize("fault", [JournalDamaged(NAME.key, DamagedPart.REFS, "a test says so"), ValueError("a fault of ours")])
+@pytest.mark.parametrize(
+    "fault",
+    [JournalDamaged(NAME.key, DamagedPart.REFS, "a test says so"), ValueError("a fault of ours")],
+)
 def test_an_unreadable_repository_does_not_block_lag_detection_for_other_repositories(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise every heartbeat would request the same page, and repositories on that page or later would never catch up."""
+    """Otherwise every heartbeat would request the same page, and repositories on that page or later
+    would never catch up."""
     monkeypatch.setattr("node.service.cluster.peer_requests.SUMMARY_PAGE", 4)
 
     @simulated
@@ -206,12 +225,20 @@ def test_an_unreadable_repository_does_not_block_lag_detection_for_other_reposit
             box.journal.load = loaded  # type: ignore[method-assign]
             await box.start()
             await cluster.settle(30)
-            behind = [name for name in names[1:] if (await box.replica(name)).register.position.version < 2]
+            behind = [
+                name
+                for name in names[1:]
+                if (await box.replica(name)).register.position.version < 2
+            ]
             assert not behind
-            assert box.journal.followed.bookmarks.get(A, Bookmark()).sequence <= len(names), "no bookmark passes it"
+            assert box.journal.followed.bookmarks.get(A, Bookmark()).sequence <= len(names), (
+                "no bookmark passes it"
+            )
             box.journal.load = load  # type: ignore[method-assign]
             await cluster.settle(5)
-            assert (await box.replica()).register.position.version == 2, "tried again when it can be read"
+            assert (await box.replica()).register.position.version == 2, (
+                "tried again when it can be read"
+            )
 
     run()
 
@@ -228,13 +255,19 @@ async def test_a_restarted_node_loads_only_the_repositories_that_are_behind() ->
         for pushes, forgotten in enumerate((False, True)):
             await box.journal.flush()
             await box.crash()
-            assert (await cluster.push(A, pushes + 1, pushes, name=names[0])).kind is OutcomeKind.COMMITTED
+            assert (
+                await cluster.push(A, pushes + 1, pushes, name=names[0])
+            ).kind is OutcomeKind.COMMITTED
             if forgotten:
                 box.journal.followed.bookmarks.clear()
-            with patch.object(box.journal.followed, "lacking", wraps=box.journal.followed.lacking) as lacking:
+            with patch.object(
+                box.journal.followed, "lacking", wraps=box.journal.followed.lacking
+            ) as lacking:
                 await box.start()
                 await cluster.settle(15)
-            compared = {summary.repository for call in lacking.call_args_list for summary in call.args[0]}
+            compared = {
+                summary.repository for call in lacking.call_args_list for summary in call.args[0]
+            }
             assert len(compared - {names[0].key}) == (9 if forgotten else 0)
             assert [name for name in names if replicas(box.runtime).peek(name.key)] == names[:1]
             assert len(await cluster.positions(names[0])) == 1

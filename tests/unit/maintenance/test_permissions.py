@@ -1,4 +1,5 @@
-"""An inaccessible file is reported and affects only one repository. Fixing its permissions requires no restart."""
+"""An inaccessible file is reported and affects only one repository.
+Fixing its permissions requires no restart."""
 
 import asyncio
 import errno
@@ -18,7 +19,8 @@ from tests.support.waiting import until
 
 @pytest.fixture
 def denied(monkeypatch):
-    """Simulates paths owned by another user. Setting file modes would not work, because tests may run as root."""
+    """Simulates paths owned by another user.
+    Setting file modes would not work, because tests may run as root."""
     paths = set()
     real_open = os.open
     real_access = os.access
@@ -30,7 +32,9 @@ def denied(monkeypatch):
         return real_open(path, *args, **kwargs)
 
     monkeypatch.setattr(os, "open", open_)
-    monkeypatch.setattr(os, "access", lambda path, mode: str(path) not in paths and real_access(path, mode))
+    monkeypatch.setattr(
+        os, "access", lambda path, mode: str(path) not in paths and real_access(path, mode)
+    )
     monkeypatch.setattr(os, "geteuid", lambda: me + 1)
     return paths
 
@@ -49,7 +53,9 @@ async def test_a_folder_that_cannot_be_synced_is_not_a_disk_failure(node, denied
     alarms = node.runtime.activity.alarms
     denied.add(f"{node.store.path(str(NAME))}/objects/pack")
     assert await node.push(MAIN, packed(tmp_path / "packs", "one", size=2000)[0])
-    await until(lambda: "alice/project.git/objects/pack belongs to" in alarms.last(Lists()), every_s=0.02)
+    await until(
+        lambda: "alice/project.git/objects/pack belongs to" in alarms.last(Lists()), every_s=0.02
+    )
     assert "chown -R" in alarms.last(Lists())
     assert not node.journal.failed
     denied.clear()
@@ -76,7 +82,9 @@ async def test_a_pack_that_cannot_be_read_is_not_treated_as_damaged(node, denied
 async def test_a_journal_of_another_user_is_reported_and_left_in_place(tmp_path, denied):
     await SqliteJournal.open(tmp_path, node=A, cluster="test").close()
     denied.add(f"{tmp_path}/.journal/journal.sqlite")
-    with pytest.raises(PermissionDenied, match=f"journal.sqlite belongs to .*chown -R .* {tmp_path}"):
+    with pytest.raises(
+        PermissionDenied, match=f"journal.sqlite belongs to .*chown -R .* {tmp_path}"
+    ):
         SqliteJournal.open(tmp_path, node=A, cluster="test")
     assert os.listdir(tmp_path / ".journal") == ["journal.sqlite"]
 

@@ -1,4 +1,5 @@
-"""An operation that finds damage reports it and waits for the repair. Checks triggered by clients are rate-limited."""
+"""An operation that finds damage reports it and waits for the repair.
+Checks triggered by clients are rate-limited."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
@@ -10,7 +11,14 @@ from unittest.mock import AsyncMock
 import pytest
 
 from node.maintenance.repair.read_repair import CHECKS_MAX, HEAL_S, ROUTINE_S, ReadRepair
-from node.ports.errors import BeingRepaired, DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
+from node.ports.errors import (
+    BeingRepaired,
+    DamagedPart,
+    JournalDamaged,
+    ReadUnavailable,
+    RepositoryAbsent,
+    WrongKind,
+)
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import PackRef
@@ -18,7 +26,17 @@ from node.protocol.model.ids import NodeId, Oid, RepoId
 from node.protocol.model.register import Register
 from node.service.read.upload_pack import UploadPackRequest
 from tests.support.in_process.maintenance import FAST, KEY, cluster_with_pushes, pushed, scrub
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, chunks_of, oid, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    chunks_of,
+    oid,
+    simulated,
+)
 
 FOREIGN = "upload-pack: not our ref 1234567890123456789012345678901234567890"
 
@@ -28,7 +46,8 @@ def read_repair(cluster: InProcessCluster) -> ReadRepair:
 
 
 def damaged_pack(cluster: InProcessCluster, *, noticed: bool, node: NodeId = B) -> str:
-    """Corrupts a pack and returns its name. If ``noticed`` is set, the damage is detectable with ``stat``."""
+    """Corrupts a pack and returns its name.
+    If ``noticed`` is set, the damage is detectable with ``stat``."""
     store = cluster[node].store
     packs = store.repositories[str(NAME)].packs
     sha256 = next(iter(packs))
@@ -50,7 +69,9 @@ async def test_voting_continues_while_a_fetch_waits_for_a_repair() -> None:
         await cluster[C].crash()  # B's vote is needed
         damaged_pack(cluster, noticed=True)
         before = read_repair(cluster).repair_number(KEY)
-        fetch = cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+        fetch = cluster[B].service.fetches.upload_pack(
+            await applied(cluster), UploadPackRequest(b"all", "", b"all")
+        )
         answer, outcome = await asyncio.gather(chunks_of(fetch), cluster.push(A, 3, 2))
         assert answer == b"pack for all"
         assert outcome.kind is OutcomeKind.COMMITTED
@@ -80,7 +101,9 @@ async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy()
         await cluster[B].journal.flush()  # drops B's copies of small packs
         damaged_pack(cluster, noticed=False)
         damaged_pack(cluster, noticed=True, node=A)  # A asks B first
-        await cluster[A].runtime.repairs.read_repair.ensure_intact((await cluster[A].replica()).applied_register)
+        await cluster[A].runtime.repairs.read_repair.ensure_intact(
+            (await cluster[A].replica()).applied_register
+        )
         await cluster.settle(1)
         assert [scrub(cluster, node).repaired for node in (A, B)] == [1, 1]
 
@@ -109,7 +132,9 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
 
 @pytest.mark.parametrize("damaged", [False, True])
 @simulated
-async def test_pushes_are_accepted_while_a_slow_damage_check_is_running(monkeypatch, damaged) -> None:
+async def test_pushes_are_accepted_while_a_slow_damage_check_is_running(
+    monkeypatch, damaged
+) -> None:
     monkeypatch.setattr("node.maintenance.repair.replica_check.PAUSED_REFS_MAX", 0)
     async with cluster_with_pushes() as cluster:
         await cluster.settle(3)
@@ -142,7 +167,8 @@ async def test_pushes_are_accepted_while_a_slow_damage_check_is_running(monkeypa
 
 @simulated
 async def test_a_folder_deleted_during_a_repair_is_detected_by_the_next_check() -> None:
-    """Treating the deletion as a disk failure would set the replica aside until every pack had been read."""
+    """Treating the deletion as a disk failure would set the replica aside until every pack had been
+    read."""
     async with cluster_with_pushes() as cluster:
         store = cluster[B].store
         repair = store.repairer.repair_refs
@@ -223,10 +249,14 @@ async def test_repeated_requests_for_unknown_objects_trigger_few_checks() -> Non
         name = damaged_pack(cluster, noticed=False)
         read.clear()
         before = read_repair(cluster).repair_number(KEY)
-        assert await read_repair(cluster).failed(value, f"packed object 12 (stored in {name}.pack) is corrupt")
+        assert await read_repair(cluster).failed(
+            value, f"packed object 12 (stored in {name}.pack) is corrupt"
+        )
         assert read == [name], "what git named, and nothing else"
         assert scrub(cluster, B).repaired == 1
-        assert await read_repair(cluster).failed(value, "early EOF", before), "it began before the repair"
+        assert await read_repair(cluster).failed(value, "early EOF", before), (
+            "it began before the repair"
+        )
         assert not await read_repair(cluster).failed(value, "early EOF")
 
 
@@ -253,14 +283,18 @@ async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data(
             return await verify(name, pack, spend)
 
         def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-            found.append(all(pack.pack != b"wrong" for pack in store.repositories[name].packs.values()))
+            found.append(
+                all(pack.pack != b"wrong" for pack in store.repositories[name].packs.values())
+            )
             return answer(name, protocol=protocol, request=request)
 
         store.checker.verify_pack = slow  # type: ignore[method-assign]
         store.reader.upload_pack = answered  # type: ignore[method-assign]
         for _ in range(2):
             async with aclosing(
-                cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+                cluster[B].service.fetches.upload_pack(
+                    await applied(cluster), UploadPackRequest(b"all", "", b"all")
+                )
             ) as fetch:
                 await chunks_of(fetch)
         assert found == [False, True]
@@ -278,7 +312,9 @@ async def test_a_read_waits_for_the_repair_of_a_set_aside_replica() -> None:
             return await verify(register)
 
         box.store.checker.verify_refs = slow  # type: ignore[method-assign]
-        box.journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(KEY, DamagedPart.VALUE, "a test says so")
+        box.journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(
+            KEY, DamagedPart.VALUE, "a test says so"
+        )
         while not (await box.replica()).aside:  # noqa: ASYNC110  (there is nobody who could tell)
             await asyncio.sleep(0.01)
         assert await cluster.main(B) == 2
@@ -293,7 +329,10 @@ async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
         for said in (
             f"upload-pack: protocol error, expected to get object ID, not 'want {name}'",
             f"unexpected line: '{name}'; 'Input/output error'",
-            f"object {'1' * 40}: gitmodulesUrl: disallowed submodule url: -{name} Input/output error",
+            (
+                f"object {'1' * 40}: gitmodulesUrl: disallowed submodule url: "
+                f"-{name} Input/output error"
+            ),
             "Invalid deepen: deepen repository corruption",
             "Invalid deepen-since: deepen-since repository corruption",
             f"git upload-pack: ambiguous deepen-not: deepen-not {name}",
@@ -307,14 +346,20 @@ async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
 
 @simulated
 async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clients() -> None:
-    """Otherwise a client could block all damage checks by repeating a fetch in each of 64 large repositories."""
+    """Otherwise a client could block all damage checks by repeating a fetch in each of 64 large
+    repositories."""
     async with cluster_with_pushes() as cluster:
         value = await applied(cluster)
         name = damaged_pack(cluster, noticed=False)
-        async with read_repair(cluster)._client.turn:  # simulates a full check of a large repository
+        # Simulates a full check of a large repository.
+        async with read_repair(cluster)._client.turn:
             for repository in (KEY, *(RepoId(f"mallory/{number}") for number in range(CHECKS_MAX))):
-                read_repair(cluster).doubt(replace(value, repository=repository), "the same fetch again")
-            assert await read_repair(cluster).failed(value, f"packed object 12 (stored in {name}.pack) is corrupt")
+                read_repair(cluster).doubt(
+                    replace(value, repository=repository), "the same fetch again"
+                )
+            assert await read_repair(cluster).failed(
+                value, f"packed object 12 (stored in {name}.pack) is corrupt"
+            )
             assert scrub(cluster, B).repaired == 1
 
 
@@ -329,7 +374,8 @@ async def test_a_damaged_ref_is_repaired_before_the_slow_pack_check_finishes() -
         cluster[B].store.checker.verify_pack = large  # type: ignore[method-assign]
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         read_repair(cluster).doubt(
-            await applied(cluster), "version 3 cannot be applied: something else is where a file should be"
+            await applied(cluster),
+            "version 3 cannot be applied: something else is where a file should be",
         )
         await cluster.settle(1)
         assert scrub(cluster, B).repaired == 1
@@ -381,7 +427,8 @@ async def test_damage_found_by_two_checks_is_repaired_once() -> None:
 
 @simulated
 async def test_a_repair_does_not_restore_an_old_pack_into_a_recreated_repository() -> None:
-    """If the old pack were restored, this node would accept pushes that depend on objects missing from all other nodes."""
+    """If the old pack were restored, this node would accept pushes that depend on objects missing
+    from all other nodes."""
     async with cluster_with_pushes() as cluster:
         store = cluster[B].store
         damaged_pack(cluster, noticed=True)
@@ -404,7 +451,8 @@ async def test_a_repair_does_not_restore_an_old_pack_into_a_recreated_repository
 
 @simulated
 async def test_a_request_for_unknown_objects_is_refused_without_waiting_for_a_full_check() -> None:
-    """If the request waited for the check, the client would be told that an intact repository "is being repaired"."""
+    """If the request waited for the check, the client would be told that an intact repository "is
+    being repaired"."""
     async with cluster_with_pushes() as cluster:
 
         async def large(name: str, pack: PackRef, spend: Spend) -> Finding | None:
@@ -424,16 +472,21 @@ async def test_a_bug_in_a_check_does_not_cause_requests_to_be_refused() -> None:
 
         cluster[B].store.checker.verify_refs = faulty  # type: ignore[method-assign]
         cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"HEAD": 1})
-        fetch = cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+        fetch = cluster[B].service.fetches.upload_pack(
+            await applied(cluster), UploadPackRequest(b"all", "", b"all")
+        )
         assert await chunks_of(fetch) == b"pack for all"
 
 
 @simulated
 async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
-    """Checking thousands of files before each fetch would be too slow. Even so, the client must not get a 404."""
+    """Checking thousands of files before each fetch would be too slow.
+    Even so, the client must not get a 404."""
     async with cluster_with_pushes() as cluster:
         del cluster[B].store.repositories[str(NAME)]
-        fetch = cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+        fetch = cluster[B].service.fetches.upload_pack(
+            await applied(cluster), UploadPackRequest(b"all", "", b"all")
+        )
         assert await chunks_of(fetch) == b"pack for all"
         assert scrub(cluster, B).repaired == 1
 
@@ -441,7 +494,11 @@ async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await cluster.settle(1)
         with pytest.raises(RepositoryAbsent):
-            await chunks_of(cluster[B].service.fetches.upload_pack(value, UploadPackRequest(b"more", "", b"more")))
+            await chunks_of(
+                cluster[B].service.fetches.upload_pack(
+                    value, UploadPackRequest(b"more", "", b"more")
+                )
+            )
 
 
 @simulated
@@ -515,7 +572,11 @@ async def test_a_delayed_fetch_never_reads_a_recreated_repository_of_the_same_na
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await pushed(cluster)
         with pytest.raises(RepositoryAbsent, match="was deleted"):
-            await chunks_of(cluster[B].service.fetches.upload_pack(allowed, UploadPackRequest(b"all", "", b"all")))
+            await chunks_of(
+                cluster[B].service.fetches.upload_pack(
+                    allowed, UploadPackRequest(b"all", "", b"all")
+                )
+            )
 
 
 @simulated
@@ -523,19 +584,26 @@ async def test_data_from_a_damaged_pack_never_reaches_a_client() -> None:
     async with cluster_with_pushes() as cluster:
         runs = count()
 
-        async def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+        async def answered(
+            name: str, *, protocol: str, request: bytes
+        ) -> AsyncGenerator[bytes, None]:
             if next(runs) < 2:
                 damaged_pack(cluster, noticed=True)
             yield (
                 b"broken"
-                if any(each.pack == b"wrong" for each in cluster[B].store.repositories[name].packs.values())
+                if any(
+                    each.pack == b"wrong"
+                    for each in cluster[B].store.repositories[name].packs.values()
+                )
                 else b"good"
             )
 
         cluster[B].store.reader.upload_pack = answered  # type: ignore[method-assign]
         assert (
             await chunks_of(
-                cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+                cluster[B].service.fetches.upload_pack(
+                    await applied(cluster), UploadPackRequest(b"all", "", b"all")
+                )
             )
             == b"good"
         )
@@ -544,7 +612,8 @@ async def test_data_from_a_damaged_pack_never_reaches_a_client() -> None:
 
 @simulated
 async def test_damage_right_after_a_repair_is_detected_too() -> None:
-    """If the new failure were attributed to the earlier damage, git would be rerun without another repair."""
+    """If the new failure were attributed to the earlier damage, git would be rerun without another
+    repair."""
     async with cluster_with_pushes() as cluster:
         for repaired in (1, 2):
             name = damaged_pack(cluster, noticed=False)

@@ -1,4 +1,5 @@
-"""Non-voting replicas in other regions: where they are placed, how they stay current, and what they serve."""
+"""Non-voting replicas in other regions: where they are placed, how they stay current, and what they
+serve."""
 
 import asyncio
 
@@ -36,14 +37,18 @@ async def test_each_repository_has_one_non_voting_replica_in_the_other_region():
         await cluster.settle(3)
         assert cluster.holders(OTHER) == {*HOME, *cluster.read_replicas(OTHER)}
         assert sum(Figures.of(cluster[node].runtime)("read_replicas") for node in cluster.far) == 2
-        assert {sender for sender, kind in cluster.network.sent if kind in ("Promise", "Vote")} <= HOME
+        assert {
+            sender for sender, kind in cluster.network.sent if kind in ("Promise", "Vote")
+        } <= HOME
 
 
 @pytest.mark.slow
 @simulated
 async def test_heartbeats_announce_a_change_if_its_commit_message_was_lost():
     async with Regions() as cluster:
-        lost = cluster.lose(lambda _, to, message: to in cluster.far and isinstance(message, Commit))
+        lost = cluster.lose(
+            lambda _, to, message: to in cluster.far and isinstance(message, Commit)
+        )
         await cluster.advance(2)
         await cluster.create(A, OTHER)
         await cluster.advance(1, OTHER)
@@ -140,7 +145,9 @@ async def test_a_node_with_a_full_disk_forwards_reads_to_another_node():
         assert not await cluster[cluster.replica].service.routing.pin(NAME.key, read=True)
         cluster.linked = False
         await cluster.settle(8)
-        assert await cluster[cluster.replica].service.routing.pin(NAME.key, read=True), "an old copy is better than none"
+        assert await cluster[cluster.replica].service.routing.pin(NAME.key, read=True), (
+            "an old copy is better than none"
+        )
 
 
 @simulated
@@ -169,12 +176,18 @@ async def test_a_read_replica_is_replaced_if_it_dies_but_not_if_its_region_is_pa
 @simulated
 async def test_the_home_region_can_be_changed_for_a_repository_or_the_whole_cluster():
     async with Regions(far=3) as cluster:
-        await cluster[cluster.replica].service.names.create(OTHER, by=Credential(), head=None, key=None, home="eu")
+        await cluster[cluster.replica].service.names.create(
+            OTHER, by=Credential(), head=None, key=None, home="eu"
+        )
         assert set(cluster.voters(OTHER).nodes) == set(cluster.far)
         await cluster.wait_for(lambda: len(cluster.holders(OTHER) & HOME) == 1)
         await cluster.place(home="eu")
         await cluster.rebalanced()
-        assert set(cluster.voters().nodes) == set(cluster.voters(ACCESS_REPOSITORY).nodes) == set(cluster.far)
+        assert (
+            set(cluster.voters().nodes)
+            == set(cluster.voters(ACCESS_REPOSITORY).nodes)
+            == set(cluster.far)
+        )
         assert len(cluster.holders() & HOME) == 1
         assert await cluster.main(cluster.read_replicas()[0]) == 1
 
@@ -204,10 +217,13 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("down_s", "ahead_ms", "serves"), [(10, 0, True), (130, 0, False), (10, -1_000_000, False), (130, -80_000, False)]
+    ("down_s", "ahead_ms", "serves"),
+    [(10, 0, True), (130, 0, False), (10, -1_000_000, False), (130, -80_000, False)],
 )
 @simulated
-async def test_a_partitioned_node_uses_only_unexpired_access_records_after_a_restart(down_s, ahead_ms, serves):
+async def test_a_partitioned_node_uses_only_unexpired_access_records_after_a_restart(
+    down_s, ahead_ms, serves
+):
     async with Regions(access_max_age_s=120) as cluster:
         box = cluster[cluster.replica]
         loop = asyncio.get_running_loop()
@@ -231,8 +247,18 @@ async def test_messages_outside_the_home_region_bypass_the_broker():
     cluster.fallback = Network()
     async with cluster:
         cluster.network.log.clear()
-        await cluster[cluster.replica].service.names.create(OTHER, by=Credential(), head=None, key=None, home="eu")
+        await cluster[cluster.replica].service.names.create(
+            OTHER, by=Credential(), head=None, key=None, home="eu"
+        )
         await cluster.advance(2)
-        brokered = {node for *ends, message in cluster.network.log if isinstance(message, Prepare | Commit) for node in ends}
+        brokered = {
+            node
+            for *ends, message in cluster.network.log
+            if isinstance(message, Prepare | Commit)
+            for node in ends
+        }
         assert brokered == HOME
-        assert any(isinstance(message, Prepare) and {*ends} <= {*cluster.far} for *ends, message in cluster.fallback.log)
+        assert any(
+            isinstance(message, Prepare) and {*ends} <= {*cluster.far}
+            for *ends, message in cluster.fallback.log
+        )

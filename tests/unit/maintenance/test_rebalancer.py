@@ -37,14 +37,19 @@ from tests.support.metrics import Figures
 def test_a_handover_never_drops_a_needed_copy(voters, wanted, down, after, urgency):
     states = dict.fromkeys("abcde", "active") | {"g": "gone", "r": "draining"}
     step = next_step(voters, wanted, states.keys() - set(down), states, 3)
-    assert (("".join(sorted(step.nodes)), step.urgency.name) if step else (None, None)) == (after, urgency)
+    assert (("".join(sorted(step.nodes)), step.urgency.name) if step else (None, None)) == (
+        after,
+        urgency,
+    )
 
 
 async def filled(cluster, count, content=LARGE):
     names = [RepositoryName("acme", f"r{number}") for number in range(count)]
     for name in names:
         await cluster.create(A, name)
-        outcome = await cluster.push(cluster.voters(name).nodes[0], 1, name=name, content=content + name.key.encode())
+        outcome = await cluster.push(
+            cluster.voters(name).nodes[0], 1, name=name, content=content + name.key.encode()
+        )
         assert outcome.kind is OutcomeKind.COMMITTED
     return names
 
@@ -66,7 +71,13 @@ async def test_the_copies_of_a_dead_node_are_recreated_automatically():
         await cluster.settle(5)
         assert total(cluster, "under_replicated") == lost > 1
         await cluster.wait_for(
-            lambda: not any(cluster.progress(node).under_replicated for node in cluster.nodes if node != dead)
+            lambda: (
+                not any(
+                    cluster.progress(node).under_replicated
+                    for node in cluster.nodes
+                    if node != dead
+                )
+            )
         )
         for name in names:
             assert cluster.holders(name) == set(cluster.voters(name).nodes)
@@ -79,7 +90,9 @@ async def test_the_copies_of_a_dead_node_are_recreated_automatically():
 async def test_changing_the_replica_count_affects_repositories_but_not_access_records():
     async with Placed() as cluster:
         for replicas in (1, 4):
-            await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas or "all"))
+            await cluster[A].service.nodes.set_placement(
+                "operator", PlacementUpdate(replicas or "all")
+            )
             await cluster.rebalanced()
             assert cluster.holders() == set(cluster.voters().nodes)
             assert len(cluster.holders()) == replicas
@@ -87,7 +100,9 @@ async def test_changing_the_replica_count_affects_repositories_but_not_access_re
         await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(3))
         await cluster.begin_move()
         await cluster.rebalanced()
-        assert cluster.leaver in cluster.holders(ACCESS_REPOSITORY) - set(cluster.voters(ACCESS_REPOSITORY).nodes)
+        assert cluster.leaver in cluster.holders(ACCESS_REPOSITORY) - set(
+            cluster.voters(ACCESS_REPOSITORY).nodes
+        )
 
 
 @simulated
@@ -117,16 +132,23 @@ async def test_a_nearly_full_node_accepts_replicas_for_a_drain_but_not_for_rebal
         await cluster.begin_move()
         await cluster.moved()
         await cluster.move_back()
-        await cluster.wait_for(lambda: any("more than 85% full" in cluster.progress(node).problem for node in cluster.nodes))
+        await cluster.wait_for(
+            lambda: any(
+                "more than 85% full" in cluster.progress(node).problem for node in cluster.nodes
+            )
+        )
         assert cluster.leaver not in cluster.holders()
 
 
 @simulated
 async def test_a_drain_also_moves_a_repository_that_is_listed_but_was_never_created(monkeypatch):
     async with Placed() as cluster:
-        monkeypatch.delattr(Catalog, "ids")  # the rebalancer must find the entry without reading the whole list
+        # The rebalancer must find the entry without reading the whole list.
+        monkeypatch.delattr(Catalog, "ids")
         name = RepositoryName("acme", "unborn")
-        cluster.lose(lambda _, to, message: isinstance(message, Claim) and message.repository == name.key)
+        cluster.lose(
+            lambda _, to, message: isinstance(message, Claim) and message.repository == name.key
+        )
         assert (await cluster.create(A, name)).kind is OutcomeKind.ABORTED
         cluster.heal()
         leaver = cluster.voters(name).nodes[-1]

@@ -1,4 +1,5 @@
-"""Scrub and repair in simulated time: a damaged replica is found, set aside, rebuilt from peers and readmitted (R3)."""
+"""Scrub and repair in simulated time: a damaged replica is found, set aside, rebuilt from peers and
+readmitted (R3)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -10,7 +11,15 @@ import pytest
 
 from node.access.rules import Credential
 from node.maintenance.repair.scrub import RETRY, RepairPlan
-from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, NotAMember, ReadUnavailable, StorageError, WrongKind
+from node.ports.errors import (
+    DamagedPart,
+    DiskFull,
+    JournalDamaged,
+    NotAMember,
+    ReadUnavailable,
+    StorageError,
+    WrongKind,
+)
 from node.ports.object_checker import Finding
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import Cause, SetAside
@@ -21,7 +30,17 @@ from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
 from tests.support.in_process.insides import replicas, rows
 from tests.support.in_process.maintenance import FAST, KEY, cluster_with_pushes, look, pushed, scrub
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    oid,
+    simulated,
+)
 
 TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 
@@ -90,7 +109,8 @@ async def test_a_set_aside_replica_is_repaired_when_a_peer_returns() -> None:
 
 @simulated
 async def test_a_damaged_replica_is_readmitted_if_its_repository_has_since_been_deleted() -> None:
-    """A set-aside replica must learn of the deletion. Otherwise it would wait for packs that no longer exist."""
+    """A set-aside replica must learn of the deletion.
+    Otherwise it would wait for packs that no longer exist."""
     async with cluster_with_pushes() as cluster:
         cluster[B].store.repositories[str(NAME)].packs.clear()
         for node in (A, B, C):
@@ -99,7 +119,9 @@ async def test_a_damaged_replica_is_readmitted_if_its_repository_has_since_been_
         assert (await look(cluster, B)).repaired == 0
         cluster.network.down = {B}
         await cluster.settle(5)
-        assert (await cluster[A].service.names.delete(NAME, by=Credential(), key=None)).kind is OutcomeKind.COMMITTED
+        assert (
+            await cluster[A].service.names.delete(NAME, by=Credential(), key=None)
+        ).kind is OutcomeKind.COMMITTED
         await cluster.create(A)
         await cluster.settle(5)
         cluster.network.down.clear()
@@ -119,7 +141,9 @@ async def test_a_set_aside_replica_neither_votes_nor_serves_until_it_is_readmitt
         await cluster.settle(2)
         with pytest.raises(ReadUnavailable):
             await cluster.read(B)
-        shown = {view.node: view.state for view in await cluster[A].service.inspector.replicas(NAME)}
+        shown = {
+            view.node: view.state for view in await cluster[A].service.inspector.replicas(NAME)
+        }
         assert shown == {A: "current", B: "set aside", C: "current"}
         await cluster[A].crash()
         with pytest.raises(ReadUnavailable):
@@ -144,7 +168,8 @@ async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> No
 
 @simulated
 async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
-    """The replica was set aside during replay and is not loaded. The scrub must not wait for the replica to apply changes."""
+    """The replica was set aside during replay and is not loaded.
+    The scrub must not wait for the replica to apply changes."""
     async with cluster_with_pushes() as cluster:
         runtime = cluster[B].runtime
         journal = cluster[B].journal
@@ -187,11 +212,17 @@ async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
         async def flush() -> None:
             """Triggers an alarm at the last moment before the replica would be readmitted."""
             await plain()
-            if rows(journal)[KEY].aside and cluster[B].up and (replica := replicas(cluster[B].runtime).peek(KEY)):
+            if (
+                rows(journal)[KEY].aside
+                and cluster[B].up
+                and (replica := replicas(cluster[B].runtime).peek(KEY))
+            ):
                 replica.alarm("version 2 has two digests", set_aside=True)
 
         monkeypatch.setattr(journal, "flush", flush)
-        journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(KEY, DamagedPart.VALUE, "a test says so")
+        journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(
+            KEY, DamagedPart.VALUE, "a test says so"
+        )
         state = await look(cluster, B)
         assert state.repaired == 0
         assert f"set aside meanwhile: {TWO_DIGESTS.detail}" in state.reports[0].problem
@@ -203,7 +234,13 @@ async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
 
 @pytest.mark.parametrize(
     "part",
-    [DamagedPart.HISTORY, DamagedPart.CERTIFICATE, DamagedPart.VALUE, DamagedPart.REFS, DamagedPart.INDEX],
+    [
+        DamagedPart.HISTORY,
+        DamagedPart.CERTIFICATE,
+        DamagedPart.VALUE,
+        DamagedPart.REFS,
+        DamagedPart.INDEX,
+    ],
 )
 def test_a_damaged_row_is_repaired_within_seconds_of_being_read(part: DamagedPart) -> None:
     @simulated
@@ -245,7 +282,8 @@ async def test_a_lost_acceptor_record_is_no_longer_reported_after_a_rejoin() -> 
 
 @simulated
 async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins() -> None:
-    """If the node rejoined using the damaged journal, every scrub pass would trigger another rejoin until a restart."""
+    """If the node rejoined using the damaged journal, every scrub pass would trigger another rejoin
+    until a restart."""
     async with cluster_with_pushes() as cluster:
         box = cluster[B]
         tried = box.journal.epochs.member_record.tried
@@ -270,7 +308,8 @@ async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins() -> None:
 
 @simulated
 async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable() -> None:
-    """Otherwise every scrub pass would fail at its first query, and the damage would go unnoticed until a vote failed."""
+    """Otherwise every scrub pass would fail at its first query, and the damage would go unnoticed
+    until a vote failed."""
     async with cluster_with_pushes() as cluster:
         integrity = cluster[B].journal.integrity
         keys = integrity.keys
@@ -289,7 +328,8 @@ async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable(
 
 @simulated
 async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -> None:
-    """The retried check must not treat the journal as a repository with an empty name, or it would find no damage."""
+    """The retried check must not treat the journal as a repository with an empty name, or it would
+    find no damage."""
     async with cluster_with_pushes() as cluster:
         box = cluster[B]
         cluster.network.down |= {A, C}
@@ -351,7 +391,12 @@ async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
         assert (await integrity.examine(KEY)) == RepairPlan((), "")
         await box.journal.set_aside(KEY, TWO_DIGESTS)
         assert f"no repair can fix: {TWO_DIGESTS.detail}" in (await integrity.examine(KEY)).would
-        assert await box.journal.integrity.clear_set_aside(KEY, SetAside(Cause.DAMAGED, "found before")) == TWO_DIGESTS
+        assert (
+            await box.journal.integrity.clear_set_aside(
+                KEY, SetAside(Cause.DAMAGED, "found before")
+            )
+            == TWO_DIGESTS
+        )
         assert await box.journal.integrity.clear_set_aside(KEY, TWO_DIGESTS) is None
         await box.journal.set_aside(KEY, SetAside(Cause.DAMAGED, "found before"))
         assert "would return to service" in (await integrity.examine(KEY)).would
@@ -359,7 +404,9 @@ async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
         plan = await integrity.examine(KEY)
         assert len(plan.found) == 1
         assert "set aside and repaired" in plan.would
-        box.journal.damaged[KEY, DamagedPart.RECORD, 0] = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
+        box.journal.damaged[KEY, DamagedPart.RECORD, 0] = JournalDamaged(
+            KEY, DamagedPart.RECORD, "a test says so"
+        )
         assert "would rejoin" in (await integrity.examine(KEY)).would
         box.journal.damaged.clear()
 
@@ -387,7 +434,8 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
 
 @simulated
 async def test_an_internal_error_is_still_reported_after_a_restart() -> None:
-    """After a restart, the health report must still list the replica, and a repair must be able to readmit it."""
+    """After a restart, the health report must still list the replica, and a repair must be able to
+    readmit it."""
     async with cluster_with_pushes() as cluster:
         handle = (await cluster[B].replica()).voter.handle
 
@@ -404,19 +452,24 @@ async def test_an_internal_error_is_still_reported_after_a_restart() -> None:
         await cluster.settle(30)
         runtime = cluster[B].runtime
         assert "alarm on alice/project: internal error" in runtime.service.status.state().problem
-        assert str((await cluster[B].replica()).aside).startswith("internal error")  # a scrub does not readmit it automatically
+        # A scrub does not readmit it automatically.
+        assert str((await cluster[B].replica()).aside).startswith("internal error")
         assert "reloaded" in (await runtime.integrity.examine(KEY)).would
         assert (await runtime.integrity.repair(KEY)).problem == ""
         await cluster.settle(5)
         assert runtime.service.status.state().problem == ""
         await cluster[C].crash()
-        assert (await cluster.push(A, 4, 3)).kind is OutcomeKind.COMMITTED  # the replica votes again
+        # The replica votes again.
+        assert (await cluster.push(A, 4, 3)).kind is OutcomeKind.COMMITTED
         assert await cluster.main(B) == 4
 
 
-@pytest.mark.parametrize("fault", [StorageError("git took too long"), ValueError("a fault of ours")])
+@pytest.mark.parametrize(
+    "fault", [StorageError("git took too long"), ValueError("a fault of ours")]
+)
 def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Exception) -> None:
-    """Without a retry, one failed check would keep the replica set aside until the next full pass, six hours later."""
+    """Without a retry, one failed check would keep the replica set aside until the next full pass,
+    six hours later."""
 
     @simulated
     async def run() -> None:
@@ -443,7 +496,8 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
 
 @simulated
 async def test_a_failing_git_check_is_retried_with_growing_delays() -> None:
-    """Without growing delays, the repository would be read in full every ten minutes, indefinitely."""
+    """Without growing delays, the repository would be read in full every ten minutes,
+    indefinitely."""
     async with cluster_with_pushes() as cluster:
         box = cluster[B]
 
@@ -459,7 +513,8 @@ async def test_a_failing_git_check_is_retried_with_growing_delays() -> None:
 
 @simulated
 async def test_the_scrub_repairs_a_replica_that_was_set_aside_during_a_short_rejoin() -> None:
-    """The scrub polls once a second, and must also notice a rejoin that begins and ends between two polls."""
+    """The scrub polls once a second, and must also notice a rejoin that begins and ends between two
+    polls."""
     async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         box.store.failures["apply"] = DiskFull("disk full")
@@ -555,7 +610,8 @@ async def test_a_repository_is_never_checked_twice_concurrently() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
-    """Damage that is not tied to a repository starts a full pass. A failed pass must not restart every second."""
+    """Damage that is not tied to a repository starts a full pass.
+    A failed pass must not restart every second."""
     async with cluster_with_pushes() as cluster:
         integrity = cluster[B].journal.integrity
         asked = list[str]()
@@ -576,7 +632,8 @@ async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
 
 @simulated
 async def test_a_repair_is_suspended_during_a_rejoin() -> None:
-    """A concurrent repair would write refs during the restore, and would readmit the replica before the rejoin was done."""
+    """A concurrent repair would write refs during the restore, and would readmit the replica before
+    the rejoin was done."""
     async with cluster_with_pushes() as cluster:
         box = cluster[B]
         membership = box.runtime.membership
@@ -599,13 +656,18 @@ async def test_a_repair_is_suspended_during_a_rejoin() -> None:
             await asyncio.sleep(0.01)
         assert ended == ["its own disk, to record that"], "before anything is learned"
         await cluster.settle(60)
-        assert [report.problem for report in scrub(cluster, B).reports] == ["aborted for a rejoin", ""]
+        assert [report.problem for report in scrub(cluster, B).reports] == [
+            "aborted for a rejoin",
+            "",
+        ]
         assert (await box.replica()).aside is None
         assert box.service.status.state().problem == ""
 
 
 @simulated
-async def test_the_journal_is_checked_once_initially_and_then_weekly_or_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_journal_is_checked_once_initially_and_then_weekly_or_on_request(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("node.maintenance.repair.scrub.THOROUGH_INTERVAL_S", 100.0)
     cluster = InProcessCluster(scrub_interval_s=10.0)
     integrity = cluster[A].journal.integrity
@@ -628,7 +690,9 @@ async def test_a_routine_scrub_pass_runs_fsck_only_on_changed_repositories() -> 
         await cluster.create(A, RepositoryName("zoe", "idle"))
         await cluster.settle(30)
         store = cluster[A].store
-        with patch.object(store.checker, "verify_objects", wraps=store.checker.verify_objects) as fsck:
+        with patch.object(
+            store.checker, "verify_objects", wraps=store.checker.verify_objects
+        ) as fsck:
             await cluster.settle(30)
             assert fsck.call_count == 0
             await cluster.push(A, 3, 2, content=b"third")

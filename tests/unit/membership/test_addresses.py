@@ -1,4 +1,5 @@
-"""Nodes whose listed addresses are dead find each other again without a majority. The tests run in simulated time."""
+"""Nodes whose listed addresses are dead find each other again without a majority.
+The tests run in simulated time."""
 
 from contextlib import asynccontextmanager
 
@@ -19,7 +20,8 @@ def url(port):
 
 
 class Machines:
-    """Gives the fake network addresses: a message arrives only if its sender has the receiver's true address."""
+    """Gives the fake network addresses: a message arrives only if its sender has the receiver's
+    true address."""
 
     def __init__(self, cluster):
         self.cluster = cluster
@@ -31,7 +33,11 @@ class Machines:
 
     def rule(self, sender, to, message):
         is_probe = message == Ping()
-        return 0.001 if is_probe or (self.cluster[sender].up and self.used(sender).get(to) == self.at[to]) else None
+        return (
+            0.001
+            if is_probe or (self.cluster[sender].up and self.used(sender).get(to) == self.at[to])
+            else None
+        )
 
     def used(self, node):
         return self.cluster[node].runtime.nodes.urls
@@ -54,22 +60,30 @@ class Machines:
         await self.cluster.settle(5)
 
     async def update(self, through, node):
-        await self.cluster[through].service.nodes.update("operator", node, NodeUpdate(url=self.at[node]))
+        await self.cluster[through].service.nodes.update(
+            "operator", node, NodeUpdate(url=self.at[node])
+        )
 
     async def check_working(self):
         await self.cluster.settle(15)
         for node in self.at:
-            assert {name: each.url for name, each in self.cluster[node].data.nodes.nodes.items()} == self.at
+            assert {
+                name: each.url for name, each in self.cluster[node].data.nodes.nodes.items()
+            } == self.at
             assert self.used(node) == self.at
             assert self.cluster[node].runtime.nodes.provisional == {}
-            assert (await self.cluster.push(node, self.tip + 1, *[self.tip] * bool(self.tip))).position
+            assert (
+                await self.cluster.push(node, self.tip + 1, *[self.tip] * bool(self.tip))
+            ).position
             self.tip += 1
 
 
 @asynccontextmanager
 async def machines(monkeypatch):
     def with_probe(**parts):
-        return Adapters(**parts, probe=lambda node, record: made.probe(parts["nodes"].me, node, record))
+        return Adapters(
+            **parts, probe=lambda node, record: made.probe(parts["nodes"].me, node, record)
+        )
 
     monkeypatch.setattr(runtime, "Adapters", with_probe)
     cluster = InProcessCluster(replicas=3, heartbeat_s=1.0, suspect_after_s=2.0)

@@ -1,4 +1,5 @@
-"""A cluster's identity prevents empty, old or foreign data directories from splitting the cluster (I1–I6)."""
+"""A cluster's identity prevents empty, old or foreign data directories from splitting the cluster
+(I1–I6)."""
 
 import asyncio
 import copy
@@ -15,7 +16,15 @@ from node.protocol.levels import UNAWARE
 from node.protocol.model.names import RepositoryName
 from node.protocol.recovery.founding import cluster_id
 from node.service.cluster.nodes import PlacementUpdate
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, MemoryFolder, number, simulated
+from tests.support.in_process.runtime import (
+    A,
+    B,
+    C,
+    InProcessCluster,
+    MemoryFolder,
+    number,
+    simulated,
+)
 from tests.support.waiting import until
 
 ALONE = RepositoryName("alice", "alone")
@@ -60,7 +69,8 @@ async def stopped(cluster):
 
 
 async def grown(cluster):
-    """Grows the cluster from one node to three. Returns earlier copies of the founder's data directory and key folder."""
+    """Grows the cluster from one node to three.
+    Returns earlier copies of the founder's data directory and key folder."""
     await pushed(cluster)
     old = (await stopped(cluster))[A]
     key = copy.copy(cluster[A].key)
@@ -73,7 +83,9 @@ async def grown(cluster):
 
 
 async def rejoined(box):
-    await until(lambda: state(box).incarnation > 1 and box.runtime.readiness.passes_probe("write"), 60, 0.05)
+    await until(
+        lambda: state(box).incarnation > 1 and box.runtime.readiness.passes_probe("write"), 60, 0.05
+    )
 
 
 @simulated
@@ -85,7 +97,9 @@ async def test_a_node_waits_until_its_volume_is_mounted_and_then_resumes():
         for box in cluster.boxes.values():
             await restart(box)
         await cluster.settle(20)
-        assert {(state(box).member_state, state(box).cluster_id) for box in cluster.boxes.values()} == {("rejoining", before)}
+        assert {
+            (state(box).member_state, state(box).cluster_id) for box in cluster.boxes.values()
+        } == {("rejoining", before)}
         assert before in state(cluster[A]).member_reason
         for node, box in cluster.boxes.items():
             await restart(box, volumes[node])
@@ -117,7 +131,9 @@ async def test_an_accidental_second_cluster_is_reported_and_both_clusters_stay_i
         for node in (B, C):
             await restart(cluster[node], volumes[node])
             await cluster.settle(8)
-        assert {(state(box).incarnation, state(box).problem) for box in cluster.boxes.values()} == {(1, "")}
+        assert {(state(box).incarnation, state(box).problem) for box in cluster.boxes.values()} == {
+            (1, "")
+        }
         assert await cluster.main(C) == 1
 
 
@@ -174,7 +190,11 @@ async def test_an_operator_can_recover_from_an_old_copy_of_the_founder_if_all_pe
         await stopped(cluster)
         await restart(cluster[A], old)
         await cluster[A].runtime.membership.rejoin_from(frozenset())
-        await until(lambda: state(cluster[A]).member_state == "member" and not state(cluster[A]).unrestored, 60, 0.05)
+        await until(
+            lambda: state(cluster[A]).member_state == "member" and not state(cluster[A]).unrestored,
+            60,
+            0.05,
+        )
         await cluster[A].crash()
         await cluster[A].start()
         await cluster.settle(3)
@@ -186,7 +206,10 @@ async def test_a_reset_node_joins_only_the_specified_cluster():
     async with InProcessCluster() as cluster:
         await cluster[C].crash()
         cluster[C].wipe()
-        cluster[C].key, cluster[C].data.founding = MemoryFolder(), FoundingRecord(wanted_id="0" * 16)
+        cluster[C].key, cluster[C].data.founding = (
+            MemoryFolder(),
+            FoundingRecord(wanted_id="0" * 16),
+        )
         await cluster[C].start()
         await cluster.settle(10)
         assert state(cluster[C]).member_state == "rejoining"
@@ -214,7 +237,9 @@ async def test_peers_fence_a_founder_that_was_restored_from_a_machine_snapshot()
 @pytest.mark.slow
 @pytest.mark.parametrize("missed", [0, 40])
 @simulated
-async def test_a_rejoining_founder_preserves_a_copy_of_the_changes_it_made_alone(monkeypatch, missed):
+async def test_a_rejoining_founder_preserves_a_copy_of_the_changes_it_made_alone(
+    monkeypatch, missed
+):
     monkeypatch.setattr("node.protocol.recovery.snapshot.FAR", 20)
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
@@ -224,16 +249,24 @@ async def test_a_rejoining_founder_preserves_a_copy_of_the_changes_it_made_alone
         for value in range(missed):  # after 40 missed pushes, the founder needs a snapshot
             await cluster.push(B, value + 1, value, ref="refs/heads/busy")
         for value in range(11, 20):
-            assert (await cluster.push(A, value, value - 1 if value > 11 else 1)).kind is OutcomeKind.COMMITTED
-            await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas=3 + value % 2))
+            assert (
+                await cluster.push(A, value, value - 1 if value > 11 else 1)
+            ).kind is OutcomeKind.COMMITTED
+            await cluster[A].service.nodes.set_placement(
+                "operator", PlacementUpdate(replicas=3 + value % 2)
+            )
         await cluster.create(A, ALONE)
         await cluster.push(A, 5, name=ALONE)
         cluster.network.cut = set()
         await rejoined(cluster[A])
         await cluster.settle(30)
         assert [await cluster.main(node) for node in cluster.nodes] == [2, 2, 2]
-        assert {(box.runtime.nodes.members, state(box).problem) for box in cluster.boxes.values()} == {((A, B, C), "")}
-        kept = {number(oid) for each in cluster[A].store.rescued.values() for oid in each.refs.values()}
+        assert {
+            (box.runtime.nodes.members, state(box).problem) for box in cluster.boxes.values()
+        } == {((A, B, C), "")}
+        kept = {
+            number(oid) for each in cluster[A].store.rescued.values() for oid in each.refs.values()
+        }
         assert {19, 5} <= kept
 
 
@@ -271,7 +304,9 @@ async def test_a_node_accepts_only_vouchers_that_it_signed_itself():
         voucher = cluster[C].runtime.cluster.peers.identity.vouchers[A]
         check = cluster[A].runtime.serving.on_voucher
         assert await check(voucher)
-        assert [await check(each) for each in (b"", voucher[:-1], voucher.replace(b"node-3", b"node-9"))] == [None] * 3
+        assert [
+            await check(each) for each in (b"", voucher[:-1], voucher.replace(b"node-3", b"node-9"))
+        ] == [None] * 3
         assert await cluster[B].runtime.serving.on_voucher(voucher) is None
         assert state(cluster[A]).member_state == "member"
 
@@ -286,7 +321,9 @@ async def test_a_cancelled_admission_does_not_fence_any_node():
         await cluster.settle(5)
         await cluster[A].service.nodes.remove("operator", node)
         await cluster.settle(10)
-        assert await cluster[A].runtime.serving.on_voucher(cluster[node].runtime.cluster.peers.identity.vouchers[A])
+        assert await cluster[A].runtime.serving.on_voucher(
+            cluster[node].runtime.cluster.peers.identity.vouchers[A]
+        )
         assert {cluster[each].runtime.nodes.members for each in (A, C)} == {(A, B, C)}
         assert state(cluster[A]).member_state == "member"
         assert state(cluster[A]).incarnation == 1
@@ -304,6 +341,6 @@ async def test_nodes_of_an_earlier_release_agree_on_a_cluster_id_automatically()
             box.data.founding = box.key.founding = None
         await asyncio.gather(*(box.start() for box in cluster.boxes.values()))
         await cluster.settle(3)
-        assert {(state(box).cluster_id, box.key.founding.founders) for box in cluster.boxes.values()} == {
-            (cluster_id(founders), founders)
-        }
+        assert {
+            (state(box).cluster_id, box.key.founding.founders) for box in cluster.boxes.values()
+        } == {(cluster_id(founders), founders)}

@@ -31,7 +31,9 @@ async def invited(box):
 async def test_an_invitation_shares_the_keys_with_only_one_machine(tmp_path):
     (tmp_path / "hooks").write_text(secret := "the key of webhooks")
     broker = "amqp://node-1:private@127.0.0.1/gitquorum"
-    async with InProcessCluster((A,), access="tokens", hook_key=tmp_path / "hooks", sweep_days=30, amqp_url=broker) as cluster:
+    async with InProcessCluster(
+        (A,), access="tokens", hook_key=tmp_path / "hooks", sweep_days=30, amqp_url=broker
+    ) as cluster:
         nodes = cluster[A].service.nodes
         invitation, request = await invited(cluster[A])
         for _ in range(2):
@@ -67,7 +69,9 @@ async def test_an_invalid_join_request_adds_no_node(flaw):
                 request = replace(request, public_key=public_text(OTHER))
             case "too old":
                 request = invitation.request(request.public_key, 1, request.at_ms)
-        with pytest.raises(NodeChangeRefused, match=flaw if flaw == "too old" else "the invitation"):
+        with pytest.raises(
+            NodeChangeRefused, match=flaw if flaw == "too old" else "the invitation"
+        ):
             await nodes.join(request)
         assert cluster[A].runtime.nodes.members == (A,)
 
@@ -109,9 +113,13 @@ async def test_only_a_silent_node_is_replaced_and_only_by_one_machine():
         await cluster[C].crash()
         await cluster.settle(10)
         for _ in range(2):
-            await cluster[A].service.nodes.join(invitation.request(public_text(KEY), HIGHEST, cluster[A].clock.wall_ms()))
+            await cluster[A].service.nodes.join(
+                invitation.request(public_text(KEY), HIGHEST, cluster[A].clock.wall_ms())
+            )
         with pytest.raises(NodeChangeRefused, match="node replace node-3"):
-            await cluster[A].service.nodes.join(invitation.request(public_text(OTHER), HIGHEST, cluster[A].clock.wall_ms()))
+            await cluster[A].service.nodes.join(
+                invitation.request(public_text(OTHER), HIGHEST, cluster[A].clock.wall_ms())
+            )
         await cluster.settle(10)
         assert cluster[B].runtime.nodes.public_keys[C] == (public_text(KEY),)
 
@@ -128,7 +136,9 @@ async def test_keys_that_are_replaced_without_a_majority_outlast_a_newer_list():
         await cluster.settle(10)
         with pytest.raises(ReadUnavailable):
             await replacement(cluster[A], B, KEY)
-        invited_ = [await replacement(cluster[A], node, key, A) for node, key in ((B, KEY), (C, OTHER))]
+        invited_ = [
+            await replacement(cluster[A], node, key, A) for node, key in ((B, KEY), (C, OTHER))
+        ]
         assert [invitation.sources for invitation, _ in invited_] == [(A,), (A,)]
         await asyncio.gather(*(cluster[A].service.nodes.join(request) for _, request in invited_))
         await nodes.adopt(replace(before, version=before.version + 9, read_replicas=2))
@@ -136,7 +146,9 @@ async def test_keys_that_are_replaced_without_a_majority_outlast_a_newer_list():
         assert nodes.public_keys[C] == (public_text(OTHER),)
         assert nodes.current.read_replicas == 2
         assert nodes.version == before.version + 10
-        removed = node_edits.remove(replace(before, nodes={**before.nodes, C: replace(before.nodes[C], state="gone")}), C)
+        removed = node_edits.remove(
+            replace(before, nodes={**before.nodes, C: replace(before.nodes[C], state="gone")}), C
+        )
         assert before.with_new_keys_of(removed).having("removed") == (C,)
 
 

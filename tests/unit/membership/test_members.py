@@ -50,7 +50,8 @@ async def test_a_damaged_row_is_not_mistaken_for_an_edited_member_list(tmp_path)
 
 @simulated
 async def test_added_nodes_do_not_join_peers_with_an_edited_member_list():
-    """Peers can run with an edited list because earlier releases do not check it. The in-memory journal skips the check too."""
+    """Peers can run with an edited list because earlier releases do not check it.
+    The in-memory journal skips the check too."""
     cluster = InProcessCluster(FIVE.nodes)
     five = cluster.members
     cluster.members = cluster.members[:3]

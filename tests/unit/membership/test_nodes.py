@@ -98,10 +98,13 @@ async def test_bad_input_changes_nothing():
 
 
 @pytest.mark.parametrize(
-    ("start", "reason"), [(at_level_1, "finalize"), (lambda: InProcessCluster(quorum="2"), "numeric quorum")]
+    ("start", "reason"),
+    [(at_level_1, "finalize"), (lambda: InProcessCluster(quorum="2"), "numeric quorum")],
 )
 @simulated
-async def test_placement_changes_are_refused_at_cluster_level_1_or_with_a_fixed_quorum_size(start, reason):
+async def test_placement_changes_are_refused_at_cluster_level_1_or_with_a_fixed_quorum_size(
+    start, reason
+):
     async with start() as cluster:
         with pytest.raises(NodeChangeRefused, match=reason):
             await cluster[A].service.nodes.set_placement(BY, PlacementUpdate(replicas=3))
@@ -123,9 +126,13 @@ async def test_a_new_node_is_not_active_until_all_running_nodes_can_reach_it():
 @simulated
 async def test_concurrent_drains_cannot_leave_too_few_nodes():
     async with InProcessCluster((A, B, C, D), **QUIET) as cluster:
-        ends = await asyncio.gather(cluster.drain(C, A), cluster.drain(D, B), return_exceptions=True)
+        ends = await asyncio.gather(
+            cluster.drain(C, A), cluster.drain(D, B), return_exceptions=True
+        )
         assert {type(end) for end in ends} == {type(None), NodeChangeRefused}
-        await cluster[A].service.nodes.update(BY, (C, D)[ends.index(None)], NodeUpdate(draining=False))
+        await cluster[A].service.nodes.update(
+            BY, (C, D)[ends.index(None)], NodeUpdate(draining=False)
+        )
         assert cluster[A].data.nodes.having("active") == (A, B, C, D)
 
 
@@ -170,7 +177,9 @@ async def test_an_update_to_a_node_takes_precedence_over_the_members_setting():
     async with InProcessCluster(**QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()
-        await cluster[A].service.nodes.update(BY, B, NodeUpdate(url="http://127.0.0.1:3009", public_key=KEY))
+        await cluster[A].service.nodes.update(
+            BY, B, NodeUpdate(url="http://127.0.0.1:3009", public_key=KEY)
+        )
         await cluster[C].start()
         known = cluster[C].runtime.nodes.records[B]
         assert known.url == "http://127.0.0.1:3009"

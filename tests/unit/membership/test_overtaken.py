@@ -1,4 +1,5 @@
-"""Tests operations that outlive a rejoin. Each operation began before the rejoin, or in an abandoned rejoin attempt."""
+"""Tests operations that outlive a rejoin.
+Each operation began before the rejoin, or in an abandoned rejoin attempt."""
 
 import asyncio
 from dataclasses import replace
@@ -28,7 +29,8 @@ WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 @pytest.mark.slow
 @simulated
 async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins() -> None:
-    """Otherwise a slow rescue in the first attempt would drop rows already restored and counted by the second attempt."""
+    """Otherwise a slow rescue in the first attempt would drop rows already restored and counted by
+    the second attempt."""
     async with cluster_with_repository() as cluster:
         await cluster.create(A, OTHER)
         assert (await cluster.push(A, 1)).kind is COMMITTED
@@ -68,7 +70,8 @@ async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins(
 
 @simulated
 async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> None:
-    """Packs that exist only in the journal must be written to the repository before it is rescued."""
+    """Packs that exist only in the journal must be written to the repository before it is
+    rescued."""
     async with cluster_with_repository(settle_s=2) as cluster:
         box = cluster[B]
         outcome = await cluster.push(B, 1, content=b"only in the journal")
@@ -79,7 +82,12 @@ async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> No
         await cluster.settle(0.1)
         cluster.network.rule = lambda sender, to, message: None if B in (sender, to) else 0.001
         box.runtime.membership.lose("a test says so")
-        wrong = Change(NAME.key, base, ChangeKind.UPDATE, (replace(WRONG, updates=(RefUpdate(TOPIC, ZERO_OID, oid(1)),)),))
+        wrong = Change(
+            NAME.key,
+            base,
+            ChangeKind.UPDATE,
+            (replace(WRONG, updates=(RefUpdate(TOPIC, ZERO_OID, oid(1)),)),),
+        )
         await box.journal.write(CommitOp(NAME.key, wrong), at_ms=1)
         assert (await cluster.push(A, 2, 1)).kind is COMMITTED
         cluster.network.rule = lambda sender, to, message: 0.001
@@ -90,7 +98,8 @@ async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> No
 
 @simulated
 async def test_an_operator_override_writes_the_rejoin_flager_again() -> None:
-    """The override cancels the running attempt, which may still clear the marker. A crash would then skip the rejoin."""
+    """The override cancels the running attempt, which may still clear the marker.
+    A crash would then skip the rejoin."""
     async with cluster_with_repository(settle_s=2) as cluster:
         box = cluster[B]
         told = list[str]()

@@ -1,4 +1,5 @@
-"""A repository can be recovered even if a majority of its voters is lost. The lost voters can then be removed."""
+"""A repository can be recovered even if a majority of its voters is lost.
+The lost voters can then be removed."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -24,7 +25,8 @@ from tests.support.waiting import until
 
 @asynccontextmanager
 async def stored_on_abc(nodes=FIVE):
-    """Yields a cluster, a client connected to node C, and a repository ID. The repository contains one push."""
+    """Yields a cluster, a client connected to node C, and a repository ID. The repository contains
+    one push."""
     async with InProcessCluster(nodes, replicas=3, trash_days=7) as cluster:
         key = (await created_on(cluster, A, B, C)).key
         if len(nodes) > len(FIVE):
@@ -45,7 +47,9 @@ async def recover(cluster, key, node=C, accept_loss=True):
     """Performs the same steps as ``repo recover --id``."""
     service = cluster[node].service.recovery
     async with asyncio.timeout(120):
-        while (report := await service.recover("op", parse(key), accept_loss=accept_loss, by_id=True)).state == "copying":  # noqa: ASYNC110
+        while (
+            report := await service.recover("op", parse(key), accept_loss=accept_loss, by_id=True)
+        ).state == "copying":  # noqa: ASYNC110
             await asyncio.sleep(1)
     return report
 
@@ -61,7 +65,10 @@ async def stranded(cluster, node=D, **options):
 
 
 async def recover_all_and_remove(cluster, *dead, through=D):
-    reports = {each.id: await recover(cluster, each.id, each.source or through) for each in await stranded(cluster, through)}
+    reports = {
+        each.id: await recover(cluster, each.id, each.source or through)
+        for each in await stranded(cluster, through)
+    }
     await cluster.rebalanced(through)
     for node in dead:
         await cluster[through].service.nodes.remove("op", node)
@@ -78,11 +85,18 @@ async def test_a_trashed_repository_can_be_recovered_even_if_its_name_was_reused
         namesake = client.lists.id_of(key)
         await cluster.settle(1)
         assert await stranded(cluster) == []
-        assert {each.id for each in await stranded(cluster, voter=A)} == {key, namesake, ACCESS_REPOSITORY.key}
+        assert {each.id for each in await stranded(cluster, voter=A)} == {
+            key,
+            namesake,
+            ACCESS_REPOSITORY.key,
+        }
         await lose(cluster, A, B)
         await cluster.settle(10)
 
-        with pytest.raises(NodeChangeRefused, match=rf"{key} \(in the trash, --id {key}\).* repo recover --id {key} "):
+        with pytest.raises(
+            NodeChangeRefused,
+            match=rf"{key} \(in the trash, --id {key}\).* repo recover --id {key} ",
+        ):
             await cluster[C].service.nodes.remove("op", A)
         with patch.object(survey, "EXAMINED_MAX", 1):
             old, new = await stranded(cluster)
@@ -96,11 +110,17 @@ async def test_a_trashed_repository_can_be_recovered_even_if_its_name_was_reused
         assert new.reference == f"{key} (--id {namesake})"
 
         await recover(cluster, namesake)
-        with pytest.raises(RecoveryRefused, match=f"needs no recovery: .*; its name was used before by .*--id {key}"):
+        with pytest.raises(
+            RecoveryRefused,
+            match=f"needs no recovery: .*; its name was used before by .*--id {key}",
+        ):
             await client.service.recovery.recover("op", parse(key), accept_loss=True)
         kept = (await recover_all_and_remove(cluster, A, B))[key].new_id
         assert (await recover(cluster, key)).old_state == "abandoned", "repeating it is no error"
-        assert [(each, listing.name) for each, listing in await client.service.names.trash(OPERATOR, "", 9)] == [(kept, key)]
+        assert [
+            (each, listing.name)
+            for each, listing in await client.service.names.trash(OPERATOR, "", 9)
+        ] == [(kept, key)]
         committed(await client.undelete(kept, "alice/back"))
         assert await client.main("alice/back") == 1
         assert await client.main(key) == 7
@@ -116,7 +136,11 @@ async def test_recovery_frees_the_name_of_a_repository_that_has_no_content(state
         elif state == "erased":
             committed(await client.delete(key, permanent=True))
         else:
-            key = next(name for n in range(99) if set(cluster[C].runtime.nodes.place(name := f"bob/r{n}")) == {A, B, C})
+            key = next(
+                name
+                for n in range(99)
+                if set(cluster[C].runtime.nodes.place(name := f"bob/r{n}")) == {A, B, C}
+            )
         await cluster[A].crash()
         await cluster[B].crash()
         if state == "erasing":
@@ -131,7 +155,11 @@ async def test_recovery_frees_the_name_of_a_repository_that_has_no_content(state
         assert report.new_id is None
         committed(await client.create("carol/parent"))
         parent = await cluster.read(C, parse("carol/parent"))
-        committed(await client.service.names.create(parse(key), by=OPERATOR, head=None, key=None, parent=parent))
+        committed(
+            await client.service.names.create(
+                parse(key), by=OPERATOR, head=None, key=None, parent=parent
+            )
+        )
         assert await client.main(key) == 0
 
 
@@ -155,7 +183,11 @@ async def test_the_former_names_of_a_recovered_repository_keep_working():
         committed(await client.rename("alice/second", "alice/third"))
         await lose(cluster, A, B)
         await recover_all_and_remove(cluster, A, B)
-        assert [await client.main(name) for name in (key, "alice/second", "alice/third")] == [1, 1, 1]
+        assert [await client.main(name) for name in (key, "alice/second", "alice/third")] == [
+            1,
+            1,
+            1,
+        ]
         with pytest.raises(RepositoryAbsent, match="no repository has the ID"):
             await recover(cluster, "alice/third")
 
@@ -212,7 +244,10 @@ async def test_access_records_that_have_lost_their_majority_are_listed_as_strand
         for node in (A, B, E):
             await cluster[node].crash()
         await cluster.settle(3)
-        assert {each.id: bool(each.commands) for each in await stranded(cluster)} == {key: True, ACCESS_REPOSITORY.key: False}
+        assert {each.id: bool(each.commands) for each in await stranded(cluster)} == {
+            key: True,
+            ACCESS_REPOSITORY.key: False,
+        }
 
 
 @simulated

@@ -1,4 +1,5 @@
-"""A node is detected, fenced and restored automatically if it loses journal data, or if it is running twice (R4)."""
+"""A node is detected, fenced and restored automatically if it loses journal data, or if it is
+running twice (R4)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -33,7 +34,15 @@ from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.in_process.insides import peers, replicas
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 from tests.support.waiting import until
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -46,7 +55,9 @@ def standing(cluster: InProcessCluster, node: NodeId) -> str:
 
 async def pushed(cluster: InProcessCluster, count: int, node: NodeId = A, first: int = 1) -> None:
     for number in range(first, first + count):
-        assert (await cluster.push(node, number, number - 1, content=b"%d" % number)).kind is COMMITTED
+        assert (
+            await cluster.push(node, number, number - 1, content=b"%d" % number)
+        ).kind is COMMITTED
 
 
 @simulated
@@ -79,7 +90,11 @@ async def test_a_wiped_node_restores_its_data_and_then_votes_again() -> None:
         await cluster[B].start()
         await until(lambda: standing(cluster, B) == "member", 20.0)
         assert cluster[B].journal.identity.incarnation == 2
-        assert cluster[A].journal.epochs.incarnations == cluster[C].journal.epochs.incarnations == ((B, 2),)
+        assert (
+            cluster[A].journal.epochs.incarnations
+            == cluster[C].journal.epochs.incarnations
+            == ((B, 2),)
+        )
         await cluster.settle(3)
         assert len(await cluster.positions()) == 1
         assert await cluster.main(B) == 5
@@ -89,8 +104,11 @@ async def test_a_wiped_node_restores_its_data_and_then_votes_again() -> None:
 
 
 @simulated
-async def test_files_are_downloaded_again_at_once_if_they_are_deleted_during_a_rejoin(monkeypatch: pytest.MonkeyPatch) -> None:
-    """``rm -rf`` deletes the journal first. By the time it deletes the repository, the node has already restored it (R4.4)."""
+async def test_files_are_downloaded_again_at_once_if_they_are_deleted_during_a_rejoin(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """``rm -rf`` deletes the journal first.
+    By the time it deletes the repository, the node has already restored it (R4.4)."""
     async with cluster_with_repository() as cluster:
         await pushed(cluster, 3)
         await cluster.settle(2)
@@ -135,16 +153,20 @@ async def test_a_rejoining_node_answers_no_requests() -> None:
         cluster.network.log.clear()
         await cluster.settle(5)
         sent = {type(message).__name__ for sender, _, message in cluster.network.log if sender == B}
-        assert sent <= {"Ping", "Pong", "Enrol", "Summaries"}, sent  # B sends only requests and heartbeats
+        # B sends only requests and heartbeats.
+        assert sent <= {"Ping", "Pong", "Enrol", "Summaries"}, sent
         await cluster[C].start()
         await until(lambda: standing(cluster, B) == "member", 20.0)
 
 
 @simulated
 async def test_an_acknowledged_push_survives_one_crashed_voter_and_one_wiped_voter() -> None:
-    """node-1 and node-2 acknowledge a push that node-3 misses. Then node-1 goes down, and node-2 returns with an empty disk."""
+    """node-1 and node-2 acknowledge a push that node-3 misses.
+    Then node-1 goes down, and node-2 returns with an empty disk."""
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: None if C in (sender, to) and _protocol(message) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if C in (sender, to) and _protocol(message) else 0.001
+        )
         assert (await cluster.push(A, 1)).kind is COMMITTED
         await cluster[A].crash()
         await cluster[B].crash()
@@ -163,7 +185,11 @@ async def test_an_acknowledged_push_survives_one_crashed_voter_and_one_wiped_vot
 
 
 def _protocol(message: object) -> bool:
-    return isinstance(message, Prepare | Vote | Commit) or type(message).__name__ in ("History", "HistoryPage", "Summaries")
+    return isinstance(message, Prepare | Vote | Commit) or type(message).__name__ in (
+        "History",
+        "HistoryPage",
+        "Summaries",
+    )
 
 
 @simulated
@@ -188,19 +214,25 @@ async def test_peers_detect_an_old_disk_copy_by_its_epoch() -> None:
 
 @simulated
 async def test_a_rollback_that_loses_a_vote_is_detected_without_a_heartbeat() -> None:
-    """B could commit a push with its own vote and A's vote, answer the client, and crash before it sends a heartbeat.
-    If a rollback of B's disk went undetected, two changes could be decided for one version.
+    """B could commit a push with its own vote and A's vote, answer the client, and crash before it
+    sends a heartbeat. If a rollback of B's disk went undetected, two changes could be decided for
+    one version.
     """
     async with cluster_with_repository() as cluster:
         await pushed(cluster, 2)
         await cluster.settle(2)
         old = cluster[B].copy_disk()
         cluster.network.rule = lambda sender, to, message: (
-            None if isinstance(message, Ping | Pong) or C in (sender, to) or isinstance(message, Vote) else 0.001
+            None
+            if isinstance(message, Ping | Pong) or C in (sender, to) or isinstance(message, Vote)
+            else 0.001
         )
         push = asyncio.create_task(cluster.push(B, 3, 2))
         await cluster.settle(0.1)
-        assert any(sender == B and isinstance(message, Prepare) for sender, _, message in cluster.network.log)
+        assert any(
+            sender == B and isinstance(message, Prepare)
+            for sender, _, message in cluster.network.log
+        )
         await cluster[B].crash()
         push.cancel()
         cluster[B].journal, cluster[B].store = old
@@ -216,7 +248,8 @@ E = NodeId("node-5")
 
 
 async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProcessCluster) -> None:
-    """Nodes 1 and 4 can detect node-2's rollback, but cannot fence node-2 because heartbeats are dropped. node-5 is down."""
+    """Nodes 1 and 4 can detect node-2's rollback, but cannot fence node-2 because heartbeats are
+    dropped. node-5 is down."""
     await cluster.create(A)
     await pushed(cluster, 1)
     await cluster.settle(2)
@@ -225,14 +258,18 @@ async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProces
     old[0].epochs.epoch = replace(old[0].epochs.epoch, boot_id="of a start on the copy")
     await cluster[B].start()
     await cluster.settle(2)
-    cluster.network.rule = lambda sender, to, message: None if {sender, to} & {A, D} and _protocol(message) else 0.001
+    cluster.network.rule = lambda sender, to, message: (
+        None if {sender, to} & {A, D} and _protocol(message) else 0.001
+    )
     assert (await cluster.push(E, 2, 1)).kind is COMMITTED
     await cluster.settle(2)
     for node in (E, B, C):
         await cluster[node].crash()
     cluster[B].journal, cluster[B].store = old
     cluster[C].wipe()
-    cluster.network.rule = lambda sender, to, message: None if B in (sender, to) and isinstance(message, Ping | Pong) else 0.001
+    cluster.network.rule = lambda sender, to, message: (
+        None if B in (sender, to) and isinstance(message, Ping | Pong) else 0.001
+    )
     await cluster[B].start()
     assert standing(cluster, B) == "member", "it does not know yet"
     await cluster[C].start()
@@ -240,7 +277,8 @@ async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProces
 
 @simulated
 async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk() -> None:
-    """Only nodes 2, 3 and 5 stored the push. Nodes 1 and 4 can detect node-2's rollback, but the wiped node-3 cannot."""
+    """Only nodes 2, 3 and 5 stored the push.
+    Nodes 1 and 4 can detect node-2's rollback, but the wiped node-3 cannot."""
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster.settle(10)
@@ -264,7 +302,9 @@ async def test_a_rejoining_node_stores_the_peer_epochs_reported_by_its_sources()
         await until(lambda: standing(cluster, C) == "member", 60.0)
         behind = cluster[B].journal.epochs.epoch
         assert behind.behind(cluster[C].journal.epochs.seen[B])
-        assert not peers(cluster[C].runtime).epochs.counts(B, Origin(behind)), "as a coordinator it does not count its promise"
+        assert not peers(cluster[C].runtime).epochs.counts(B, Origin(behind)), (
+            "as a coordinator it does not count its promise"
+        )
         cluster.network.rule = lambda sender, to, message: 0.001
 
 
@@ -333,44 +373,67 @@ async def test_the_process_at_the_nodes_address_keeps_the_identity() -> None:
         await cluster.settle(2)
         await cluster[B].crash()
         clone = InProcessCluster((A, B, C))
-        clone.network, clone.signers, clone.members = cluster.network, cluster.signers, cluster.members
+        clone.network, clone.signers, clone.members = (
+            cluster.network,
+            cluster.signers,
+            cluster.members,
+        )
         clone.epochs = 100
         clone[B].journal, clone[B].store = cluster[B].copy_disk()
-        clone[B].journal.epochs.epoch = type(clone[B].journal.epochs.epoch)(1, "journal-of-node-2", 2, "the clone", 9)
+        clone[B].journal.epochs.epoch = type(clone[B].journal.epochs.epoch)(
+            1, "journal-of-node-2", 2, "the clone", 9
+        )
         await cluster[B].start()
         await cluster.settle(1)
-        await clone[B].start()  # both processes now send requests, but peers can reach only the clone
+        # Both processes now send requests, but peers can reach only the clone.
+        await clone[B].start()
         await cluster.settle(60)
         assert standing(cluster, B) == "stopped"
         assert standing(clone, B) == "member"
-        assert "another process uses the identity node-2" in cluster[B].service.status.state().problem
+        assert (
+            "another process uses the identity node-2" in cluster[B].service.status.state().problem
+        )
         assert (await cluster.push(A, 4, 3)).kind is COMMITTED
         await clone[B].runtime.stop()
 
 
 @simulated
-async def test_a_copy_at_another_address_never_displaces_the_node_however_often_it_restarts() -> None:
+async def test_a_copy_at_another_address_never_displaces_the_node_however_often_it_restarts() -> (
+    None
+):
     """Tests I9."""
     async with cluster_with_repository() as cluster:
         await pushed(cluster, 3)
         await cluster.settle(2)
         clone = InProcessCluster((A, B, C))
-        clone.network, clone.signers, clone.members = copy(cluster.network), cluster.signers, cluster.members
-        clone.network.places = {peer: cluster.network.places[peer] for peer in (A, C)}  # nobody can reach the clone
+        clone.network, clone.signers, clone.members = (
+            copy(cluster.network),
+            cluster.signers,
+            cluster.members,
+        )
+        # Nobody can reach the clone.
+        clone.network.places = {peer: cluster.network.places[peer] for peer in (A, C)}
         clone.epochs = 100
         clone[B].journal, clone[B].store = cluster[B].copy_disk()
         epoch = cluster[B].journal.epochs.epoch
         assert (await cluster.push(B, 4, 3)).kind is COMMITTED
         for start in (1, 2, 3):
             clone[B].journal.epochs.epoch = replace(
-                epoch, boot=epoch.boot + 2 * start, boot_id=f"copy-{start}", writes_at_boot=epoch.writes
+                epoch,
+                boot=epoch.boot + 2 * start,
+                boot_id=f"copy-{start}",
+                writes_at_boot=epoch.writes,
             )
             await clone[B].start()
             await cluster.settle(10)
             assert standing(cluster, B) == "member"
             assert standing(clone, B) == "stopped"
-            assert "a copy of node-2 runs at another address" in cluster[A].service.status.state().problem
-            origin = Origin(clone[B].journal.epochs.epoch)  # as in a reply that the copy sends through the broker
+            assert (
+                "a copy of node-2 runs at another address"
+                in cluster[A].service.status.state().problem
+            )
+            # As in a reply that the copy sends through the broker.
+            origin = Origin(clone[B].journal.epochs.epoch)
             assert not cluster[A].runtime.cluster.peers.epochs.counts(B, origin)
             await cluster[B].crash()
             await cluster.settle(10)
@@ -388,7 +451,9 @@ async def test_an_interrupted_rejoin_restarts_with_a_higher_incarnation() -> Non
         await cluster.settle(2)
         await cluster[B].crash()
         cluster[B].wipe()
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, AcceptorRecords) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, AcceptorRecords) else 0.001
+        )
         await cluster[B].start()
         await until(lambda: cluster[B].journal.epochs.member_record.tried == 2, 20.0)
         await asyncio.sleep(0.5)
@@ -419,7 +484,8 @@ async def test_losing_a_majority_of_disks_blocks_writes_until_an_operator_interv
         assert (await cluster.push(A, 4, 3)).kind is ABORTED
         await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
         await until(lambda: standing(cluster, B) == "member", 30.0)
-        await until(lambda: standing(cluster, C) == "member", 30.0)  # A and B are a majority of the other nodes
+        # A and B are a majority of the other nodes.
+        await until(lambda: standing(cluster, C) == "member", 30.0)
         await cluster.settle(3)
         assert (await cluster.push(A, 4, 3)).kind is COMMITTED
         await cluster.settle(3)
@@ -440,8 +506,11 @@ async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() 
 
 
 @pytest.mark.parametrize("broken", ["keep_attempt", "clear_rejoining", "replay_once", "restore"])
-def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A failure must restart the rejoin even in steps that have no timeout, such as storing the incarnation number."""
+def test_a_bug_in_any_step_restarts_the_rejoin(
+    broken: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A failure must restart the rejoin even in steps that have no timeout, such as storing the
+    incarnation number."""
 
     @simulated
     async def rejoins() -> None:
@@ -449,7 +518,9 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
             runtime = cluster[B].runtime
             left = [2]
 
-            def failing(method: Callable[..., Awaitable[object]]) -> Callable[..., Awaitable[object]]:
+            def failing(
+                method: Callable[..., Awaitable[object]],
+            ) -> Callable[..., Awaitable[object]]:
                 async def call(*args: object, **kwargs: object) -> object:
                     left[0] -= 1
                     if left[0] >= 0:
@@ -472,7 +543,8 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
 
 @pytest.mark.parametrize("ahead", [True, False])
 def test_a_rejoin_does_not_wait_for_a_peer_whose_replica_is_set_aside(ahead: bool) -> None:
-    """node-1 serves no history because its replica has diverged. node-2 must finish its rejoin anyway."""
+    """node-1 serves no history because its replica has diverged. node-2 must finish its rejoin
+    anyway."""
 
     @simulated
     async def rejoins() -> None:
@@ -480,10 +552,14 @@ def test_a_rejoin_does_not_wait_for_a_peer_whose_replica_is_set_aside(ahead: boo
             await pushed(cluster, 1)
             await cluster.settle(2)
             base = (await cluster[A].replica()).register.position
-            wrong = Change(NAME.key, base, ChangeKind.DELETE, (Request(TxnId("wrong"), "nobody", A, 1),))
+            wrong = Change(
+                NAME.key, base, ChangeKind.DELETE, (Request(TxnId("wrong"), "nobody", A, 1),)
+            )
             await cluster[A].crash()
             await cluster[A].journal.write(CommitOp(NAME.key, wrong), at_ms=1)
-            await cluster[A].journal.set_aside(NAME.key, SetAside(Cause.HISTORY, "it has a history that nobody else has"))
+            await cluster[A].journal.set_aside(
+                NAME.key, SetAside(Cause.HISTORY, "it has a history that nobody else has")
+            )
             await cluster[A].start()
             if not ahead:
                 await pushed(cluster, 1, node=C, first=2)
@@ -494,22 +570,28 @@ def test_a_rejoin_does_not_wait_for_a_peer_whose_replica_is_set_aside(ahead: boo
             await until(lambda: standing(cluster, B) == "member", 30.0)
             assert not (await cluster[B].replica()).aside
             await cluster.settle(2)
-            assert (await cluster.push(B, 3, 1 if ahead else 2)).kind is COMMITTED  # node-3 supplies the second vote
+            # node-3 supplies the second vote.
+            assert (await cluster.push(B, 3, 1 if ahead else 2)).kind is COMMITTED
 
     rejoins()
 
 
 @simulated
 async def test_a_rejoin_restores_a_change_that_a_set_aside_replica_accepted() -> None:
-    """A push that node-1 and node-2 accepted may have been decided, even if node-1's history is faulty."""
+    """A push that node-1 and node-2 accepted may have been decided, even if node-1's history is
+    faulty."""
     async with cluster_with_repository() as cluster:
         await pushed(cluster, 1)
         await cluster.settle(2)
-        cluster.network.rule = lambda sender, to, message: None if C in (sender, to) and _protocol(message) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if C in (sender, to) and _protocol(message) else 0.001
+        )
         assert (await cluster.push(A, 2, 1)).kind is COMMITTED
         await cluster[B].crash()
         await cluster[A].crash()
-        await cluster[A].journal.set_aside(NAME.key, SetAside(Cause.HISTORY, "its disk was looked at"))
+        await cluster[A].journal.set_aside(
+            NAME.key, SetAside(Cause.HISTORY, "its disk was looked at")
+        )
         cluster[B].wipe()
         await cluster[A].start()
         cluster.network.rule = lambda sender, to, message: 0.001
@@ -529,25 +611,29 @@ async def test_a_node_that_is_not_a_member_refuses_enrolment() -> None:
 
 @simulated
 async def test_a_node_rejoins_after_being_superseded_by_a_short_lived_duplicate() -> None:
-    """A second process enrolls with node-2's identity and an empty disk, and stops before it has restored anything. From then
-    on, node-1 and node-3 ignore the answers of the healthy node-2.
+    """A second process enrolls with node-2's identity and an empty disk, and stops before it has
+    restored anything. From then on, node-1 and node-3 ignore the answers of the healthy node-2.
     """
     async with cluster_with_repository() as cluster:
         await pushed(cluster, 2)
         await cluster.settle(2)
         for node in (A, C):  # simulates the enrolment requests of the duplicate process
-            await cluster[node].runtime.serving.on_question(B, Enrol(2, "a double with an empty disk"))
+            await cluster[node].runtime.serving.on_question(
+                B, Enrol(2, "a double with an empty disk")
+            )
         await until(lambda: cluster[B].journal.identity.incarnation > 2, 20.0)
         await until(lambda: standing(cluster, B) == "member", 20.0)
         await cluster[C].crash()
         await cluster.settle(3)
-        assert (await cluster.push(B, 3, 2)).kind is COMMITTED  # B's own promise and vote count again
+        # B's own promise and vote count again.
+        assert (await cluster.push(B, 3, 2)).kind is COMMITTED
         assert (await cluster.push(A, 4, 3)).kind is COMMITTED
 
 
 @simulated
 async def test_a_queued_push_is_answered_when_a_rejoin_begins() -> None:
-    """The rejoin closes the replica, so the replica's state machine can no longer answer the push or release its write slot."""
+    """The rejoin closes the replica, so the replica's state machine can no longer answer the push
+    or release its write slot."""
     async with cluster_with_repository(writes_max=1, repository_writes_max=1) as cluster:
         await pushed(cluster, 1)
         cluster.network.rule = lambda sender, to, message: None if _protocol(message) else 0.001
@@ -564,12 +650,14 @@ async def test_a_queued_push_is_answered_when_a_rejoin_begins() -> None:
         assert "rejoining" in refused.reason
         await until(lambda: standing(cluster, B) == "member", 20.0)
         await cluster.settle(3)
-        await pushed(cluster, 1, node=B, first=await cluster.main(B) + 1)  # the slots are free again
+        # The slots are free again.
+        await pushed(cluster, 1, node=B, first=await cluster.main(B) + 1)
 
 
 @simulated
 async def test_concurrent_operator_overrides_start_only_one_rejoin_attempt() -> None:
-    """If two attempts ran, the slower one would continue after the rejoin and invalidate the node's new incarnation."""
+    """If two attempts ran, the slower one would continue after the rejoin and invalidate the node's
+    new incarnation."""
     async with InProcessCluster() as cluster:
         for node in (B, C):
             await cluster[node].crash()
@@ -586,12 +674,15 @@ async def test_concurrent_operator_overrides_start_only_one_rejoin_attempt() -> 
 
 @simulated
 async def test_a_node_that_is_fenced_twice_stops_and_lists_the_possible_causes() -> None:
-    """The peers grant a newer incarnation again after the first rejoin, although no duplicate process is running."""
+    """The peers grant a newer incarnation again after the first rejoin, although no duplicate
+    process is running."""
     async with cluster_with_repository(settle_s=2) as cluster:
         for _ in range(2):
             newer = cluster[B].journal.identity.incarnation + 1
             for node in (A, C):
-                await cluster[node].runtime.serving.on_question(B, Enrol(newer, f"a double that asked for {newer}"))
+                await cluster[node].runtime.serving.on_question(
+                    B, Enrol(newer, f"a double that asked for {newer}")
+                )
             await cluster.settle(30)
         assert standing(cluster, B) == "stopped"
         problem = cluster[B].service.status.state().problem
@@ -603,7 +694,9 @@ async def test_a_node_that_is_fenced_twice_stops_and_lists_the_possible_causes()
 
 
 @simulated
-async def test_a_rejoin_completes_despite_missing_objects_if_the_operator_accepts_data_loss() -> None:
+async def test_a_rejoin_completes_despite_missing_objects_if_the_operator_accepts_data_loss() -> (
+    None
+):
     async with cluster_with_repository() as cluster:
         assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
         await cluster.settle(5)
@@ -624,7 +717,8 @@ async def test_a_rejoin_completes_despite_missing_objects_if_the_operator_accept
 
 @simulated
 async def test_a_node_that_lost_only_its_journal_reuses_the_data_on_its_disk() -> None:
-    """Reapplying the last deletion would remove the recreated repository and force a full download."""
+    """Reapplying the last deletion would remove the recreated repository and force a full
+    download."""
     async with cluster_with_repository() as cluster:
         await cluster.delete(A)
         await cluster.create()
@@ -651,7 +745,8 @@ async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed(
         runtime = cluster[B].runtime
         journal = cluster[B].journal
         journal.gone, journal.failure = "it was removed", StorageError("it was removed")
-        with pytest.raises(NotAMember, match="it was removed"):  # the first component to notice the removal raises this
+        # The first component to notice the removal raises this.
+        with pytest.raises(NotAMember, match="it was removed"):
             await cluster.read(B, consistency=Consistency.LOCAL)
         async with asyncio.timeout(1.0):
             await runtime.journal_abandoned.wait()
@@ -670,7 +765,8 @@ async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed(
 
 @simulated
 async def test_a_permanently_stopped_node_stays_stopped_if_its_journal_is_removed() -> None:
-    """The operator may have kept the duplicate node, and removed this node's data directory on purpose."""
+    """The operator may have kept the duplicate node, and removed this node's data directory on
+    purpose."""
     async with InProcessCluster() as cluster:
         runtime = cluster[B].runtime
         journal = cluster[B].journal

@@ -1,4 +1,5 @@
-"""If the cluster has a repository list, a node restores its repositories one at a time after losing its disk (P6, P14)."""
+"""If the cluster has a repository list, a node restores its repositories one at a time after losing
+its disk (P6, P14)."""
 
 import msgspec
 import pytest
@@ -10,8 +11,25 @@ from node.membership.restore import Restoring
 from node.ports.errors import NotAMember, RejoinRefused
 from node.protocol.messages import AcceptorRecords, Ping
 from tests.support.fakes.epochs import MemoryEpochs
-from tests.support.in_process.lost_disks import COMMITTED, FIVE, D, E, created_on, lose_disk, restored
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, number, simulated
+from tests.support.in_process.lost_disks import (
+    COMMITTED,
+    FIVE,
+    D,
+    E,
+    created_on,
+    lose_disk,
+    restored,
+)
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    number,
+    simulated,
+)
 from tests.support.waiting import until
 
 
@@ -22,9 +40,12 @@ async def main_on(box, name):
 @simulated
 async def test_repositories_that_a_dead_peer_does_not_store_are_restored_without_delay():
     async with InProcessCluster(FIVE, replicas=3) as cluster:
-        shared, own, foreign = [await created_on(cluster, *each) for each in ((A, B, C), (C, D, E), (A, D, E))]
+        shared, own, foreign = [
+            await created_on(cluster, *each) for each in ((A, B, C), (C, D, E), (A, D, E))
+        ]
         await cluster[B].crash()
-        assert (await cluster.push(A, 2, 1, content=b"2", name=shared)).kind is COMMITTED  # only A and C store this push
+        # Only A and C store this push.
+        assert (await cluster.push(A, 2, 1, content=b"2", name=shared)).kind is COMMITTED
         await cluster[A].crash()
         await cluster[B].start()
         await lose_disk(cluster[C])
@@ -48,7 +69,8 @@ async def test_repositories_that_a_dead_peer_does_not_store_are_restored_without
         cluster.network.cut = {frozenset((A, B))}  # B can learn the push only from C
         await cluster[A].start()
         await restored(cluster[C])
-        await cluster[A].crash()  # A's commit may not be durable, so C may have accepted the push without committing it
+        # A's commit may not be durable, so C may have accepted the push without committing it.
+        await cluster[A].crash()
         await cluster.settle(3)
         assert number((await cluster.read(C, shared)).refs[MAIN].oid) == 2
         cluster.network.cut = set()
@@ -65,7 +87,11 @@ async def test_two_wiped_voters_finish_restoring_only_if_an_operator_accepts_dat
         cluster[C].wipe()
         await cluster[C].start()
         await cluster.settle(5)
-        assert cluster[B].journal.epochs.unrestored == cluster[C].journal.epochs.unrestored == {name.key}
+        assert (
+            cluster[B].journal.epochs.unrestored
+            == cluster[C].journal.epochs.unrestored
+            == {name.key}
+        )
         with pytest.raises(RejoinRefused, match="--accept-loss"):
             cluster[B].runtime.membership.plan(frozenset({A}), accept_loss=False)
         await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
@@ -80,7 +106,9 @@ async def test_a_requested_repository_is_restored_first():
         await cluster.create(A)
         await cluster.push(A, 1, content=b"1")
         cluster.network.rule = lambda _, __, message: (
-            None if isinstance(message, AcceptorRecords) and other.key in (message.repositories or ()) else 0.001
+            None
+            if isinstance(message, AcceptorRecords) and other.key in (message.repositories or ())
+            else 0.001
         )
         await lose_disk(cluster[B])
         assert await main_on(cluster[B], NAME) == 1
@@ -97,13 +125,19 @@ async def test_names_that_have_no_repository_are_marked_as_restored_in_batches(m
     async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         box = cluster[B]
-        entries = {f"bob/id-{n}": Entry(Listing((A, B, C) if n % 2 else (A, C, D))) for n in range(100)}
+        entries = {
+            f"bob/id-{n}": Entry(Listing((A, B, C) if n % 2 else (A, C, D))) for n in range(100)
+        }
         entries |= {f"bob/former-{n}": Entry(leads_to=name.key) for n in range(100)}
         tags = {entry_tag(key): msgspec.json.encode(entry) for key, entry in entries.items()}
         await cluster[A].service.names._writer.change("operator", lambda _: tags)
         marks = []
         mark = MemoryEpochs.mark_restored
-        monkeypatch.setattr(MemoryEpochs, "mark_restored", lambda own, *keys: marks.append(len(keys)) or mark(own, *keys))
+        monkeypatch.setattr(
+            MemoryEpochs,
+            "mark_restored",
+            lambda own, *keys: marks.append(len(keys)) or mark(own, *keys),
+        )
         await lose_disk(box)
         await until(lambda: not box.journal.epochs.unrestored, 2, 0.05)
         assert sorted(marks) == [1, 100, 100]
@@ -118,12 +152,16 @@ async def test_a_forced_restore_keeps_the_folder_of_a_repository_that_no_source_
         await cluster[A].service.names._writer.change("operator", lambda _: tags)
         cluster.network.rule = lambda _, to, message: (
             None
-            if isinstance(message, AcceptorRecords) and to == C and "bob/unknown" in (message.repositories or ())
+            if isinstance(message, AcceptorRecords)
+            and to == C
+            and "bob/unknown" in (message.repositories or ())
             else 0.001
         )
         kept = []
         keep = Restoring._keep_copy
-        monkeypatch.setattr(Restoring, "_keep_copy", lambda own: kept.append(own._repository) or keep(own))
+        monkeypatch.setattr(
+            Restoring, "_keep_copy", lambda own: kept.append(own._repository) or keep(own)
+        )
         await lose_disk(cluster[B])
         await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
         await restored(cluster[B])
@@ -150,7 +188,9 @@ async def test_a_former_voter_that_loses_its_disk_learns_again_that_it_was_repla
 @simulated
 async def test_a_new_node_runs_no_restore_unless_it_loses_its_disk():
     def asked():
-        questions = (each for _, _, each in cluster.network.log if isinstance(each, AcceptorRecords))
+        questions = (
+            each for _, _, each in cluster.network.log if isinstance(each, AcceptorRecords)
+        )
         return any(name.key in (each.repositories or ()) for each in questions)
 
     async with InProcessCluster((A,), replicas=3) as cluster:
@@ -172,7 +212,9 @@ def is_question_of_new_node(message):
 @simulated
 async def test_a_founder_that_connects_late_becomes_a_member_without_rejoining():
     cluster = InProcessCluster(replicas=3)
-    cluster.network.rule = lambda _, to, message: None if to == C and not is_question_of_new_node(message) else 0.001
+    cluster.network.rule = lambda _, to, message: (
+        None if to == C and not is_question_of_new_node(message) else 0.001
+    )
     async with cluster:
         await cluster.settle(3)
         assert (await cluster.create(A)).kind is COMMITTED

@@ -1,4 +1,5 @@
-"""``repo recover``: a repository continues under a new id after two of its three voters are lost."""
+"""``repo recover``: a repository continues under a new id after two of its three voters are
+lost."""
 
 import asyncio
 
@@ -27,7 +28,9 @@ async def test_a_recovered_repository_gets_the_original_name_once_it_has_three_v
             await recover()
         await cluster[B].crash()
         await cluster.settle(3)
-        assert not cluster[C].service.access._may_be_recovered(name.key), "an outage alone costs local reads no question"
+        assert not cluster[C].service.access._may_be_recovered(name.key), (
+            "an outage alone costs local reads no question"
+        )
         with pytest.raises(RecoveryRefused, match="--from node-3"):
             await recover(D)
         with pytest.raises(RecoveryRefused, match="node drain"):
@@ -47,8 +50,12 @@ async def test_a_recovered_repository_gets_the_original_name_once_it_has_three_v
         new = lists().resolve(name)
         assert new.key == plan.new_id
         assert str(new) == str(name)
-        assert name.key in {lists(node).id_of(name.key) for node in (D, E)}, "some node has not heard of it yet"
-        resolved = await asyncio.gather(*(cluster[node].service.access.resolve(name, Credential()) for node in (D, E)))
+        assert name.key in {lists(node).id_of(name.key) for node in (D, E)}, (
+            "some node has not heard of it yet"
+        )
+        resolved = await asyncio.gather(
+            *(cluster[node].service.access.resolve(name, Credential()) for node in (D, E))
+        )
         assert {each.key for each in resolved} == {new.key}
         assert (await cluster[C].replica(new)).voters.nodes == (C, D, E)
         assert (await cluster.push(C, 2, 1, content=b"2", name=new)).kind is COMMITTED
@@ -59,4 +66,5 @@ async def test_a_recovered_repository_gets_the_original_name_once_it_has_three_v
         await cluster[A].start()
         await cluster.settle(3)
         assert lists(A).id_of(name.key) == new.key
-        assert (await cluster.push(A, 3, 1, name=name)).kind is not COMMITTED  # although most old voters are up again
+        # Although most old voters are up again.
+        assert (await cluster.push(A, 3, 1, name=name)).kind is not COMMITTED

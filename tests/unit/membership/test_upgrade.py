@@ -1,4 +1,5 @@
-"""Tests the cluster level of running nodes: when a cluster is founded, an upgrade is finalized, or a node or disk fails."""
+"""Tests the cluster level of running nodes: when a cluster is founded, an upgrade is finalized, or
+a node or disk fails."""
 
 import asyncio
 from itertools import product
@@ -87,7 +88,9 @@ async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, eve
         for box in killed:
             await box.start()
         await cluster.settle(3)
-        assert levels(cluster) == {INITIAL if (victim, stage, stored) == (A, "prepared", False) else FINAL}
+        assert levels(cluster) == {
+            INITIAL if (victim, stage, stored) == (A, "prepared", False) else FINAL
+        }
         assert not (await cluster[C].service.upgrade.finalize(HIGHEST)).in_progress
         await cluster.push(B, 2, 1)
         assert levels(cluster) == {FINAL}
@@ -131,16 +134,32 @@ async def test_the_api_and_the_level_metric_reflect_an_upgrade():
             return await ask(app, method, path, headers={"host": "127.0.0.1:3001"}, json_body=body)
 
         async def shown():
-            metric = {each.labels[0]: each.value for each in cluster[A].runtime.readings() if each.name == "level"}
+            metric = {
+                each.labels[0]: each.value
+                for each in cluster[A].runtime.readings()
+                if each.name == "level"
+            }
             health = (await call("GET", "/health")).json
-            return (await call("GET", "/-/upgrade")).json["state"], health["level"], metric["active"], summarize([health]).fix
+            return (
+                (await call("GET", "/-/upgrade")).json["state"],
+                health["level"],
+                metric["active"],
+                summarize([health]).fix,
+            )
 
-        for body, status in ((None, 415), ({"level": 0}, 422), ({"level": HIGHEST + 1}, 409), ({"level": 1}, 200)):
+        for body, status in (
+            (None, 415),
+            ({"level": 0}, 422),
+            ({"level": HIGHEST + 1}, 409),
+            ({"level": 1}, 200),
+        ):
             assert (await call("POST", "/-/upgrade/finalize", body)).status == status
         assert await shown() == ("ready", 1, 1, "gitquorum upgrade finalize")
         for _ in range(2):
             done = await call("POST", "/-/upgrade/finalize", {"level": HIGHEST})
-            assert [(each["version"], each["level"]) for each in done.json["members"]] == [(__version__, HIGHEST)] * 3
+            assert [(each["version"], each["level"]) for each in done.json["members"]] == [
+                (__version__, HIGHEST)
+            ] * 3
         assert await shown() == ("finalized", HIGHEST, HIGHEST, "")
 
 
@@ -148,5 +167,8 @@ def test_an_old_release_becomes_a_problem_only_after_the_upgrade_is_finalized():
     old = {"node_id": "node-1", "version": "0.1.0"}
     new = {"node_id": "node-2", "version": "0.3.0", "supported_level": 2}
     assert summarize([old, new, None]).severity == "note"
-    assert summarize([old, new | {"level": 2, "prepared_level": 2}])[1::2] == ("problem", "upgrade node-1")
+    assert summarize([old, new | {"level": 2, "prepared_level": 2}])[1::2] == (
+        "problem",
+        "upgrade node-1",
+    )
     assert summarize([{"status": "ok"}]) is None

@@ -17,7 +17,11 @@ CORP = '{name = "corp", url = "https://login.example.org/", audience = "git"}'
 def write(tmp_path: Path, *lines: str) -> Path:
     public = write_private(tmp_path / "key.pem")
     members = [
-        f'[[members]]\nid = "node-{n}"\nurl = "http://127.0.0.1:{3000 + n}"\npublic_keys = ["{public}"]' for n in (1, 2, 3)
+        (
+            f'[[members]]\nid = "node-{n}"\nurl = "http://127.0.0.1:{3000 + n}"\n'
+            f'public_keys = ["{public}"]'
+        )
+        for n in (1, 2, 3)
     ]
     head = ['node_id = "node-1"', 'data_dir = "data"', 'private_key = "key.pem"', *lines]
     path = tmp_path / "node.toml"
@@ -45,7 +49,10 @@ def test_a_key_listed_as_both_current_and_retired_is_refused(tmp_path: Path) -> 
 
 def test_an_issuer_url_is_not_normalized(tmp_path: Path) -> None:
     """A JWT's issuer must match the configured URL exactly, including any trailing slash."""
-    assert Config.from_file(write(tmp_path, f"issuers = [{CORP}]")).issuers[0].url == "https://login.example.org/"
+    assert (
+        Config.from_file(write(tmp_path, f"issuers = [{CORP}]")).issuers[0].url
+        == "https://login.example.org/"
+    )
 
 
 @pytest.mark.parametrize(
@@ -56,18 +63,29 @@ def test_an_issuer_url_is_not_normalized(tmp_path: Path) -> None:
         ("prot = 3", "prot: Extra inputs are not permitted"),
         ('public_url = "git.example.org"', "is not an http:// or https:// URL"),
         ('public_url = "http://user:secret@git.example.org"', "no user, query or fragment"),
-        ('public_url = "http://git.example.org:99999"', "is not a usable address: Port out of range"),
+        (
+            'public_url = "http://git.example.org:99999"',
+            "is not a usable address: Port out of range",
+        ),
         ('public_url = "http://git.example.org:0"', "the port must not be 0"),
         ('public_url = "http://git\\u0000.example.org"', "a space or a control character"),
         ('public_url = "http://git .example.org"', "a space or a control character"),
         ('public_url = "http://git..example.org"', "is not a usable address"),
-        ('issuers = [{name = "corp", url = "http://login.example.org", audience = "git"}]', "must begin with https://"),
-        ('issuers = [{name = "a/b", url = "https://login.example.org", audience = "git"}]', "issuers.0.name: "),
+        (
+            'issuers = [{name = "corp", url = "http://login.example.org", audience = "git"}]',
+            "must begin with https://",
+        ),
+        (
+            'issuers = [{name = "a/b", url = "https://login.example.org", audience = "git"}]',
+            "issuers.0.name: ",
+        ),
         (f"issuers = [{CORP}, {CORP}]", "two issuers share a name or a URL"),
         ("suspect_after_s = 0.1", "suspect_after_s must be longer than heartbeat_s"),
     ],
 )
-def test_a_wrong_setting_is_reported_in_one_plain_line(tmp_path: Path, line: str, said: str) -> None:
+def test_a_wrong_setting_is_reported_in_one_plain_line(
+    tmp_path: Path, line: str, said: str
+) -> None:
     with pytest.raises(ValidationError) as refused:
         Config.from_file(write(tmp_path, line))
     told = plain(refused.value)
@@ -76,7 +94,10 @@ def test_a_wrong_setting_is_reported_in_one_plain_line(tmp_path: Path, line: str
     assert len(told.splitlines()) == 1
 
 
-OUTSIDE = "sends traffic over the network without TLS: use tls_certificate, https:// and amqps://, or set plaintext = true"
+OUTSIDE = (
+    "sends traffic over the network without TLS: use tls_certificate, https:// and amqps://, "
+    "or set plaintext = true"
+)
 
 
 @pytest.mark.parametrize(
@@ -86,11 +107,19 @@ OUTSIDE = "sends traffic over the network without TLS: use tls_certificate, http
         ('host = "::"', "host = ::"),
         ('otlp_url = "http://jaeger:4318/v1/traces"', "otlp_url = http://jaeger:4318/v1/traces"),
         ('transport = "amqp"\namqp_url = "amqp://a:geheim@broker/v"', "the broker on broker"),
-        ('transport = "amqp"\namqp_url = "amqp://a:p@localhost/v,amqp://a:p@10.0.0.1/v"', "the broker on 10.0.0.1"),
-        ('members = [{id = "node-1", url = "http://git1.example.org", public_keys = ["k"]}]', "http://git1.example.org"),
+        (
+            'transport = "amqp"\namqp_url = "amqp://a:p@localhost/v,amqp://a:p@10.0.0.1/v"',
+            "the broker on 10.0.0.1",
+        ),
+        (
+            'members = [{id = "node-1", url = "http://git1.example.org", public_keys = ["k"]}]',
+            "http://git1.example.org",
+        ),
     ],
 )
-def test_remote_connections_need_tls_or_the_plaintext_setting(tmp_path: Path, line: str, what: str) -> None:
+def test_remote_connections_need_tls_or_the_plaintext_setting(
+    tmp_path: Path, line: str, what: str
+) -> None:
     path = write(tmp_path, line, 'access = "tokens"')
     if "members" in line:
         path.write_text(path.read_text().partition("[[members]]")[0])
@@ -105,10 +134,15 @@ def test_remote_connections_need_tls_or_the_plaintext_setting(tmp_path: Path, li
     ("line", "what"),
     [
         ('host = "0.0.0.0"', "host = 0.0.0.0"),
-        ('members = [{id = "node-1", url = "https://git1.example.org", public_keys = ["k"]}]', "https://git1.example.org"),
+        (
+            'members = [{id = "node-1", url = "https://git1.example.org", public_keys = ["k"]}]',
+            "https://git1.example.org",
+        ),
     ],
 )
-def test_open_access_is_allowed_only_on_a_single_machine(tmp_path: Path, line: str, what: str) -> None:
+def test_open_access_is_allowed_only_on_a_single_machine(
+    tmp_path: Path, line: str, what: str
+) -> None:
     path = write(tmp_path, 'access = "open"', "plaintext = true", line)
     if "members" in line:
         path.write_text(path.read_text().partition("[[members]]")[0])
@@ -120,7 +154,12 @@ def test_open_access_is_allowed_only_on_a_single_machine(tmp_path: Path, line: s
 
 
 def test_remote_connections_are_allowed_over_tls(tmp_path: Path) -> None:
-    lines = ('host = "0.0.0.0"', 'tls_certificate = "cert.pem"', 'tls_key = "tls.pem"', 'access = "tokens"')
+    lines = (
+        'host = "0.0.0.0"',
+        'tls_certificate = "cert.pem"',
+        'tls_key = "tls.pem"',
+        'access = "tokens"',
+    )
     path = write(tmp_path, *lines, 'transport = "amqp"', 'amqp_url = "amqps://a:p@broker/v"')
     path.write_text(path.read_text().replace("http://127.0.0.1", "https://git.example.org"))
     assert Config.from_file(path).tls_certificate == tmp_path / "cert.pem"
@@ -128,9 +167,12 @@ def test_remote_connections_are_allowed_over_tls(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("line", "said"), [("quorum = 1", "a quorum of 1 of 3 is not a majority"), ("port = [", "is not TOML")]
+    ("line", "said"),
+    [("quorum = 1", "a quorum of 1 of 3 is not a majority"), ("port = [", "is not TOML")],
 )
-def test_serve_reports_a_config_error_in_one_line_and_exits_with_1(tmp_path: Path, line: str, said: str) -> None:
+def test_serve_reports_a_config_error_in_one_line_and_exits_with_1(
+    tmp_path: Path, line: str, said: str
+) -> None:
     command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(write(tmp_path, line))]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 1
@@ -162,11 +204,19 @@ def test_a_key_readable_by_others_is_refused_and_the_error_shows_the_fix(tmp_pat
         ("http://a:geheim@h/v", "URL 1 in amqp_url is not amqp://"),
         ("amqp://a:geheim@h/v,", "URL 2 in amqp_url is not amqp://"),
         ("amqp://a:geheim@h/v,amqp://a:geheim@h:99999/v", "URL 2 in amqp_url is not amqp://"),
-        ("amqp://a:geheim@h/v,amqp://b:geheim@i/v", "all URLs in amqp_url need the same user, password and vhost"),
-        ("amqp://a:geheim@h/v,amqp://a:geheim@i/w", "all URLs in amqp_url need the same user, password and vhost"),
+        (
+            "amqp://a:geheim@h/v,amqp://b:geheim@i/v",
+            "all URLs in amqp_url need the same user, password and vhost",
+        ),
+        (
+            "amqp://a:geheim@h/v,amqp://a:geheim@i/w",
+            "all URLs in amqp_url need the same user, password and vhost",
+        ),
     ],
 )
-def test_bad_amqp_urls_are_refused_without_showing_the_password(tmp_path: Path, url: str, said: str) -> None:
+def test_bad_amqp_urls_are_refused_without_showing_the_password(
+    tmp_path: Path, url: str, said: str
+) -> None:
     with pytest.raises(ValidationError) as refused:
         Config.from_file(write(tmp_path, 'transport = "amqp"', f'amqp_url = "{url}"'))
     assert said in plain(refused.value)
@@ -174,14 +224,18 @@ def test_bad_amqp_urls_are_refused_without_showing_the_password(tmp_path: Path, 
 
 
 def test_printing_a_configuration_shows_no_password(tmp_path: Path) -> None:
-    config = Config.from_file(write(tmp_path, 'transport = "amqp"', 'amqp_url = "amqps://a:geheim@h/v"'))
+    config = Config.from_file(
+        write(tmp_path, 'transport = "amqp"', 'amqp_url = "amqps://a:geheim@h/v"')
+    )
     assert config.amqp_url == "amqps://a:geheim@h/v"
     for shown in (repr(config), str(config), f"{config}"):
         assert "node-1" in shown
         assert "geheim" not in shown
 
 
-def test_broker_urls_and_the_queue_type_are_configurable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broker_urls_and_the_queue_type_are_configurable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     urls = "amqps://a:p%2Cw@one/v, amqps://a:p%2Cw@two:5673/v"
     monkeypatch.setenv("GITQUORUM_QUEUE_TYPE", "quorum")
     path = write(tmp_path, 'transport = "amqp"', f'amqp_url = "{urls}"')

@@ -40,7 +40,9 @@ def test_a_luks_volume_counts_as_encrypted_even_under_lvm(tmp_path: Path, device
     assert encrypted(tmp_path, devices) is False, "half of it is not"
 
 
-def test_a_plain_disk_is_unencrypted_and_an_unlisted_device_is_unknown(tmp_path: Path, devices: Path) -> None:
+def test_a_plain_disk_is_unencrypted_and_an_unlisted_device_is_unknown(
+    tmp_path: Path, devices: Path
+) -> None:
     assert encrypted(tmp_path, devices) is None
     device(own(tmp_path, devices))
     assert encrypted(tmp_path, devices) is False

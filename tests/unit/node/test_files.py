@@ -1,4 +1,5 @@
-"""Files are parsed identically regardless of encoding and line endings. An unusable file is refused with a reason."""
+"""Files are parsed identically regardless of encoding and line endings.
+An unusable file is refused with a reason."""
 
 import json
 
@@ -67,7 +68,11 @@ def test_the_webhook_key_is_read_and_copied_byte_for_byte(tmp_path, resave):
 
 def test_access_import_reads_every_encoding(tmp_path, resave):
     file = tmp_path / "access.json"
-    file.write_text(json.dumps({"ada": {"kind": "user"}, "ada/web": {"about": "Zoë"}}, indent=2, ensure_ascii=False))
+    file.write_text(
+        json.dumps(
+            {"ada": {"kind": "user"}, "ada/web": {"about": "Zoë"}}, indent=2, ensure_ascii=False
+        )
+    )
     wanted = json.loads(file.read_text())
     resave(file)
     with answering(AccessNode({}, "ada/web")) as node:
@@ -82,11 +87,15 @@ def test_access_import_reads_every_encoding(tmp_path, resave):
         pytest.param("[" * 200_000 + "]" * 200_000, "the limit is 32 levels", id="very deep"),
         pytest.param('{"a":' * 500 + "1" + "}" * 500, "the limit is 32 levels", id="deep"),
         pytest.param("9" * 10_000, "not valid JSON", id="long number"),
-        pytest.param('{"ada": {"admin": false, "admin": true}}', "'admin' appears twice", id="duplicate"),
+        pytest.param(
+            '{"ada": {"admin": false, "admin": true}}', "'admin' appears twice", id="duplicate"
+        ),
         pytest.param("", "the limit is 64 MiB", id="huge"),
     ],
 )
-def test_access_import_refuses_unusable_json_before_asking_a_node(tmp_path, monkeypatch, content, cause):
+def test_access_import_refuses_unusable_json_before_asking_a_node(
+    tmp_path, monkeypatch, content, cause
+):
     monkeypatch.setattr(transfer, "FILE_BYTES_MAX", 64 * 1024**2)
     with (tmp_path / "access.json").open("w") as file:
         file.write(content)
@@ -110,4 +119,7 @@ def test_deeply_nested_toml_is_refused(tmp_path):
 
 
 def test_every_byte_order_mark_is_stripped_from_concatenated_files():
-    assert decode("leaf\r\n".encode("utf-8-sig") + "issuer\r\n".encode("utf-8-sig"), "chain") == "leaf\nissuer\n"
+    assert (
+        decode("leaf\r\n".encode("utf-8-sig") + "issuer\r\n".encode("utf-8-sig"), "chain")
+        == "leaf\nissuer\n"
+    )

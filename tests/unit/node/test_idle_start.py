@@ -1,4 +1,5 @@
-"""Startup work does not grow with the number of idle repositories. Their checks are left to the scrub."""
+"""Startup work does not grow with the number of idle repositories.
+Their checks are left to the scrub."""
 
 import asyncio
 import os
@@ -31,14 +32,18 @@ async def running(data_dir: Path) -> AsyncIterator[Subject]:
     node = Subject(data_dir, (A,), lambda kind, **facts: None, None, [], "idle")
     await node.start()
     try:
-        await until(lambda: not node.journal.sequence or bool(node.runtime.repairs.anti_entropy.root()), every_s=0.01)
+        await until(
+            lambda: not node.journal.sequence or bool(node.runtime.repairs.anti_entropy.root()),
+            every_s=0.01,
+        )
         yield node
     finally:
         await node.stop()
 
 
 async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[str]:
-    """Counts the work done at startup: SQLite VM steps, and file system calls on repository or owner paths."""
+    """Counts the work done at startup: SQLite VM steps, and file system calls on repository or
+    owner paths."""
     steps = list[None]()
     paths = list[object]()
     connect = sqlite3.connect
@@ -74,10 +79,14 @@ async def test_startup_work_does_not_grow_with_the_number_of_idle_repositories(
             pass  # the first start builds the hash tree
         work[count] = await work_of_a_start(tmp_path / str(count), monkeypatch)
     assert work[300]["paths"] == work[5]["paths"] == 0
-    assert abs(work[300]["steps"] - work[5]["steps"]) < 300 - 5, "less than one for each; a timer may add a few"
+    assert abs(work[300]["steps"] - work[5]["steps"]) < 300 - 5, (
+        "less than one for each; a timer may add a few"
+    )
     os.utime(tmp_path / "300/.journal/journal.sqlite", ns=(1, 1))
     touched = await work_of_a_start(tmp_path / "300", monkeypatch)
-    assert touched["steps"] > 10 * work[300]["steps"], "a journal that something else has written is checked"
+    assert touched["steps"] > 10 * work[300]["steps"], (
+        "a journal that something else has written is checked"
+    )
 
 
 async def test_the_scrub_removes_old_locks_and_moves_unknown_folders_aside(tmp_path: Path) -> None:
@@ -97,5 +106,7 @@ async def test_the_scrub_removes_old_locks_and_moves_unknown_folders_aside(tmp_p
         node.runtime.integrity.begin(None)
         await until(lambda: node.runtime.integrity.state().ended_at_ms > 0, every_s=0.01)
         assert node.runtime.integrity.state().found == 0
-    assert [path.exists() for path in (old, *strangers, young, first, second)] == [False] * 3 + [True] * 3
+    assert [path.exists() for path in (old, *strangers, young, first, second)] == [False] * 3 + [
+        True
+    ] * 3
     assert len(list((data_dir / RESCUED).iterdir())) == 2

@@ -21,7 +21,9 @@ def test_a_retired_key_is_valid_only_for_history() -> None:
     thief = Keyring(B, old, {B: [public_text(old)]})
     with pytest.raises(EnvelopeRefused, match="bad signature"):
         codec(A, {A: ring}).open(codec(B, {B: thief}).seal(A, TaggedMessage("1", Ping())).data)
-    assert not operators.credential(operators.secret("test", B, 0, thief.sign), "test", B, Now.exactly(0), ring.verify).operator
+    assert not operators.credential(
+        operators.secret("test", B, 0, thief.sign), "test", B, Now.exactly(0), ring.verify
+    ).operator
     assert ring.verify_history(B, b"a vote of last year", thief.sign(b"a vote of last year"))
 
 

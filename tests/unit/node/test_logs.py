@@ -6,7 +6,8 @@ import sys
 from pathlib import Path
 
 PRELUDE = (
-    "import logging, sys, structlog; from pathlib import Path; from node.common import logs; log = structlog.get_logger()\n"
+    "import logging, sys, structlog; from pathlib import Path; from node.common import logs; "
+    "log = structlog.get_logger()\n"
 )
 
 
@@ -21,8 +22,14 @@ def events(text: str) -> list[str]:
 
 
 def test_the_log_level_filters_lines_but_errors_are_always_written() -> None:
-    lines = "log.debug('d'); log.info('i'); log.warning('w'); log.error('e'); logging.getLogger('lib').info('noise')"
-    written = {level: events(run(f"logs.configure({level!r}); {lines}").stderr) for level in ("debug", "info", "warning")}
+    lines = (
+        "log.debug('d'); log.info('i'); log.warning('w'); log.error('e'); "
+        "logging.getLogger('lib').info('noise')"
+    )
+    written = {
+        level: events(run(f"logs.configure({level!r}); {lines}").stderr)
+        for level in ("debug", "info", "warning")
+    }
     assert written == {"debug": [*"diwe"], "info": [*"iwe"], "warning": [*"we"]}
 
 
@@ -55,7 +62,10 @@ print('{{"event": "printed"}}', file=sys.stderr)"""
 
 def test_a_log_that_was_removed_is_recreated(tmp_path: Path) -> None:
     file = tmp_path / "log"
-    run(f"file = Path({str(file)!r}); logs.configure(file=file); log.info('before'); file.unlink(); log.info('after')")
+    run(
+        f"file = Path({str(file)!r}); logs.configure(file=file); log.info('before'); "
+        "file.unlink(); log.info('after')"
+    )
     assert events(file.read_text()) == ["after"]
 
 
@@ -63,7 +73,12 @@ def test_a_renamed_event_is_also_written_under_its_former_name() -> None:
     script = """logs.configure(); log.warning("disk low on space", free=1); log.info("request", alias="fetch cut short")
 logging.getLogger("broker").warning("message dead-lettered: %s: %s", "refused", "100% forged")"""
     lines = [json.loads(line) for line in run(script).stderr.splitlines()]
-    former = ["disk short of room", "fetch cut short", "a message to the dead letters: refused: 100% forged"]
+    former = [
+        "disk short of room",
+        "fetch cut short",
+        "a message to the dead letters: refused: 100% forged",
+    ]
     assert lines[1::2] == [
-        {**line, "event": name, "alias_of": line["event"]} for line, name in zip(lines[::2], former, strict=True)
+        {**line, "event": name, "alias_of": line["event"]}
+        for line, name in zip(lines[::2], former, strict=True)
     ]

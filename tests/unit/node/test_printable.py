@@ -1,4 +1,5 @@
-"""User-supplied text cannot inject control sequences or formulas into terminals, spreadsheets or git's output."""
+"""User-supplied text cannot inject control sequences or formulas into terminals, spreadsheets or
+git's output."""
 
 import csv
 from unittest.mock import AsyncMock
@@ -19,7 +20,9 @@ RAW = "\x1b[2J\x9b1m\u202e\x07[/bold]:key:"
 SHOWN = r"\x1b[2J\x9b1m\u202e\x07[/bold]:key:"
 
 
-@pytest.mark.parametrize("text", ["Zoë", "日本語\u3000です", "می\u200cروم", "👩\u200d💻", "10\xa0km"])
+@pytest.mark.parametrize(
+    "text", ["Zoë", "日本語\u3000です", "می\u200cروم", "👩\u200d💻", "10\xa0km"]
+)
 def test_ordinary_text_is_unchanged(text):
     assert printable(text) == text
 
@@ -44,7 +47,14 @@ def test_a_description_cannot_control_the_terminal_or_forge_a_row(capsys):
 
 
 @pytest.mark.parametrize(
-    ("text", "cell"), [(RAW, SHOWN), ("x;=1+1;y", "x;'=1+1;y"), ("@SUM(1)", "'@SUM(1)"), ("a\t=1", r"a\t=1"), ("a-b", "a-b")]
+    ("text", "cell"),
+    [
+        (RAW, SHOWN),
+        ("x;=1+1;y", "x;'=1+1;y"),
+        ("@SUM(1)", "'@SUM(1)"),
+        ("a\t=1", r"a\t=1"),
+        ("a-b", "a-b"),
+    ],
 )
 def test_csv_output_escapes_formulas_regardless_of_the_separator(capsys, text, cell):
     Csv().line(dict.fromkeys(FIELDS, "") | {"what": text})

@@ -15,7 +15,14 @@ from node.command.doctor.settings import node_configuration
 from node.command.local import authority
 from node.command.local.home import Home
 from node.crypto import key_files, tls
-from node.crypto.authority import AUTHORITY_DAYS, CERTIFICATE_DAYS, Authority, names_in, read_authorities, write_authorities
+from node.crypto.authority import (
+    AUTHORITY_DAYS,
+    CERTIFICATE_DAYS,
+    Authority,
+    names_in,
+    read_authorities,
+    write_authorities,
+)
 from node.crypto.certificates import private_pem
 from node.crypto.keys import KeyRefused
 from node.crypto.renewal import renew_if_due, repair_pair
@@ -47,7 +54,9 @@ def issued(folder: Path, days: float = 0, names: list[x509.DNSName] = NAMES) -> 
     return files
 
 
-@pytest.mark.parametrize(("days", "due"), [(0, False), (-720, False), (-740, True), (-830, True), (3, True)])
+@pytest.mark.parametrize(
+    ("days", "due"), [(0, False), (-720, False), (-740, True), (-830, True), (3, True)]
+)
 def test_a_renewal_changes_only_the_dates(tmp_path, days, due):
     file, key = issued(tmp_path, days)
     before = key_files.state_of(key)
@@ -76,7 +85,12 @@ def test_a_certificate_of_another_ca_is_never_touched(tmp_path, monkeypatch, kin
 @pytest.mark.parametrize(
     ("earliest", "own", "latest"),
     [(0, 900, 900), (0, 0, 900), (-900, -900, -900), (9000, 9000, 9000)],
-    ids=["this clock is ahead", "the other clock is ahead", "before the CA began", "after the CA ended"],
+    ids=[
+        "this clock is ahead",
+        "the other clock is ahead",
+        "before the CA began",
+        "after the CA ended",
+    ],
 )
 def test_a_wrong_clock_does_not_replace_a_good_certificate(tmp_path, earliest, own, latest):
     assert renew_if_due(*issued(tmp_path), Now(ms(earliest), ms(own), ms(latest))) is None
@@ -84,7 +98,9 @@ def test_a_wrong_clock_does_not_replace_a_good_certificate(tmp_path, earliest, o
 
 def test_a_certificate_issued_under_a_wrong_clock_is_replaced_when_the_clock_is_right(tmp_path):
     file, key = issued(tmp_path)
-    assert renew_if_due(file, key, Now(0, ms(900), END_MS)), "a node that hears no peer has only its own clock"
+    assert renew_if_due(file, key, Now(0, ms(900), END_MS)), (
+        "a node that hears no peer has only its own clock"
+    )
     assert "is not valid before" in Validity.of(file).finding(in_days(0)).detail
     assert renew_if_due(file, key, Now.exactly(ms(0)))
     assert Validity.of(file).finding(in_days(0)) is None
@@ -184,7 +200,9 @@ def test_the_command_promises_no_more_time_than_the_ca_has(tmp_path, monkeypatch
     assert (f"valid until {ends_at:%Y-%m-%d}" if code == 0 else "ca rotate --now") in said
 
 
-def test_the_command_only_warns_if_the_clock_is_before_the_start_of_the_ca(tmp_path, monkeypatch, capsys):
+def test_the_command_only_warns_if_the_clock_is_before_the_start_of_the_ca(
+    tmp_path, monkeypatch, capsys
+):
     class Behind(datetime):
         @classmethod
         def now(cls, tz=None):

@@ -1,4 +1,5 @@
-"""An exception in a background task aborts only the current iteration. /health reports the error for a while."""
+"""An exception in a background task aborts only the current iteration. /health reports the error
+for a while."""
 
 import asyncio
 from collections.abc import Iterator
@@ -18,7 +19,14 @@ from node.protocol.messages import Ping
 from node.protocol.model.ids import NodeId
 from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.insides import peers
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 from tests.support.waiting import until
 
 
@@ -43,7 +51,9 @@ async def test_a_failing_background_task_keeps_running_and_its_logging_is_rate_l
         await supervisor.run("a test", work)
     assert rounds == 201
     assert 200 / LOG_EVERY_S <= len(logs) <= 200 / LOG_EVERY_S + 1
-    assert all(line["event"] == "task failed" and isinstance(line["exc_info"], KeyError) for line in logs)
+    assert all(
+        line["event"] == "task failed" and isinstance(line["exc_info"], KeyError) for line in logs
+    )
     assert "a test, 200 times" in supervisor.problem
     assert "KeyError('a bug')" in supervisor.problem
     await asyncio.sleep(SHOWN_S)
@@ -52,7 +62,8 @@ async def test_a_failing_background_task_keeps_running_and_its_logging_is_rate_l
 
 @simulated
 async def test_a_broken_replica_does_not_stop_the_failure_detector() -> None:
-    """If a state machine raises an exception when a peer is suspected, the node's heartbeats must continue."""
+    """If a state machine raises an exception when a peer is suspected, the node's heartbeats must
+    continue."""
     async with cluster_with_repository(settle_s=2) as cluster:
         replica = await cluster[A].replica()
 
@@ -64,7 +75,9 @@ async def test_a_broken_replica_does_not_stop_the_failure_detector() -> None:
             return handle(event, now)
 
         replica.voter.handle = broken  # type: ignore[method-assign]
-        for _ in range(2):  # the first iteration sets the replica aside; the second runs with the replica in that state
+        # The first iteration sets the replica aside; the second runs with the replica in that
+        # state.
+        for _ in range(2):
             await cluster[C].crash()
             await cluster.settle(5)
             assert cluster[A].service.status.state().peers[1].state == "suspected"
@@ -147,7 +160,9 @@ async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.Mo
             await cluster[B].start()
             await cluster.settle(7)
             assert "internal error" in cluster[B].service.status.state().problem
-        await until(lambda: cluster[B].service.status.state().member_state == "member", 20.0, every_s=0.1)
+        await until(
+            lambda: cluster[B].service.status.state().member_state == "member", 20.0, every_s=0.1
+        )
 
 
 async def test_a_connection_to_the_broker_survives_a_bug(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -38,19 +38,29 @@ def other_key(folder: Path) -> None:
     ("damage", "said"),
     [
         (other_key, "tls.pem does not belong to .*cert.pem"),
-        (lambda folder: (folder / "tls.pem").write_text("key"), "tls.pem is not an unencrypted private key in PEM"),
-        (lambda folder: (folder / "cert.pem").write_text(""), "cert.pem is not a certificate in PEM"),
+        (
+            lambda folder: (folder / "tls.pem").write_text("key"),
+            "tls.pem is not an unencrypted private key in PEM",
+        ),
+        (
+            lambda folder: (folder / "cert.pem").write_text(""),
+            "cert.pem is not a certificate in PEM",
+        ),
         (lambda folder: (folder / "tls.pem").unlink(), "tls.pem cannot be read: No such file"),
     ],
 )
-def test_unusable_files_are_reported_by_name(tmp_path: Path, damage: Callable[[Path], object], said: str) -> None:
+def test_unusable_files_are_reported_by_name(
+    tmp_path: Path, damage: Callable[[Path], object], said: str
+) -> None:
     files = certify(tmp_path)
     damage(tmp_path)
     with pytest.raises(CertificateRefused, match=said):
         ServerCertificate(*files)
 
 
-def test_the_old_certificate_stays_in_use_if_a_new_key_does_not_match(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_old_certificate_stays_in_use_if_a_new_key_does_not_match(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
     before: ssl.SSLContext = served.context
@@ -64,12 +74,16 @@ def test_the_old_certificate_stays_in_use_if_a_new_key_does_not_match(tmp_path: 
     assert served.problem() == ""
 
 
-def test_an_unreadable_key_is_loaded_after_chmod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unreadable_key_is_loaded_after_chmod(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
     time.sleep(0.02)  # File timestamps are coarse, and the new files may have the same sizes.
     _, key = certify(tmp_path)
-    with patch.object(ssl.SSLContext, "load_cert_chain", side_effect=PermissionError(13, "Permission denied")):
+    with patch.object(
+        ssl.SSLContext, "load_cert_chain", side_effect=PermissionError(13, "Permission denied")
+    ):
         assert "cannot be read" in served.problem()
     time.sleep(0.02)  # file timestamps are coarse
     key.chmod(0o640)

@@ -1,4 +1,5 @@
-"""Packages must call each other directly. A stored callback would hide a dependency from the import contract."""
+"""Packages must call each other directly.
+A stored callback would hide a dependency from the import contract."""
 
 import asyncio
 from collections.abc import Iterator
@@ -13,7 +14,8 @@ def room(module: str) -> str:
 
 
 def kept(thing: object, seen: set[int]) -> Iterator[str]:
-    """Searches ``thing`` recursively, and yields each attribute that stores functions from another package."""
+    """Searches ``thing`` recursively, and yields each attribute that stores functions from another
+    package."""
     module = type(thing).__module__
     if id(thing) in seen or module.startswith("tests.support.fakes"):
         return
@@ -27,7 +29,11 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
             value = value.func if isinstance(value, partial) else value
             yield from kept(value, seen)
             stored = value if isinstance(value, list | tuple) else [value]
-            if any(isinstance(each, FunctionType | MethodType) and room(each.__module__) != room(module) for each in stored):
+            if any(
+                isinstance(each, FunctionType | MethodType)
+                and room(each.__module__) != room(module)
+                for each in stored
+            ):
                 yield f"{type(thing).__name__}.{name}"
 
 
@@ -44,7 +50,8 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             *["ConcurrencyLimiter._advances"] * 2,  # the same, for reads and for writes
             "Heartbeats._since",
             "HookEdges.keys",  # calls an adapter
-            "IncomingCopies._copy_cursors",  # stays within one layer, shared by webhooks and maintenance
+            # Stays within one layer, shared by webhooks and maintenance.
+            "IncomingCopies._copy_cursors",
             "Locator._answer",  # the same function answers local and remote queries
             "NodeService._probe",  # calls an adapter
             "Nodes._save",  # calls an adapter

@@ -1,4 +1,5 @@
-"""Tests the circuit breaker, alone and in full nodes: when a peer is skipped, and when it is used again."""
+"""Tests the circuit breaker, alone and in full nodes: when a peer is skipped, and when it is used
+again."""
 
 import asyncio
 import statistics
@@ -7,7 +8,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.peers.breaker import DECLINED_S, FAILURES_MAX, GOOD_MAX, RETRY, SLOW_MAX, SLOW_S, TRIALS_MAX, Breakers
+from node.peers.breaker import (
+    DECLINED_S,
+    FAILURES_MAX,
+    GOOD_MAX,
+    RETRY,
+    SLOW_MAX,
+    SLOW_S,
+    TRIALS_MAX,
+    Breakers,
+)
 from node.peers.fencing import UNRESTORED
 from node.peers.majority import HEDGE_S
 from node.ports.errors import DiskRefused
@@ -15,7 +25,14 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Message, Ping, Pong, Prepare, Query
 from node.protocol.model.ids import NodeId, RefName
 from tests.support.in_process.insides import breakers, peers
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 from tests.support.waiting import until
 
 
@@ -24,7 +41,9 @@ class Changes:
 
     def __init__(self, needed: int = 2, suspected: frozenset[NodeId] = frozenset()) -> None:
         self.told: list[frozenset[NodeId]] = []
-        self.breakers = Breakers((B, C), needed=needed, suspected=lambda: suspected, on_change=self._changed)
+        self.breakers = Breakers(
+            (B, C), needed=needed, suspected=lambda: suspected, on_change=self._changed
+        )
 
     def _changed(self) -> None:
         self.told.append(self.breakers.open)
@@ -41,14 +60,18 @@ def test_consecutive_failures_open_the_circuit_and_an_answer_resets_the_count() 
     assert not changes.breakers.open
     changes.breakers.failed(B, "no answer within 2.0 s", 20, 21)
     assert changes.breakers.open == {B}
-    assert changes.breakers.reason(B) == "5 requests in a row failed, the last one: no answer within 2.0 s"
+    assert (
+        changes.breakers.reason(B)
+        == "5 requests in a row failed, the last one: no answer within 2.0 s"
+    )
     assert not changes.breakers.admits(B)
     assert changes.breakers.admits(C)
     assert changes.told == [{B}]
 
 
 def test_a_failed_request_is_ignored_if_the_peer_answers_other_requests() -> None:
-    """A healthy peer can miss a deadline, for example while it fetches missing history before a vote."""
+    """A healthy peer can miss a deadline, for example while it fetches missing history before a
+    vote."""
     changes = Changes()
     for at in range(3 * FAILURES_MAX):
         changes.breakers.answered(B, 0.0, at + 1.0)
@@ -83,9 +106,12 @@ def test_a_slow_peer_is_skipped_only_if_the_other_peers_can_form_a_quorum() -> N
 
 
 def test_a_slow_peer_is_used_again_when_the_other_peer_goes_down() -> None:
-    """Two of three nodes are up, so pushes must not fail while the slow peer waits out a pause of up to eight seconds."""
+    """Two of three nodes are up, so pushes must not fail while the slow peer waits out a pause of
+    up to eight seconds."""
     suspected: set[NodeId] = set()
-    both = Breakers((B, C), needed=2, suspected=lambda: frozenset(suspected), on_change=lambda: None)
+    both = Breakers(
+        (B, C), needed=2, suspected=lambda: frozenset(suspected), on_change=lambda: None
+    )
     both.answered(C, 0.01, 2.0)
     for _ in range(SLOW_MAX):
         both.slow(B, 1.0, 2.3)
@@ -136,7 +162,9 @@ def test_a_recovering_peer_gets_any_number_of_requests(why: str) -> None:
     changes = Changes(suspected=frozenset({C} if why == "the quorum needs it" else ()))
     changes.breakers.answered(C, 0.01, 0.1)
     for _ in range(FAILURES_MAX):
-        changes.breakers.slow(B, 0.0, 0.6) if why == "it was only slow" else changes.breakers.failed(B, "refused", 0.0, 0.6)
+        changes.breakers.slow(
+            B, 0.0, 0.6
+        ) if why == "it was only slow" else changes.breakers.failed(B, "refused", 0.0, 0.6)
     changes.breakers.answered(B, 0.01, 2.0, ping=True)
     assert "node-2 half-open" in repr(changes.breakers)
     for _ in range(10 * TRIALS_MAX):
@@ -163,7 +191,8 @@ def test_the_circuit_stays_open_twice_as_long_after_each_failed_trial_up_to_a_li
 
 
 def test_distant_peers_are_used_again_after_an_outage() -> None:
-    """Both peers are so distant that every ping counts as slow. If their circuits stayed open, all writes would fail."""
+    """Both peers are so distant that every ping counts as slow.
+    If their circuits stayed open, all writes would fail."""
     changes = Changes()
     for peer in (B, C):
         for _ in range(FAILURES_MAX):
@@ -207,7 +236,9 @@ async def push_for(cluster: InProcessCluster, seconds: float, numbers: "list[int
     while loop.time() < until_at:
         numbers.append(len(numbers) + 1)
         began_at = loop.time()
-        outcome = await cluster.push(A, numbers[-1], 0, ref=RefName(f"refs/heads/{numbers[-1]}"), content=b"%d" % numbers[-1])
+        outcome = await cluster.push(
+            A, numbers[-1], 0, ref=RefName(f"refs/heads/{numbers[-1]}"), content=b"%d" % numbers[-1]
+        )
         assert outcome.kind is OutcomeKind.COMMITTED
         took.append(loop.time() - began_at)
         await asyncio.sleep(0.04)
@@ -217,8 +248,11 @@ async def push_for(cluster: InProcessCluster, seconds: float, numbers: "list[int
 @pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [3.0, 0.6, None], ids=["3 s late", "0.6 s late", "frozen"])
 @simulated
-async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(delay_s: float | None) -> None:
-    """A delay of 0.6 s is below the heartbeat timeout, so only the circuit breaker can detect the delay."""
+async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(
+    delay_s: float | None,
+) -> None:
+    """A delay of 0.6 s is below the heartbeat timeout, so only the circuit breaker can detect the
+    delay."""
     numbers: list[int] = []
     async with cluster_with_repository() as cluster:
         well = statistics.median(await push_for(cluster, 1.0, numbers))
@@ -227,10 +261,15 @@ async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(delay_s: f
         runtime = cluster[A].runtime
         waited = [each for each in took if each > well + 0.05]
         assert waited, "the fault must have been felt"
-        assert len(waited) <= 0.1 * len(took), f"{len(waited)} of {len(took)} pushes waited for the slow peer"
+        assert len(waited) <= 0.1 * len(took), (
+            f"{len(waited)} of {len(took)} pushes waited for the slow peer"
+        )
         opened = breakers(runtime).opened(C)
         assert opened
-        print(f"delay {delay_s}: {len(took)} pushes, {len(waited)} waited up to {max(took):.3f} s; opened {opened}")  # noqa: T201
+        print(
+            f"delay {delay_s}: {len(took)} pushes, {len(waited)} waited up to {max(took):.3f} s; "
+            f"opened {opened}"
+        )  # noqa: T201
         cluster.network.rule = lambda sender, to, message: 0.001
         await until(lambda: C not in peers(runtime).suspected, timeout_s=15)
         await cluster.settle(5)
@@ -248,13 +287,16 @@ async def test_reads_do_not_wait_for_a_slow_peer() -> None:
         for _ in range(100):
             began_at = asyncio.get_running_loop().time()
             await cluster.main(A)
-            assert asyncio.get_running_loop().time() - began_at < HEDGE_S + 0.01, "asked first, or not"
+            assert asyncio.get_running_loop().time() - began_at < HEDGE_S + 0.01, (
+                "asked first, or not"
+            )
             await asyncio.sleep(0.05)
 
 
 @simulated
 async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
-    """C has recovered from being slow, but its circuit is still open. B has just frozen, and is not suspected yet."""
+    """C has recovered from being slow, but its circuit is still open.
+    B has just frozen, and is not suspected yet."""
     async with cluster_with_repository(settle_s=1) as cluster:
         slow = breakers(cluster[A].runtime)
         cluster.network.rule = lambda sender, to, message: 3.0 if C in (sender, to) else 0.001
@@ -270,7 +312,8 @@ async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() -> None:
-    """A skipped peer does not lower the quorum. If the other peer fails too, nothing is committed."""
+    """A skipped peer does not lower the quorum.
+    If the other peer fails too, nothing is committed."""
     async with cluster_with_repository(settle_s=1) as cluster:
 
         def deaf(sender: NodeId, to: NodeId, message: Message) -> float | None:
@@ -284,7 +327,10 @@ async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() ->
         before = len(cluster.network.log)
         took = await push_for(cluster, 8.0, numbers)
         since = cluster.network.log[before:]
-        trials = sum(sender == A and to == C and isinstance(message, Prepare | Query) for sender, to, message in since)
+        trials = sum(
+            sender == A and to == C and isinstance(message, Prepare | Query)
+            for sender, to, message in since
+        )
         print(f"{len(took)} pushes, {trials} trials, opened {breakers(runtime).opened(C)}")  # noqa: T201
         assert len(took) > 100
         assert 0 < trials < 0.2 * len(took)
@@ -308,14 +354,21 @@ def test_a_slow_peer_is_waited_for_while_the_other_peer_refuses_requests() -> No
 
 
 @simulated
-async def test_a_push_waits_for_a_skipped_peer_if_the_fast_peer_refuses_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """B has rejoined, and has not restored the repository yet. C is slow, but its vote completes the quorum."""
+async def test_a_push_waits_for_a_skipped_peer_if_the_fast_peer_refuses_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """B has rejoined, and has not restored the repository yet.
+    C is slow, but its vote completes the quorum."""
     async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: 0.4 if C in (sender, to) else 0.001
         await push_for(cluster, 3.0, [])
         assert C in peers(cluster[A].runtime).late
         outbox = peers(cluster[B].runtime).outbox
-        monkeypatch.setattr(outbox, "_handler", SimpleNamespace(on_request=partial(outbox.refuse, reason=UNRESTORED)))
+        monkeypatch.setattr(
+            outbox,
+            "_handler",
+            SimpleNamespace(on_request=partial(outbox.refuse, reason=UNRESTORED)),
+        )
         outcome = await cluster.push(A, 1)
         assert outcome.kind == OutcomeKind.COMMITTED, outcome.reason
         assert outcome.confirmed == 2, outcome.reason

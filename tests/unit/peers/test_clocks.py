@@ -1,4 +1,5 @@
-"""With a minority of wrong clocks, also while another node is down, nothing is erased early and no credential lives longer."""
+"""With a minority of wrong clocks, also while another node is down, nothing is erased early and no
+credential lives longer."""
 
 import pytest
 
@@ -28,7 +29,8 @@ def pass_days(cluster, days):
 
 
 async def undecided(cluster, days):
-    """Stops C, and restarts A and B so that they forget its clock. The clock of B is then off by ``days``."""
+    """Stops C, and restarts A and B so that they forget its clock.
+    The clock of B is then off by ``days``."""
     await cluster[C].crash()
     cluster[B].clock.ahead_ms += days * DAY_MS
     for node in (A, B):
@@ -40,7 +42,9 @@ async def undecided(cluster, days):
 
 async def token(cluster, name, days=None, minutes=None, node=A, *, rotate=False):
     await cluster[node].service.edits.edit(OPERATOR, {"ada": user("ada")})
-    made = await cluster[node].service.edits.create_token(OPERATOR, TokenRequest("ada", name, None, days, rotate, minutes))
+    made = await cluster[node].service.edits.create_token(
+        OPERATOR, TokenRequest("ada", name, None, days, rotate, minutes)
+    )
     return Credential.of(made.secret)
 
 
@@ -98,7 +102,10 @@ async def test_every_node_knows_the_time_in_a_cluster_of_any_size(count):
     async with InProcessCluster(tuple(f"node-{n + 1}" for n in range(count))) as cluster:
         await cluster.settle(2)
         for node in cluster.nodes:
-            for now in (clock_of(cluster[node]).bounds(), await clock_of(cluster[node]).confirmed()):
+            for now in (
+                clock_of(cluster[node]).bounds(),
+                await clock_of(cluster[node]).confirmed(),
+            ):
                 assert now.agreed
             assert clock_of(cluster[node]).wall_ms() == cluster[node].clock.wall_ms()
 
@@ -146,7 +153,9 @@ async def test_a_deletion_through_a_wrong_clock_stays_in_the_trash_for_the_usual
         await cluster[C].start()
         await cluster.settle(TRASH_ROUND_S + 10)
         assert listing(cluster).state == "trash"
-        assert (listing(cluster).until_ms - cluster[A].clock.wall_ms()) / DAY_MS == pytest.approx(7, abs=0.01)
+        assert (listing(cluster).until_ms - cluster[A].clock.wall_ms()) / DAY_MS == pytest.approx(
+            7, abs=0.01
+        )
 
 
 # ---------------------------------------------------------------- credentials
@@ -169,11 +178,18 @@ async def test_a_credential_that_may_have_expired_is_neither_accepted_nor_reject
             access = box.service.access
             assert await ruling(box, lasting) is Ruling.ALLOWED
             assert await ruling(box, valid) is (Ruling.ALLOWED if days < 0 else Ruling.UNKNOWN)
-            for by in (expired, await access.credential(ticket, tickets=True), access.session(cookie)):
+            for by in (
+                expired,
+                await access.credential(ticket, tickets=True),
+                access.session(cookie),
+            ):
                 assert await ruling(box, by) is doubtful
         await cluster[C].start()
         await cluster.settle(5)
-        assert [await ruling(cluster[B], by) for by in (expired, valid)] == [Ruling.UNIDENTIFIED, Ruling.ALLOWED]
+        assert [await ruling(cluster[B], by) for by in (expired, valid)] == [
+            Ruling.UNIDENTIFIED,
+            Ruling.ALLOWED,
+        ]
 
 
 @either_way
@@ -189,11 +205,15 @@ async def test_no_credential_is_issued_with_a_longer_lifetime(days):
         with pytest.raises(AccessRefused, match="cannot tell the time"):
             access.begin_session(lasting)
         with pytest.raises(ReadUnavailable, match="cannot tell the time"):
-            await cluster[B].service.nodes.invite("operator", "node-4", cluster[B].runtime.nodes.records[C])
+            await cluster[B].service.nodes.invite(
+                "operator", "node-4", cluster[B].runtime.nodes.records[C]
+            )
         assert access.ticket(lasting, NAME.key, Right.READ) == ""
         long = await token(cluster, "long", 1000, node=B)
         await access.refresh()
-        assert (access.state.token(long.sha256).token.ends - cluster[A].service.access.now.date()).days <= 1000
+        assert (
+            access.state.token(long.sha256).token.ends - cluster[A].service.access.now.date()
+        ).days <= 1000
 
 
 @simulated
@@ -202,7 +222,13 @@ async def test_a_session_that_a_fast_clock_has_issued_does_not_last_longer():
         by = await token(cluster, "a")
         box = cluster[A]
         for days, expected in ((0, by), (500, Credential())):
-            cookie = sessions.begin(by, "gitquorum", A, (box.clock.wall_ms() + days * DAY_MS) // 1000, cluster.signers[A].sign)
+            cookie = sessions.begin(
+                by,
+                "gitquorum",
+                A,
+                (box.clock.wall_ms() + days * DAY_MS) // 1000,
+                cluster.signers[A].sign,
+            )
             assert box.service.access.session(cookie) == expected
 
 
@@ -216,7 +242,10 @@ async def test_an_operator_can_use_a_node_whose_clocks_cannot_decide(days):
             now_s = box.clock.wall_ms() // 1000
             sign = cluster.signers[box.node].sign
             new, old = [
-                await access.credential(operators.secret("gitquorum", box.node, now_s - age_s, sign)) for age_s in (0, 700)
+                await access.credential(
+                    operators.secret("gitquorum", box.node, now_s - age_s, sign)
+                )
+                for age_s in (0, 700)
             ]
             assert new.operator
             assert not old.operator
@@ -225,8 +254,12 @@ async def test_an_operator_can_use_a_node_whose_clocks_cannot_decide(days):
 
 @pytest.mark.parametrize(("days", "expected"), [(0, Ruling.ALLOWED), (-500, Ruling.UNKNOWN)])
 @simulated
-async def test_a_long_access_age_lets_tokens_outlast_a_restart_without_peers_unless_the_clock_is_wrong(days, expected):
-    async with InProcessCluster(access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
+async def test_a_long_access_age_lets_tokens_outlast_a_restart_without_peers_unless_the_clock_is_wrong(
+    days, expected
+):
+    async with InProcessCluster(
+        access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS
+    ) as cluster:
         by = await token(cluster, "a", 30)
         box = cluster[B]
         box.clock.ahead_ms = days * DAY_MS
@@ -266,30 +299,48 @@ async def restarted_without_majority(cluster, *nodes):
 @simulated
 async def test_a_peer_that_starts_later_keeps_a_slow_node_from_accepting_an_expired_token():
     nodes = (A, B, C, "node-4", "node-5")
-    async with InProcessCluster(nodes, access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
+    async with InProcessCluster(
+        nodes, access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS
+    ) as cluster:
         expired = await token(cluster, "a", minutes=60)
         valid = await token(cluster, "b", 30)
         await restarted_without_majority(cluster, B, A)
-        assert [await ruling(cluster[B], by) for by in (expired, valid)] == [Ruling.UNKNOWN, Ruling.ALLOWED]
+        assert [await ruling(cluster[B], by) for by in (expired, valid)] == [
+            Ruling.UNKNOWN,
+            Ruling.ALLOWED,
+        ]
 
 
 @simulated
 async def test_a_slow_node_that_restarts_alone_does_not_reject_a_new_secret():
-    async with InProcessCluster(access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
+    async with InProcessCluster(
+        access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS
+    ) as cluster:
         await token(cluster, "a")
         await restarted_without_majority(cluster, B)
-        secret = operators.secret("gitquorum", A, cluster[A].clock.wall_ms() // 1000, cluster.signers[A].sign)
-        assert await ruling(cluster[B], await cluster[B].service.access.credential(secret)) is Ruling.UNKNOWN
+        secret = operators.secret(
+            "gitquorum", A, cluster[A].clock.wall_ms() // 1000, cluster.signers[A].sign
+        )
+        assert (
+            await ruling(cluster[B], await cluster[B].service.access.credential(secret))
+            is Ruling.UNKNOWN
+        )
 
 
 @simulated
 async def test_a_machine_that_sleeps_during_a_partition_does_not_accept_an_expired_token():
-    async with InProcessCluster(access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
+    async with InProcessCluster(
+        access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS
+    ) as cluster:
         expired = await token(cluster, "a", minutes=60)
         valid = await token(cluster, "b", 30)
         await cluster.settle(30)
         for node in (A, C):
             await cluster[node].crash()
-        cluster[B].clock.ahead_ms = DAY_MS // 4  # the boot clock, which advances the peers' readings, has stood still
+        # The boot clock, which advances the peers' readings, has stood still.
+        cluster[B].clock.ahead_ms = DAY_MS // 4
         await cluster.settle(10)
-        assert [await ruling(cluster[B], by) for by in (expired, valid)] == [Ruling.UNKNOWN, Ruling.ALLOWED]
+        assert [await ruling(cluster[B], by) for by in (expired, valid)] == [
+            Ruling.UNKNOWN,
+            Ruling.ALLOWED,
+        ]

@@ -35,7 +35,9 @@ async def test_heartbeats_slow_down_while_the_cluster_is_idle(what: str) -> None
 
 @pytest.mark.parametrize("frozen_after_s", [0.0, 0.4, 0.8])
 @simulated
-async def test_busy_nodes_take_turns_and_notice_a_frozen_peer_as_early_as_without_turns(frozen_after_s: float) -> None:
+async def test_busy_nodes_take_turns_and_notice_a_frozen_peer_as_early_as_without_turns(
+    frozen_after_s: float,
+) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: random.uniform(0.001, 0.005)

@@ -1,4 +1,5 @@
-"""In a large cluster, only active nodes send much traffic. Crashes, rollbacks and revocations are still detected in time."""
+"""In a large cluster, only active nodes send much traffic.
+Crashes, rollbacks and revocations are still detected in time."""
 
 import asyncio
 from collections import Counter
@@ -39,7 +40,9 @@ async def pings(cluster, seconds, each_second=lambda: None):
     for _ in range(seconds):
         each_second()
         await cluster.settle(1)
-    return Counter((sender, to) for sender, to, message in cluster.network.log if isinstance(message, Ping))
+    return Counter(
+        (sender, to) for sender, to, message in cluster.network.log if isinstance(message, Ping)
+    )
 
 
 def most_sent(counts):
@@ -70,23 +73,36 @@ async def test_only_active_voters_ping_often_and_a_dead_voter_is_detected_in_tim
         forwarder = next(node for node in others if node not in voters)
         await cluster[forwarder].service.routing.silence(dead, 0)
         assert now() - died_at <= BEAT_S + SUSPECT_S + 0.01
-        await cluster.wait_for(lambda: all(peers_of(cluster, node).suspected == {dead} for node in others), 2 * SUSPECT_S)
+        await cluster.wait_for(
+            lambda: all(peers_of(cluster, node).suspected == {dead} for node in others),
+            2 * SUSPECT_S,
+        )
         assert lost["Ping"]
         assert (await cluster.push(cluster.first, 3, 2)).kind is OutcomeKind.COMMITTED
 
         await cluster.settle(2)
         for node in others:
             heartbeats = peers_of(cluster, node).heartbeats
-            ages = [peer.last_seen_s for peer in heartbeats.states() if peer.node in heartbeats.neighbors]
+            ages = [
+                peer.last_seen_s
+                for peer in heartbeats.states()
+                if peer.node in heartbeats.neighbors
+            ]
             assert max(ages) <= 2 * BEAT_S, "the next node replaces a dead neighbor at once"
 
         await cluster[dead].crash()
         cluster.heal()
         await cluster.settle(QUIET_S)
-        polled = await pings(cluster, 5, lambda: [cluster[node].service.status.state() for node in others])
-        assert most_sent(polled) <= (NEIGHBORS / BEAT_S + 1) * 5 + 1, "a dead node and /health speed up only the neighbors"
+        polled = await pings(
+            cluster, 5, lambda: [cluster[node].service.status.state() for node in others]
+        )
+        assert most_sent(polled) <= (NEIGHBORS / BEAT_S + 1) * 5 + 1, (
+            "a dead node and /health speed up only the neighbors"
+        )
         await cluster[dead].start()
-        await cluster.wait_for(lambda: not any(peers_of(cluster, node).suspected for node in cluster.nodes), 2)
+        await cluster.wait_for(
+            lambda: not any(peers_of(cluster, node).suspected for node in cluster.nodes), 2
+        )
 
 
 @simulated
@@ -121,7 +137,9 @@ async def test_an_overloaded_node_pings_less_often_and_then_recovers(monkeypatch
         before = heartbeats.asked_at(voter)
         heartbeats.doubt(voter, urgent=True)
         await cluster.settle(0.1)
-        assert heartbeats.asked_at(voter) > before, "the ping to an overdue voter does not wait for those to dead peers"
+        assert heartbeats.asked_at(voter) > before, (
+            "the ping to an overdue voter does not wait for those to dead peers"
+        )
 
 
 @simulated
@@ -135,7 +153,14 @@ async def test_concurrent_pings_are_limited_but_urgent_pings_are_sent_at_once():
             sent_at[node] = round(now() - began_at, 2)
             await asyncio.sleep(takes_s)
 
-    takes_s = {"dead": SUSPECT_S, "quick": 0.2, "also dead": SUSPECT_S, "cancelled": 0, "last": 0, "urgent": 0}
+    takes_s = {
+        "dead": SUSPECT_S,
+        "quick": 0.2,
+        "also dead": SUSPECT_S,
+        "cancelled": 0,
+        "last": 0,
+        "urgent": 0,
+    }
     tasks = {node: asyncio.create_task(ping(node, seconds)) for node, seconds in takes_s.items()}
     await asyncio.sleep(0.1)
     limiter.expedite("urgent")
@@ -150,7 +175,9 @@ async def test_a_node_verifies_a_reported_failure_and_a_neighbor_detects_a_rollb
         await cluster.rebalanced()
         await cluster.settle(QUIET_S)
         heartbeats, reporter, reported = peers_of(cluster, A).heartbeats, *cluster.nodes[4:6]
-        report = structs.replace(peers_of(cluster, reporter).heartbeats.ping(A), lost=(reported, A, "node-99"))
+        report = structs.replace(
+            peers_of(cluster, reporter).heartbeats.ping(A), lost=(reported, A, "node-99")
+        )
         before = heartbeats.asked_at(reported)
         await cluster[A].runtime.serving.on_question(reporter, report)
         await cluster.settle(0.1)
@@ -167,12 +194,18 @@ async def test_a_node_verifies_a_reported_failure_and_a_neighbor_detects_a_rollb
         levels.current = replace(levels.current, supported=levels.current.supported + 1)
         heartbeats.doubt(reported)
         await cluster.settle(BEAT_S + 0.2)
-        assert heartbeats.asked_at(reported) > before, "a change during a heartbeat does not wait for the rotation"
+        assert heartbeats.asked_at(reported) > before, (
+            "a change during a heartbeat does not wait for the rotation"
+        )
         levels.current = original
         cluster.heal()
 
         voters = {cluster.first, cluster.second, cluster.leaver}
-        victim = next(node for node in sorted(voters) if set(peers_of(cluster, node).heartbeats.neighbors) - voters)
+        victim = next(
+            node
+            for node in sorted(voters)
+            if set(peers_of(cluster, node).heartbeats.neighbors) - voters
+        )
         await cluster[victim].crash()
         old_disk = cluster[victim].copy_disk()
         await cluster[victim].start()
@@ -180,7 +213,10 @@ async def test_a_node_verifies_a_reported_failure_and_a_neighbor_detects_a_rollb
         assert (await cluster.push(victim, 2, 1)).kind is OutcomeKind.COMMITTED
         await cluster.settle(2 * BEAT_S + 0.1)
         epoch = cluster[victim].journal.epochs.epoch
-        assert {peers_of(cluster, node).epochs.of(victim) for node in peers_of(cluster, victim).heartbeats.neighbors} == {epoch}
+        assert {
+            peers_of(cluster, node).epochs.of(victim)
+            for node in peers_of(cluster, victim).heartbeats.neighbors
+        } == {epoch}
         for node in voters:
             await cluster[node].crash()
         cluster[victim].journal, cluster[victim].store = old_disk
@@ -200,7 +236,8 @@ async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
         chain = {frozenset((source, relay)), frozenset((relay, last))}
         cluster.network.rule = lambda sender, to, message: (
             LATENCY_S
-            if {sender, to} <= set(voters) or (frozenset((sender, to)) in chain and isinstance(message, Ping | Pong))
+            if {sender, to} <= set(voters)
+            or (frozenset((sender, to)) in chain and isinstance(message, Ping | Pong))
             else None
         )
         await cluster.settle(4)
@@ -218,7 +255,9 @@ async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
         confirmed, _ = cluster[source].service.access.confirmation
         assert confirmed > (await cluster[last].replica(ACCESS_REPOSITORY)).applied
         await cluster.settle(IDLE_SLOWER * BEAT_S)
-        assert access.age_s >= now() - began_at - 0.001, "a node that lacks the confirmed version takes over nothing"
+        assert access.age_s >= now() - began_at - 0.001, (
+            "a node that lacks the confirmed version takes over nothing"
+        )
 
 
 @pytest.mark.slow
@@ -235,14 +274,22 @@ async def test_non_voters_get_no_webhook_cursors_and_cannot_keep_access_rights_f
         await push_to(cluster[voters[0]].service, name, [Command(MAIN, oid(0), oid(1))], by=ADA)
         await cluster.settle(5)
         assert [to for _, _, to in cluster.spans()].count(2) == 1
-        assert {to for _, to, message in cluster.network.log if isinstance(message, HookCursors)} == set(voters)
+        assert {
+            to for _, to, message in cluster.network.log if isinstance(message, HookCursors)
+        } == set(voters)
 
         apart = set(cluster.nodes) - set(cluster[A].service.access.voters.nodes)
         cluster.network.log.clear()
         await cluster.settle(18)
-        queries = [sender for sender, _, message in cluster.network.log if isinstance(message, Query) and sender in apart]
+        queries = [
+            sender
+            for sender, _, message in cluster.network.log
+            if isinstance(message, Query) and sender in apart
+        ]
         assert len(queries) <= 3, "non-voters take over the voters' confirmations"
-        cluster.network.cut = {frozenset((node, other)) for node in apart for other in set(cluster.nodes) - apart}
+        cluster.network.cut = {
+            frozenset((node, other)) for node in apart for other in set(cluster.nodes) - apart
+        }
         assert [cluster[node].service.access.known for node in apart] == [True, True]
         for _ in range(10):
             for node in apart:

@@ -58,7 +58,8 @@ class Post:
 
 
 class Reader:
-    """A fake ``outbox.MessageHandler`` that records messages. It raises an exception for any claim with round number 13."""
+    """A fake ``outbox.MessageHandler`` that records messages.
+    It raises an exception for any claim with round number 13."""
 
     def __init__(self) -> None:
         self.requests: list[tuple[NodeId, str, TransportRequest]] = []
@@ -80,25 +81,38 @@ class Desk:
         self.post = Post()
         self.reader = Reader()
         self.doubted: list[NodeId] = []
-        epochs: Any = SimpleNamespace(epoch=JournalEpoch(1, "journal", 1, "start", 1), incarnations=(), seen={})
-        self.breakers = Breakers([TWO, THREE], needed=2, suspected=frozenset, on_change=lambda: None)
+        epochs: Any = SimpleNamespace(
+            epoch=JournalEpoch(1, "journal", 1, "start", 1), incarnations=(), seen={}
+        )
+        self.breakers = Breakers(
+            [TWO, THREE], needed=2, suspected=frozenset, on_change=lambda: None
+        )
         detector = SimpleNamespace(
-            end_idle=lambda: None, watch=lambda node: None, doubt=lambda node, urgent: self.doubted.append(node)
+            end_idle=lambda: None,
+            watch=lambda node: None,
+            doubt=lambda node, urgent: self.doubted.append(node),
         )
         clock = LoopClock()
         heartbeats = cast(Heartbeats, detector)
         router = Router(clock, [TWO, THREE], self.post, None)
-        self.outbox = Outbox(clock, router, SeenEpochs(epochs), self.breakers, RetryBudget(clock), heartbeats)
+        self.outbox = Outbox(
+            clock, router, SeenEpochs(epochs), self.breakers, RetryBudget(clock), heartbeats
+        )
 
-    async def asked(self, *messages: TransportRequest, to: NodeId = TWO, wait_s: float = 2.0) -> list[TaggedMessage]:
-        """Sends the requests and runs the event loop once. Returns the messages that reached the transport."""
+    async def asked(
+        self, *messages: TransportRequest, to: NodeId = TWO, wait_s: float = 2.0
+    ) -> list[TaggedMessage]:
+        """Sends the requests and runs the event loop once.
+        Returns the messages that reached the transport."""
         before = len(self.post.sent())
         for message in messages:
             self.outbox.send(to, message, wait_s)
         await asyncio.sleep(0)
         return self.post.sent()[before:]
 
-    def answer(self, tagged: TaggedMessage, message: Message | None = None, sender: NodeId = TWO) -> None:
+    def answer(
+        self, tagged: TaggedMessage, message: Message | None = None, sender: NodeId = TWO
+    ) -> None:
         self.outbox.deliver(sender, [TaggedMessage(tagged.id, message or refused())])
 
 
@@ -136,7 +150,10 @@ async def test_requests_and_replies_are_posted_separately() -> None:
     here.outbox.reply(TWO, "a", refused())
     here.outbox.send(TWO, claim(), 2.0)
     await asyncio.sleep(0)
-    assert [[type(tagged.message) for tagged in batch] for _, batch in here.post.posted] == [[Claim], [Refused]]
+    assert [[type(tagged.message) for tagged in batch] for _, batch in here.post.posted] == [
+        [Claim],
+        [Refused],
+    ]
 
 
 @simulated
@@ -161,7 +178,9 @@ async def test_every_message_is_handled_independently() -> None:
     here = await desk()
     bad = claim("node-2", 13)
     good = claim("node-2", 14)
-    here.outbox.deliver(TWO, [TaggedMessage("a", bad), TaggedMessage("b", Ping()), TaggedMessage("c", good)])
+    here.outbox.deliver(
+        TWO, [TaggedMessage("a", bad), TaggedMessage("b", Ping()), TaggedMessage("c", good)]
+    )
     assert here.reader.requests == [(TWO, "c", good)]
     assert here.outbox.counters == {"unexpected": 1}, "questions do not come by mail"
 
@@ -276,7 +295,8 @@ async def test_a_failed_delivery_does_not_cancel_pending_requests() -> None:
 
 @simulated
 async def test_a_recovered_peer_gets_messages_immediately_despite_earlier_losses() -> None:
-    """Requests lost in a disconnect do not occupy the breaker's trial slots. Their timeouts do not count as new failures."""
+    """Requests lost in a disconnect do not occupy the breaker's trial slots.
+    Their timeouts do not count as new failures."""
     here = await desk()
     lost = await here.asked(*(claim(round_=number) for number in range(1, 9)), wait_s=2.0)
     for _ in range(FAILURES_MAX):
@@ -314,7 +334,9 @@ async def test_losing_the_broker_does_not_count_as_a_peer_failure() -> None:
 
 
 @simulated
-async def test_an_error_while_checking_deadlines_does_not_stop_later_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_error_while_checking_deadlines_does_not_stop_later_checks(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     here = await desk()
     await here.asked(claim(), wait_s=0.5)
     monkeypatch.setattr(here.breakers, "failed", None)
@@ -331,7 +353,9 @@ async def test_an_error_while_checking_deadlines_does_not_stop_later_checks(monk
 
 
 @simulated
-async def test_nothing_is_sent_while_too_many_requests_are_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nothing_is_sent_while_too_many_requests_are_waiting(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(outbox, "WAITING_MAX", 3)
     here = await desk()
     sent = await here.asked(*(claim(round_=number) for number in range(1, 6)))
@@ -344,7 +368,9 @@ async def test_nothing_is_sent_while_too_many_requests_are_waiting(monkeypatch: 
 @simulated
 async def test_new_requests_are_temporarily_ignored_if_too_many_are_unanswered() -> None:
     here = await desk()
-    batch = [TaggedMessage(str(number), claim("node-2", 100 + number)) for number in range(OWED_MAX + 1)]
+    batch = [
+        TaggedMessage(str(number), claim("node-2", 100 + number)) for number in range(OWED_MAX + 1)
+    ]
     here.outbox.deliver(TWO, batch)
     assert len(here.reader.requests) == OWED_MAX
     assert here.outbox.counters == {"overload": 1}
@@ -369,14 +395,18 @@ async def test_requests_that_raise_an_exception_do_not_count_towards_the_pending
 async def test_a_stopping_node_answers_pending_requests_and_accepts_no_new_ones() -> None:
     here = await desk()
     loop = asyncio.get_running_loop()
-    here.outbox.deliver(TWO, [TaggedMessage("a", claim("node-2")), TaggedMessage("b", claim("node-2"))])
+    here.outbox.deliver(
+        TWO, [TaggedMessage("a", claim("node-2")), TaggedMessage("b", claim("node-2"))]
+    )
     loop.call_later(1, here.outbox.deliver, TWO, [TaggedMessage("c", claim("node-2"))])
     loop.call_later(1, here.outbox.reply, TWO, "a", refused())
     loop.call_later(2, here.outbox.reply, TWO, "b", refused())
     began = loop.time()
     await here.outbox.stop()
     assert loop.time() - began == pytest.approx(2)
-    assert [tagged.id for tagged in here.post.sent()] == ["a", "b"], "the last one before the transport stopped"
+    assert [tagged.id for tagged in here.post.sent()] == ["a", "b"], (
+        "the last one before the transport stopped"
+    )
     assert here.outbox.counters == {"overload": 1}
 
 

@@ -1,4 +1,5 @@
-"""A partition started for a drill blocks traffic in both directions and ends automatically. Drills must be enabled."""
+"""A partition started for a drill blocks traffic in both directions and ends automatically.
+Drills must be enabled."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -7,7 +8,13 @@ from pathlib import Path
 import pytest
 
 from api.app import create_app
-from node.peers.partition import ISOLATION_S_MAX, GatedEndpoint, GatedPeers, GatedTransport, Isolation
+from node.peers.partition import (
+    ISOLATION_S_MAX,
+    GatedEndpoint,
+    GatedPeers,
+    GatedTransport,
+    Isolation,
+)
 from node.ports.errors import NoAnswer
 from node.ports.transport import DirectAnswer
 from node.protocol.messages import Claim, DirectReply, DirectRequest, Download, Ping, Pong, Query
@@ -88,7 +95,9 @@ async def test_a_running_transfer_stalls_when_a_partition_begins() -> None:
     peers, _ = gated(gate)
     got = []
     with pytest.raises(NoAnswer):  # noqa: PT012
-        async for piece in peers.download(B, Download(NAME.key, pack_of(b"x")[0], False), stall_s=1):
+        async for piece in peers.download(
+            B, Download(NAME.key, pack_of(b"x")[0], False), stall_s=1
+        ):
             got.append(piece)
             gate.begin(10)
     assert got == [b"a"]
@@ -120,7 +129,8 @@ async def test_incoming_requests_are_neither_handled_nor_answered_during_a_parti
 
 @simulated
 async def test_a_partition_drops_votes_in_both_directions() -> None:
-    """Isolates a running node with ``GatedTransport``. The other nodes continue without that node."""
+    """Isolates a running node with ``GatedTransport``.
+    The other nodes continue without that node."""
     async with InProcessCluster() as cluster:
         gate = Isolation()
         await cluster.create(A)
@@ -133,13 +143,21 @@ async def test_a_partition_drops_votes_in_both_directions() -> None:
         claim = Claim(NAME.key, replica.register.voters.digest, Ballot(9, B, 0), 1.0)
         theirs.outbox.send(A, claim, 1.0)
         await asyncio.sleep(1)
-        assert not [message for sender, _, message in cluster.network.log if sender == B and message is claim]
+        assert not [
+            message
+            for sender, _, message in cluster.network.log
+            if sender == B and message is claim
+        ]
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.confirmed == 2
         assert outcome.voters == 3
         gate.end()
         await cluster.settle(5)
-        assert not [message for sender, _, message in cluster.network.log if sender == B and message is claim]
+        assert not [
+            message
+            for sender, _, message in cluster.network.log
+            if sender == B and message is claim
+        ]
         assert len(await cluster.positions()) == 1
 
 
@@ -160,8 +178,12 @@ async def test_a_client_can_start_and_end_a_partition(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("body", [{"seconds": 0}, {"seconds": 61}, {"seconds": "5"}, {}, {"seconds": 5, "more": 1}])
-async def test_a_partition_without_a_valid_duration_is_refused(tmp_path: Path, body: dict[str, object]) -> None:
+@pytest.mark.parametrize(
+    "body", [{"seconds": 0}, {"seconds": 61}, {"seconds": "5"}, {}, {"seconds": 5, "more": 1}]
+)
+async def test_a_partition_without_a_valid_duration_is_refused(
+    tmp_path: Path, body: dict[str, object]
+) -> None:
     served, gate = app(tmp_path)
     answer = await ask(served, "PUT", "/drill/isolation", json_body=body)
     assert answer.status == 422

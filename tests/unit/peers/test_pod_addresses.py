@@ -9,7 +9,10 @@ from node.peers.pod_addresses import UNANSWERED_S, own_addresses
 from tests.support.in_process.pods import Pods, host
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
-HOSTS = "127.0.0.1 localhost\n\n# 10.0.0.1 git-0.git-nodes.dev.svc.x\n10.0.0.7\tgit-0.git-nodes.dev.svc.cluster.local\tgit-0\n"
+HOSTS = (
+    "127.0.0.1 localhost\n\n# 10.0.0.1 git-0.git-nodes.dev.svc.x\n"
+    "10.0.0.7\tgit-0.git-nodes.dev.svc.cluster.local\tgit-0\n"
+)
 
 
 @pytest.mark.parametrize(
@@ -66,15 +69,21 @@ async def test_a_copy_cannot_redirect_the_peers_of_a_running_pod():
     async with Pods() as cluster:
         ping = cluster[C].runtime.cluster.peers.heartbeats.ping(A)
         epoch = replace(ping.epoch, boot=ping.epoch.boot + 1, boot_id="copy")
-        pong = await cluster[A].runtime.serving.on_question(C, structs.replace(ping, epoch=epoch, pod=("10.0.0.9",)))
+        pong = await cluster[A].runtime.serving.on_question(
+            C, structs.replace(ping, epoch=epoch, pod=("10.0.0.9",))
+        )
         assert pong.copy
         assert not cluster.hints(A)
 
 
-@pytest.mark.parametrize(("kind", "address"), [(Pods, "example.org"), (InProcessCluster, "10.0.0.9")])
+@pytest.mark.parametrize(
+    ("kind", "address"), [(Pods, "example.org"), (InProcessCluster, "10.0.0.9")]
+)
 @simulated
 async def test_a_hint_is_ignored_unless_it_is_the_ip_address_of_a_pod(kind, address):
     async with kind() as cluster:
         ping = cluster[C].runtime.cluster.peers.heartbeats.ping(A)
-        assert not (await cluster[A].runtime.serving.on_question(C, structs.replace(ping, pod=(address,)))).copy
+        assert not (
+            await cluster[A].runtime.serving.on_question(C, structs.replace(ping, pod=(address,)))
+        ).copy
         assert not cluster[A].runtime.nodes.hints

@@ -1,4 +1,5 @@
-"""Tests routing between complete nodes in simulated time. The broker and the HTTP fallback use separate networks."""
+"""Tests routing between complete nodes in simulated time.
+The broker and the HTTP fallback use separate networks."""
 
 import asyncio
 
@@ -23,7 +24,11 @@ def lose(cluster, when=lambda sender, to, message: True):
     """Makes the broker drop the matching messages, without closing any connection."""
 
     def rule(sender, to, message):
-        return None if isinstance(message, TransportRequest | TransportReply) and when(sender, to, message) else LATENCY_S
+        return (
+            None
+            if isinstance(message, TransportRequest | TransportReply) and when(sender, to, message)
+            else LATENCY_S
+        )
 
     cluster.network.rule = rule
 
@@ -50,7 +55,9 @@ FAULTS = {
     "frozen": lose,
     "frozen for one sender": lambda cluster: lose(cluster, lambda sender, to, message: sender == A),
     "one queue frozen": lambda cluster: lose(cluster, lambda sender, to, message: to == A),
-    "votes lost": lambda cluster: lose(cluster, lambda sender, to, message: isinstance(message, Vote)),
+    "votes lost": lambda cluster: lose(
+        cluster, lambda sender, to, message: isinstance(message, Vote)
+    ),
 }
 
 
@@ -86,14 +93,18 @@ async def test_a_frozen_broker_does_not_accumulate_a_backlog():
         cluster.network.log.clear()
         for _ in range(20):
             await push(cluster)
-        assert sorted(to for _, to, message in cluster.network.log if isinstance(message, Prepare)) == [B, C]
+        assert sorted(
+            to for _, to, message in cluster.network.log if isinstance(message, Prepare)
+        ) == [B, C]
 
 
 @simulated
 async def test_late_duplicates_from_the_broker_have_no_effect():
     async with with_fallback() as cluster:
         await cluster.create(A)
-        cluster.network.rule = lambda sender, to, message: 5 if isinstance(message, TransportRequest) else LATENCY_S
+        cluster.network.rule = lambda sender, to, message: (
+            5 if isinstance(message, TransportRequest) else LATENCY_S
+        )
         for node in NODES * 2:
             await push(cluster, node)
         await cluster.settle()
@@ -131,4 +142,7 @@ async def test_the_http_fallback_is_not_used_for_peers_on_an_older_release():
         await cluster.settle(3)
         outcome = await cluster.push(A, 2, 1)
         assert outcome.code is Reason.NO_QUORUM
-        assert all(words in outcome.reason for words in (f"{B} unreachable, {C} unreachable (", "no HTTP fallback"))
+        assert all(
+            words in outcome.reason
+            for words in (f"{B} unreachable, {C} unreachable (", "no HTTP fallback")
+        )

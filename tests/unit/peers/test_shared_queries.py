@@ -1,4 +1,5 @@
-"""Concurrent reads share their queries to a peer (M7). Uses a real client and server, connected without a socket."""
+"""Concurrent reads share their queries to a peer (M7).
+Uses a real client and server, connected without a socket."""
 
 import asyncio
 from collections.abc import Iterable
@@ -45,10 +46,21 @@ class Pair(HttpPeers):
             raise Busy("it is broken")
         if query.repository == "a/slow":
             await asyncio.sleep(0.5)
-        return Status(query.repository, ORIGIN.digest, 1, ORIGIN, AcceptorRecord().promised, ORIGIN, False, self.version)
+        return Status(
+            query.repository,
+            ORIGIN.digest,
+            1,
+            ORIGIN,
+            AcceptorRecord().promised,
+            ORIGIN,
+            False,
+            self.version,
+        )
 
     def reads(self, names: Iterable[object]) -> list["asyncio.Task[Any]"]:
-        return [asyncio.create_task(self.queries.query(Query(RepoId(f"a/{name}")))) for name in names]
+        return [
+            asyncio.create_task(self.queries.query(Query(RepoId(f"a/{name}")))) for name in names
+        ]
 
 
 @simulated
@@ -67,7 +79,9 @@ async def test_a_read_never_reuses_a_query_that_was_sent_before_the_read_began()
     for pair.version in range(300):
         reads += pair.reads(["same"])
         await asyncio.sleep(GATHER_S / 4)
-    assert all(answer.applied >= arrived for arrived, answer in enumerate(await asyncio.gather(*reads)))
+    assert all(
+        answer.applied >= arrived for arrived, answer in enumerate(await asyncio.gather(*reads))
+    )
     assert len(pair.messages) < 100
 
 
@@ -85,9 +99,12 @@ async def test_a_broken_or_slow_repository_does_not_block_answers_about_the_othe
 
 @simulated
 async def test_an_unanswered_shared_query_is_retried_only_once() -> None:
-    """Sixteen reads of a broken repository share one retry. Sixteen failed retries would open the peer's circuit."""
+    """Sixteen reads of a broken repository share one retry.
+    Sixteen failed retries would open the peer's circuit."""
     pair = Pair()
-    _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)
+    _, _, *errors = await asyncio.gather(
+        *pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True
+    )
     assert all("it is broken" in str(error) for error in errors)
     assert pair.messages == [1, 2, 1]
 
@@ -95,10 +112,14 @@ async def test_an_unanswered_shared_query_is_retried_only_once() -> None:
 @simulated
 async def test_every_reader_gets_the_error_of_a_failed_request() -> None:
     pair = Pair()
-    for error in await asyncio.gather(*pair.reads(f"broken{number}" for number in range(3)), return_exceptions=True):
+    for error in await asyncio.gather(
+        *pair.reads(f"broken{number}" for number in range(3)), return_exceptions=True
+    ):
         assert "it is broken" in str(error)
     assert pair.messages == [1, 2], "the request has failed, and nobody asks again"
-    for error in await asyncio.gather(*Pair(timeout_s=WAY_BACK_S / 2).reads(range(3)), return_exceptions=True):
+    for error in await asyncio.gather(
+        *Pair(timeout_s=WAY_BACK_S / 2).reads(range(3)), return_exceptions=True
+    ):
         assert isinstance(error, NoAnswer)
 
 

@@ -1,4 +1,5 @@
-"""Each write to the acceptor record is conditional, and no field of it ever decreases (V1, V2, V4, V5)."""
+"""Each write to the acceptor record is conditional, and no field of it ever decreases (V1, V2, V4,
+V5)."""
 
 from dataclasses import replace
 
@@ -6,7 +7,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.protocol.consensus.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, WriteVerdict
+from node.protocol.consensus.acceptor import (
+    Accepted,
+    AcceptOp,
+    AcceptorRecord,
+    CommitOp,
+    Op,
+    PromiseOp,
+    RejoinOp,
+    WriteVerdict,
+)
 from node.protocol.model.change import Change
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, Digest, Position
 from tests.simulation.scenarios.values import REPOSITORY
@@ -64,7 +74,9 @@ def test_v1_promised_ballots_only_increase(ops: list[Op], verdict: WriteVerdict)
         ([accept(1, None, base=ONE.position)], WriteVerdict.MOVED),
     ],
 )
-def test_v2_acceptance_is_checked_again_inside_the_write(ops: list[Op], verdict: WriteVerdict) -> None:
+def test_v2_acceptance_is_checked_again_inside_the_write(
+    ops: list[Op], verdict: WriteVerdict
+) -> None:
     assert run(*ops)[1] is verdict
 
 
@@ -103,7 +115,10 @@ def test_v5_a_commit_changes_neither_the_promised_nor_the_accepted_field() -> No
         ([CommitOp(REPOSITORY, ONE), CommitOp(REPOSITORY, ONE)], REPEATED),
         ([CommitOp(REPOSITORY, ONE), CommitOp(REPOSITORY, change("t2"))], WriteVerdict.DIVERGENT),
         ([CommitOp(REPOSITORY, change("t2", ONE.position))], WriteVerdict.MOVED),
-        ([CommitOp(REPOSITORY, change("t2", Position(1, Digest("1" * 64))))], WriteVerdict.DIVERGENT),
+        (
+            [CommitOp(REPOSITORY, change("t2", Position(1, Digest("1" * 64))))],
+            WriteVerdict.DIVERGENT,
+        ),
         ([CommitOp(REPOSITORY, ONE), CommitOp(REPOSITORY, CREATION)], REPEATED),
     ],
 )
@@ -127,12 +142,28 @@ HELD = Accepted(ballot(3), BASE, ONE)
         ([promise(7)], rejoin(2, HELD), DONE, ballot(7, A, 0), HELD),
         ([accept(5, None)], rejoin(2, HELD), REPEATED, ballot(5), Accepted(ballot(5), BASE, None)),
         ([accept(3)], rejoin(3, HELD), DONE, ballot(3, B, 0), HELD),
-        ([accept(3, None)], rejoin(3, HELD), WriteVerdict.DIVERGENT, ballot(3), Accepted(ballot(3), BASE, None)),
-        ([], rejoin(4, Accepted(ballot(4), ONE.position, None)), WriteVerdict.MOVED, RECORD.promised, None),
+        (
+            [accept(3, None)],
+            rejoin(3, HELD),
+            WriteVerdict.DIVERGENT,
+            ballot(3),
+            Accepted(ballot(3), BASE, None),
+        ),
+        (
+            [],
+            rejoin(4, Accepted(ballot(4), ONE.position, None)),
+            WriteVerdict.MOVED,
+            RECORD.promised,
+            None,
+        ),
     ],
 )
 def test_r4_rejoining_adopts_higher_values_and_never_lowers_a_field(
-    before: list[Op], op: RejoinOp, verdict: WriteVerdict, promised: object, accepted: Accepted | None
+    before: list[Op],
+    op: RejoinOp,
+    verdict: WriteVerdict,
+    promised: object,
+    accepted: Accepted | None,
 ) -> None:
     record, said = run(*before, op)
     assert said == verdict
@@ -162,7 +193,11 @@ ops = st.one_of(
     st.builds(accept, st.integers(1, 4), st.sampled_from([ONE, OTHER, None]), st.integers(1, 3)),
     st.builds(accept, st.integers(1, 4), st.just(TWO), st.integers(1, 3), st.just(ONE.position)),
     st.sampled_from([CommitOp(REPOSITORY, what) for what in (ONE, TWO, OTHER)]),
-    st.builds(rejoin, st.integers(0, 5), st.sampled_from([None, HELD, Accepted(ballot(4), ONE.position, TWO)])),
+    st.builds(
+        rejoin,
+        st.integers(0, 5),
+        st.sampled_from([None, HELD, Accepted(ballot(4), ONE.position, TWO)]),
+    ),
 )
 
 

@@ -1,4 +1,5 @@
-"""Group commit: waiting requests are combined into one change, and invalid ones are refused before any vote (C1)."""
+"""Group commit: waiting requests are combined into one change, and invalid ones are refused before
+any vote (C1)."""
 
 from dataclasses import replace
 
@@ -9,7 +10,13 @@ from hypothesis import strategies as st
 from node.protocol.consensus.batch import Pending, form
 from node.protocol.events import Submitted
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
-from node.protocol.model.change import REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.change import (
+    REQUESTS_PER_CHANGE_MAX,
+    Change,
+    ChangeKind,
+    RefUpdate,
+    Request,
+)
 from node.protocol.model.ids import NodeId, RefName, TxnId
 from node.protocol.model.reasons import Reason, reason_of
 from node.protocol.model.register import Register
@@ -29,7 +36,9 @@ def push(txn: str, *updates: RefUpdate, atomic: bool = False, head: str = "") ->
 
 def whole(kind: ChangeKind, txn: str) -> Pending:
     name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
-    return Pending.of(Submitted(kind, Request(TxnId(txn), "alice", NodeId("node-1"), 0), 9.0, name=name))
+    return Pending.of(
+        Submitted(kind, Request(TxnId(txn), "alice", NodeId("node-1"), 0), 9.0, name=name)
+    )
 
 
 def test_requests_are_combined_in_order() -> None:
@@ -42,7 +51,13 @@ def test_requests_are_combined_in_order() -> None:
 def test_a_rejected_request_does_not_affect_the_others() -> None:
     batch = form(
         ACCESS_REPOSITORY,
-        [pending("t1", "a"), pending("t2", "a"), pending("t3", "a/b"), pending("t4", "b", "x"), pending("t5", "c")],
+        [
+            pending("t1", "a"),
+            pending("t2", "a"),
+            pending("t3", "a/b"),
+            pending("t4", "b", "x"),
+            pending("t5", "c"),
+        ],
     )
     assert batch.change is not None
     assert batch.change.txns == ("t1", "t5")
@@ -57,14 +72,19 @@ def test_a_non_atomic_push_applies_its_valid_refs_and_rejects_the_others() -> No
 
 
 def test_an_atomic_push_is_all_or_nothing() -> None:
-    batch = form(ACCESS_REPOSITORY, [push("t1", update("a", "-", "x"), update("b", "z", "y"), atomic=True)])
+    batch = form(
+        ACCESS_REPOSITORY, [push("t1", update("a", "-", "x"), update("b", "z", "y"), atomic=True)]
+    )
     assert batch.change is None
     assert reason_of(batch.rejected[0][1]) is Reason.REF_ABSENT
 
 
 def test_deletions_are_applied_first_to_avoid_directory_file_conflicts() -> None:
     here = ACCESS_REPOSITORY.applied(
-        form(ACCESS_REPOSITORY, [push("t0", update("main", "-", "m"), update("a/b", "-", "x"))]).change or _never()
+        form(
+            ACCESS_REPOSITORY, [push("t0", update("main", "-", "m"), update("a/b", "-", "x"))]
+        ).change
+        or _never()
     )
     batch = form(here, [push("t1", update("a", "-", "y"), update("a/b", "x", "-"))])
     assert batch.change is not None
@@ -73,7 +93,9 @@ def test_deletions_are_applied_first_to_avoid_directory_file_conflicts() -> None
 
 def test_a_push_that_updates_the_same_ref_twice_is_refused() -> None:
     batch = form(ACCESS_REPOSITORY, [push("t1", update("a", "-", "x"), update("a", "x", "y"))])
-    assert batch.included[0].rejections == ((RefName("refs/heads/a"), "multiple updates for one ref"),)
+    assert batch.included[0].rejections == (
+        (RefName("refs/heads/a"), "multiple updates for one ref"),
+    )
 
 
 def test_creations_and_deletions_are_never_batched() -> None:
@@ -84,7 +106,9 @@ def test_creations_and_deletions_are_never_batched() -> None:
     assert batch.change.txns == ("t1",)
     assert batch.change.voters == VOTERS
     assert [one.txn for one in batch.left] == ["t2"]
-    batch = form(ACCESS_REPOSITORY, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2"), pending("t3", "b")])
+    batch = form(
+        ACCESS_REPOSITORY, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2"), pending("t3", "b")]
+    )
     assert batch.change is not None
     assert batch.change.txns == ("t1",)
     assert [one.txn for one in batch.left] == ["t2", "t3"]
@@ -92,10 +116,14 @@ def test_creations_and_deletions_are_never_batched() -> None:
 
 def test_a_request_is_rejected_if_the_repository_is_unexpectedly_missing_or_present() -> None:
     absent = Register(REPOSITORY, VOTERS)
-    assert [reason for _, reason in form(absent, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2")]).rejected] == [
-        "repository does not exist"
-    ] * 2
-    assert reason_of(form(ACCESS_REPOSITORY, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1]) is Reason.REPOSITORY_EXISTS
+    assert [
+        reason
+        for _, reason in form(absent, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2")]).rejected
+    ] == ["repository does not exist"] * 2
+    assert (
+        reason_of(form(ACCESS_REPOSITORY, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1])
+        is Reason.REPOSITORY_EXISTS
+    )
 
 
 def test_requests_are_proposed_one_at_a_time_after_a_rejecting_vote() -> None:
@@ -107,7 +135,9 @@ def test_requests_are_proposed_one_at_a_time_after_a_rejecting_vote() -> None:
 
 
 def test_the_size_of_a_change_is_limited() -> None:
-    batch = form(ACCESS_REPOSITORY, [pending(f"t{n}", f"b{n}") for n in range(REQUESTS_PER_CHANGE_MAX + 3)])
+    batch = form(
+        ACCESS_REPOSITORY, [pending(f"t{n}", f"b{n}") for n in range(REQUESTS_PER_CHANGE_MAX + 3)]
+    )
     assert len(batch.included) == REQUESTS_PER_CHANGE_MAX
     assert len(batch.left) == 3
     heavy = [pending(f"t{n}", f"b{n}") for n in range(3)]
@@ -115,7 +145,14 @@ def test_the_size_of_a_change_is_limited() -> None:
         one.submitted = replace(one.submitted, inline_bytes=INLINE_TOTAL_BYTES_MAX // 2)
     assert len(form(ACCESS_REPOSITORY, heavy).included) == 2
     assert len(form(ACCESS_REPOSITORY, heavy).left) == 1
-    assert len(form(ACCESS_REPOSITORY, [pending(f"t{n}", "x" * 900 + str(n)) for n in range(9)]).included) == 9
+    assert (
+        len(
+            form(
+                ACCESS_REPOSITORY, [pending(f"t{n}", "x" * 900 + str(n)) for n in range(9)]
+            ).included
+        )
+        == 9
+    )
 
 
 def test_the_first_push_moves_head_to_the_pushed_branch() -> None:
@@ -144,14 +181,22 @@ def test_a_branch_that_a_tool_keeps_does_not_become_the_default(pushes, head):
 
 
 def test_a_branch_that_a_tool_keeps_stays_the_default_if_a_change_has_chosen_it():
-    batch = form(ACCESS_REPOSITORY, [pending("t1", "git-annex"), push("t2", head="git-annex"), pending("t3", "main")])
+    batch = form(
+        ACCESS_REPOSITORY,
+        [pending("t1", "git-annex"), push("t2", head="git-annex"), pending("t3", "main")],
+    )
     assert ACCESS_REPOSITORY.applied(batch.change).head == "refs/heads/git-annex"
 
 
 def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() -> None:
     batch = form(
         ACCESS_REPOSITORY,
-        [pending("t1", "main"), pending("t2", "b"), push("t3", head="b"), push("t4", update("main", "t1", "-"))],
+        [
+            pending("t1", "main"),
+            pending("t2", "b"),
+            push("t3", head="b"),
+            push("t4", update("main", "t1", "-")),
+        ],
     )
     assert batch.change is not None
     assert batch.change.txns == ("t1", "t2", "t3", "t4")
@@ -161,7 +206,9 @@ def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() ->
 
 
 def test_the_default_branch_moves_only_to_an_existing_branch() -> None:
-    here = ACCESS_REPOSITORY.applied(form(ACCESS_REPOSITORY, [pending("t1", "main")]).change or _never())
+    here = ACCESS_REPOSITORY.applied(
+        form(ACCESS_REPOSITORY, [pending("t1", "main")]).change or _never()
+    )
     batch = form(here, [push("t2", head="b"), push("t3", update("c", "-", "x"), head="b")])
     ((_, reason),) = batch.rejected
     assert "refs/heads/b is not a branch" in reason
@@ -174,14 +221,26 @@ def test_each_attempt_has_its_own_id() -> None:
     assert [first.again().txn, first.again().again().txn] == ["t1.2", "t1.3"]
 
 
-updates = st.builds(update, st.sampled_from(["main", "a", "a/b", "b", "c"]), st.sampled_from("-xy"), st.sampled_from("-xyz"))
+updates = st.builds(
+    update,
+    st.sampled_from(["main", "a", "a/b", "b", "c"]),
+    st.sampled_from("-xy"),
+    st.sampled_from("-xyz"),
+)
 heads = st.sampled_from(["", "", "main", "a", "b"])
-pushes = st.lists(st.tuples(st.lists(updates, max_size=3), st.booleans(), heads), min_size=1, max_size=8)
+pushes = st.lists(
+    st.tuples(st.lists(updates, max_size=3), st.booleans(), heads), min_size=1, max_size=8
+)
 
 
 @given(pushes)
-def test_a_batch_has_the_same_effect_as_its_requests_in_sequence(many: list[tuple[list[RefUpdate], bool, str]]) -> None:
-    waiting = [push(f"t{n}", *each, atomic=atomic, head=head) for n, (each, atomic, head) in enumerate(many)]
+def test_a_batch_has_the_same_effect_as_its_requests_in_sequence(
+    many: list[tuple[list[RefUpdate], bool, str]],
+) -> None:
+    waiting = [
+        push(f"t{n}", *each, atomic=atomic, head=head)
+        for n, (each, atomic, head) in enumerate(many)
+    ]
     together = form(ACCESS_REPOSITORY, waiting)
     assert len(together.included) + len(together.rejected) == len(waiting)
     one_by_one = ACCESS_REPOSITORY

@@ -1,4 +1,5 @@
-"""A node accepts only proven changes that extend its own history. A divergent history is never treated as newer (R2)."""
+"""A node accepts only proven changes that extend its own history.
+A divergent history is never treated as newer (R2)."""
 
 from dataclasses import replace
 
@@ -20,8 +21,13 @@ def flaw(_: Change, certificate: Certificate) -> str | None:
     return certificate.flaw(VOTERS, genuine)
 
 
-def page(*changes: Change, without: tuple[Change, ...] = (), deleted_at_version: int = 0) -> HistoryPage:
-    entries = tuple(HistoryEntry(each, None if each in without else founding_certificate(each, VOTERS), 0) for each in changes)
+def page(
+    *changes: Change, without: tuple[Change, ...] = (), deleted_at_version: int = 0
+) -> HistoryPage:
+    entries = tuple(
+        HistoryEntry(each, None if each in without else founding_certificate(each, VOTERS), 0)
+        for each in changes
+    )
     return HistoryPage(REPOSITORY, entries, changes[-1].position, deleted_at_version)
 
 
@@ -30,12 +36,15 @@ def test_a_certified_chain_is_learned_in_order() -> None:
 
 
 def test_a_certificate_proves_history_only_up_to_its_own_change() -> None:
-    assert [step.change for step in steps(BASE, page(ONE, TWO, THREE, without=(ONE, THREE)), flaw)] == [ONE, TWO]
+    assert [
+        step.change for step in steps(BASE, page(ONE, TWO, THREE, without=(ONE, THREE)), flaw)
+    ] == [ONE, TWO]
     assert steps(BASE, page(ONE, without=(ONE,)), flaw) == []
 
 
 def test_a_committed_position_proves_all_earlier_changes() -> None:
-    """A failing coordinator may lose a certificate, so the position in a prepare (V2) or promise also proves a commit."""
+    """A failing coordinator may lose a certificate, so the position in a prepare (V2) or promise
+    also proves a commit."""
     uncertified = page(ONE, TWO, without=(ONE, TWO))
     assert [step.change for step in steps(BASE, uncertified, flaw, [ONE.position])] == [ONE]
     assert [step.change for step in steps(BASE, uncertified, flaw, [TWO.position])] == [ONE, TWO]
@@ -52,7 +61,9 @@ def test_a_different_digest_at_the_local_version_is_a_divergence() -> None:
     assert refused.value.divergent
 
 
-def test_a_different_digest_at_the_local_version_raises_an_alarm_even_without_newer_changes() -> None:
+def test_a_different_digest_at_the_local_version_raises_an_alarm_even_without_newer_changes() -> (
+    None
+):
     with pytest.raises(HistoryRefused) as refused:
         steps(change("other").position, page(ONE), flaw)
     assert refused.value.divergent
@@ -73,7 +84,9 @@ def test_history_with_a_different_base_is_refused_as_divergent() -> None:
 def test_an_invalid_certificate_is_refused() -> None:
     entry = page(ONE).entries[0]
     assert entry.certificate is not None
-    forged = replace(entry, certificate=replace(entry.certificate, votes=entry.certificate.votes[:1]))
+    forged = replace(
+        entry, certificate=replace(entry.certificate, votes=entry.certificate.votes[:1])
+    )
     with pytest.raises(HistoryRefused, match="is invalid"):
         steps(BASE, replace(page(ONE), entries=(forged,)), flaw)
     other = replace(entry, certificate=founding_certificate(change("other"), VOTERS))

@@ -30,7 +30,10 @@ def test_the_same_change_has_the_same_digest() -> None:
         replace(change("t1"), base=Position(1, Digest("1" * 64))),
         replace(change("t1"), requests=(replace(change("t1").requests[0], actor="bob"),)),
         replace(change("t1"), requests=(replace(change("t1").requests[0], key="k"),)),
-        replace(change("t1"), requests=(replace(change("t1").requests[0], head=RefName("refs/heads/t1")),)),
+        replace(
+            change("t1"),
+            requests=(replace(change("t1").requests[0], head=RefName("refs/heads/t1")),),
+        ),
         replace(change("t1"), requests=(replace(change("t1").requests[0], node=NodeId("node-2")),)),
         replace(change("t1"), requests=(*change("t1").requests, *change("t2").requests)),
         replace(change("t1"), kind=ChangeKind.DELETE),
@@ -45,7 +48,9 @@ def test_any_difference_changes_the_digest(other: Change) -> None:
     st.integers(0, 7),
     st.text("xyz", min_size=1, max_size=3),
 )
-def test_two_histories_never_share_a_digest_after_they_diverge(txns: list[str], where: int, other: str) -> None:
+def test_two_histories_never_share_a_digest_after_they_diverge(
+    txns: list[str], where: int, other: str
+) -> None:
     def chain(names: list[str]) -> list[Position]:
         positions = []
         here = BASE
@@ -62,7 +67,9 @@ def test_two_histories_never_share_a_digest_after_they_diverge(txns: list[str], 
 
 
 def test_a_change_lists_each_pack_once() -> None:
-    requests = tuple(replace(change(txn).requests[0], packs=(pack("p"), pack(txn))) for txn in ("t1", "t2"))
+    requests = tuple(
+        replace(change(txn).requests[0], packs=(pack("p"), pack(txn))) for txn in ("t1", "t2")
+    )
     assert replace(change("t1"), requests=requests).packs == (pack("p"), pack("t1"), pack("t2"))
 
 
@@ -81,7 +88,11 @@ def test_only_a_creation_carries_a_name_and_voters() -> None:
 
 @pytest.mark.parametrize(
     ("ref", "old", "new"),
-    [("refs/replace/x", oid("a"), oid("b")), ("refs/heads/x", "A" * 40, oid("b")), ("refs/heads/x", oid("a"), "b")],
+    [
+        ("refs/replace/x", oid("a"), oid("b")),
+        ("refs/heads/x", "A" * 40, oid("b")),
+        ("refs/heads/x", oid("a"), "b"),
+    ],
 )
 def test_bad_updates_are_refused(ref: str, old: str, new: str) -> None:
     with pytest.raises(ValueError):

@@ -1,4 +1,5 @@
-"""Tests the list of packs (K1), and the state checksum in each change, which describes the resulting state (K6)."""
+"""Tests the list of packs (K1), and the state checksum in each change, which describes the
+resulting state (K6)."""
 
 from dataclasses import replace
 
@@ -17,7 +18,10 @@ from tests.simulation.scenarios.values import oid, pack
 from tests.support.machine_harness import prepare, replies, voter_harness
 from tests.support.values.machines import ACCESS_REPOSITORY, RECORD, TIMING, A, B, change, only
 
-WRONG = replace(ACCESS_REPOSITORY, refs=ACCESS_REPOSITORY.refs.changed({RefName("refs/heads/ghost"): Ref(oid("g"))}))
+WRONG = replace(
+    ACCESS_REPOSITORY,
+    refs=ACCESS_REPOSITORY.refs.changed({RefName("refs/heads/ghost"): Ref(oid("g"))}),
+)
 
 
 def pushed(*names: str) -> Register:
@@ -28,7 +32,14 @@ def pushed(*names: str) -> Register:
 
 
 def joining(joined: str, *replaced: str) -> Pending:
-    request = Request(TxnId("j"), "gitquorum", A, 0, packs=(pack(joined),), replaces=tuple(pack(it).name for it in replaced))
+    request = Request(
+        TxnId("j"),
+        "gitquorum",
+        A,
+        0,
+        packs=(pack(joined),),
+        replaces=tuple(pack(it).name for it in replaced),
+    )
     return Pending.of(Submitted(ChangeKind.PACK, request, 2.0))
 
 
@@ -54,20 +65,29 @@ def test_k1_a_pack_that_is_not_listed_cannot_be_replaced() -> None:
 def test_k1_a_push_cannot_replace_packs() -> None:
     with pytest.raises(ValueError, match="replace packs"):
         Change(
-            ACCESS_REPOSITORY.repository, ACCESS_REPOSITORY.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,)
+            ACCESS_REPOSITORY.repository,
+            ACCESS_REPOSITORY.position,
+            ChangeKind.UPDATE,
+            (joining("j", "a").submitted.request,),
         )
 
 
 def test_k6_a_voter_rejects_a_change_with_a_mismatched_state_checksum() -> None:
-    effects = voter_harness().request(prepare(replace(change("t1"), value=WRONG.value_after(change("t1")))))
+    effects = voter_harness().request(
+        prepare(replace(change("t1"), value=WRONG.value_after(change("t1"))))
+    )
     (vote,) = replies(effects)
     assert isinstance(vote, Vote)
     assert vote.kind is VoteKind.NO
     assert "packs differ" in vote.reason
-    assert [alarm.set_aside for alarm in only(Alarm, effects)] == [False], "the coordinator may be the one that is wrong"
+    assert [alarm.set_aside for alarm in only(Alarm, effects)] == [False], (
+        "the coordinator may be the one that is wrong"
+    )
 
 
 @pytest.mark.parametrize(("register", "alarms"), [(ACCESS_REPOSITORY, 0), (WRONG, 1)])
-def test_k6_a_replica_is_set_aside_if_its_checksum_differs_from_the_decided_checksum(register: Register, alarms: int) -> None:
+def test_k6_a_replica_is_set_aside_if_its_checksum_differs_from_the_decided_checksum(
+    register: Register, alarms: int
+) -> None:
     replica = Replica(*machines(B, RECORD, register, TIMING, now=0.0), register)
     assert len(only(KeepAside, replica.handle(Decided(change("t1"), None), 0.0))) == alarms

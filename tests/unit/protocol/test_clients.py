@@ -13,7 +13,18 @@ from node.protocol.effects import Answer
 from node.protocol.events import Committed
 from node.protocol.model.change import Change
 from tests.support.machine_harness import vote
-from tests.support.values.machines import ACCESS_REPOSITORY, BASE, TIMING, VOTERS, A, B, C, ballot, change, submitted
+from tests.support.values.machines import (
+    ACCESS_REPOSITORY,
+    BASE,
+    TIMING,
+    VOTERS,
+    A,
+    B,
+    C,
+    ballot,
+    change,
+    submitted,
+)
 
 DEADLINE = TIMING.prepare_s
 
@@ -38,7 +49,9 @@ def propose(clients: Clients, now: float = 0.0) -> Proposal:
     batch, answers = clients.next_batch(ACCESS_REPOSITORY, now)
     assert not answers
     assert batch.change is not None
-    proposal = Proposal(ProposalKind.NEW, ballot(1), BASE, batch.change, 2, DEADLINE, 1.0, batch.change.position)
+    proposal = Proposal(
+        ProposalKind.NEW, ballot(1), BASE, batch.change, 2, DEADLINE, 1.0, batch.change.position
+    )
     proposal.yes[A] = None
     clients.on_proposed(batch.change, batch.included, proposal)
     return proposal
@@ -78,27 +91,37 @@ class TestQueue:
         assert answer.outcome.sent is False
         assert not clients.waiting
 
-    def test_a_deadline_gets_a_limited_extension_while_other_changes_commit(self, clients: Clients) -> None:
+    def test_a_deadline_gets_a_limited_extension_while_other_changes_commit(
+        self, clients: Clients
+    ) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
         for now in (1.0, 2.5, 4.0):
             clients.on_committed(committed(change("other")), None, now)
             assert clients.deadlines == [min(now + DEADLINE, 5.0)]
         assert told(clients.on_time(5.0, lambda: "")) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_a_request_displaced_by_another_change_gets_a_fresh_deadline(self, clients: Clients) -> None:
+    def test_a_request_displaced_by_another_change_gets_a_fresh_deadline(
+        self, clients: Clients
+    ) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
         propose(clients)
         assert clients.on_committed(committed(change("other")), None, DEADLINE + 0.1) == []
         assert clients.deadlines == [DEADLINE + 0.1 + DEADLINE]
         assert txns(propose(clients, DEADLINE + 0.2)) == ("t1.2",)
 
-    def test_a_request_fails_immediately_without_a_quorum(self, clients: Clients, reach: Reach) -> None:
+    def test_a_request_fails_immediately_without_a_quorum(
+        self, clients: Clients, reach: Reach
+    ) -> None:
         add(clients, "t1")
         reach.suspected = frozenset({B, C})
         (answer,) = clients.fail_fast()
-        assert answer.outcome.reason == "quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent"
+        assert answer.outcome.reason == (
+            "quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent"
+        )
 
-    def test_a_request_is_retried_before_newer_requests_if_its_local_acceptance_fails(self, clients: Clients) -> None:
+    def test_a_request_is_retried_before_newer_requests_if_its_local_acceptance_fails(
+        self, clients: Clients
+    ) -> None:
         add(clients, "t1")
         propose(clients)
         add(clients, "t2")
@@ -107,21 +130,29 @@ class TestQueue:
 
 
 class TestDoubt:
-    def test_an_unknown_outcome_is_reported_once_and_the_change_stays_in_doubt(self, clients: Clients) -> None:
+    def test_an_unknown_outcome_is_reported_once_and_the_change_stays_in_doubt(
+        self, clients: Clients
+    ) -> None:
         add(clients, "t1")
         propose(clients)
         assert clients.on_time(DEADLINE, lambda: "") == []
         assert clients.deadlines == [DEADLINE + TIMING.abort_s]
-        assert told(clients.on_time(DEADLINE + TIMING.abort_s, lambda: "")) == [("t1", OutcomeKind.UNKNOWN)]
+        assert told(clients.on_time(DEADLINE + TIMING.abort_s, lambda: "")) == [
+            ("t1", OutcomeKind.UNKNOWN)
+        ]
         assert clients.on_time(60.0, lambda: "") == []
         assert clients.deadlines == []
         assert clients.undecided is True
 
-    def test_a_displaced_change_is_aborted_and_retried_within_its_deadline(self, clients: Clients) -> None:
+    def test_a_displaced_change_is_aborted_and_retried_within_its_deadline(
+        self, clients: Clients
+    ) -> None:
         add(clients, "t1")
         add(clients, "short", deadline_at=1.0)
         propose(clients)
-        assert told(clients.on_committed(committed(change("other")), None, 1.0)) == [("short", OutcomeKind.ABORTED)]
+        assert told(clients.on_committed(committed(change("other")), None, 1.0)) == [
+            ("short", OutcomeKind.ABORTED)
+        ]
         assert txns(propose(clients)) == ("t1.2",)
 
     def test_a_single_push_is_not_retried_after_voters_refuse_it(self, clients: Clients) -> None:
@@ -130,7 +161,10 @@ class TestDoubt:
         proposal.noes |= {B: "disk full", C: "disk full"}
         clients.on_given_up(proposal)
         (answer,) = clients.on_aborted(1.0)
-        assert answer.outcome.reason == "quorum not reached (1/2): node-2 refused: disk full, node-3 refused: disk full"
+        assert (
+            answer.outcome.reason
+            == "quorum not reached (1/2): node-2 refused: disk full, node-3 refused: disk full"
+        )
 
     def test_a_refused_batch_is_retried_one_request_at_a_time(self, clients: Clients) -> None:
         add(clients, "t1", "t2")
@@ -142,7 +176,9 @@ class TestDoubt:
 
 
 class TestDecided:
-    def test_the_answer_is_delayed_briefly_to_include_late_votes(self, clients: Clients, reach: Reach) -> None:
+    def test_the_answer_is_delayed_briefly_to_include_late_votes(
+        self, clients: Clients, reach: Reach
+    ) -> None:
         add(clients, "t1")
         proposal = propose(clients)
         assert proposal.change is not None
@@ -158,7 +194,9 @@ class TestDecided:
         assert answer.outcome.confirmed == 2
         assert not clients.waiting
 
-    def test_an_outcome_learned_from_history_is_reported_immediately(self, clients: Clients) -> None:
+    def test_an_outcome_learned_from_history_is_reported_immediately(
+        self, clients: Clients
+    ) -> None:
         add(clients, "t1")
         proposal = propose(clients)
         assert proposal.change is not None

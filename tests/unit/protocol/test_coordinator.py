@@ -1,4 +1,5 @@
-"""The coordinator, rule by rule (node/protocol/RULES.md, C1–C8, R1). The harness's journal follows ``acceptor.py``."""
+"""The coordinator, rule by rule (node/protocol/RULES.md, C1–C8, R1).
+The harness's journal follows ``acceptor.py``."""
 
 from dataclasses import replace
 
@@ -15,9 +16,29 @@ from node.protocol.messages import VoteKind
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from tests.simulation.scenarios.values import REPOSITORY
-from tests.support.machine_harness import Harness, coordinator_harness, promise, refused, sent, state, vote, wake_times
+from tests.support.machine_harness import (
+    Harness,
+    coordinator_harness,
+    promise,
+    refused,
+    sent,
+    state,
+    vote,
+    wake_times,
+)
 from tests.support.machine_harness import made as change
-from tests.support.values.machines import ACCESS_REPOSITORY, BASE, RECORD, TIMING, A, B, C, ballot, only, submitted
+from tests.support.values.machines import (
+    ACCESS_REPOSITORY,
+    BASE,
+    RECORD,
+    TIMING,
+    A,
+    B,
+    C,
+    ballot,
+    only,
+    submitted,
+)
 
 DEADLINE = TIMING.prepare_s
 
@@ -27,7 +48,8 @@ def told(effects: list[Effect]) -> list[tuple[str, OutcomeKind]]:
 
 
 def owning() -> Harness:
-    """Returns an idle coordinator that owns round 1. Its first push was rejected as stale, so no change is in flight."""
+    """Returns an idle coordinator that owns round 1. Its first push was rejected as stale, so no
+    change is in flight."""
     harness = coordinator_harness()
     harness.feed(submitted("t0", old="x"))
     harness.receive(promise())
@@ -44,7 +66,8 @@ def preparing(txn: str = "t1", deadline_at: float = DEADLINE) -> Harness:
 
 
 def found(record: AcceptorRecord | None = None) -> Harness:
-    """Returns a coordinator that is preparing another node's change, which it found while claiming a round."""
+    """Returns a coordinator that is preparing another node's change, which it found while claiming
+    a round."""
     harness = coordinator_harness()
     harness.feed(SettleNow(BASE.version))
     harness.feed(submitted("mine", 9.0))
@@ -55,7 +78,9 @@ def found(record: AcceptorRecord | None = None) -> Harness:
 
 
 def accepted(round_: int, node: NodeId, txn: str | None) -> AcceptorRecord:
-    return AcceptOp(REPOSITORY, ballot(round_, node), BASE, change(txn) if txn else None).on(RECORD)[0]
+    return AcceptOp(REPOSITORY, ballot(round_, node), BASE, change(txn) if txn else None).on(
+        RECORD
+    )[0]
 
 
 def my_change(harness: Harness) -> object:
@@ -138,7 +163,9 @@ class TestOwning:
 
     def test_c2_two_promises_from_five_voters_do_not_win_the_round(self) -> None:
         five = VoterSet.of(NodeId(f"node-{n}") for n in range(1, 6))
-        harness = Harness(Coordinator(A, RECORD, replace(ACCESS_REPOSITORY, voters=five), TIMING), RECORD)
+        harness = Harness(
+            Coordinator(A, RECORD, replace(ACCESS_REPOSITORY, voters=five), TIMING), RECORD
+        )
         harness.feed(submitted("t1"))
         harness.receive(replace(promise(), voters=five.digest))
         harness.receive(replace(promise(), voters=five.digest))
@@ -228,7 +255,9 @@ class TestAfterAClaim:
         assert my_change(harness) == change("high")
 
     @pytest.mark.parametrize("now", [DEADLINE + 1, 60.0])
-    def test_c3_an_adopted_change_is_never_aborted_even_after_the_deadline(self, now: float) -> None:
+    def test_c3_an_adopted_change_is_never_aborted_even_after_the_deadline(
+        self, now: float
+    ) -> None:
         harness = found()
         out = harness.tick(now)
         assert state(harness) == State.PREPARING
@@ -263,7 +292,9 @@ class TestAfterAClaim:
         out = harness.receive(vote(None, 2))
         assert [effect.change for effect in only(Aborted, out)] == [change("low")]
 
-    def test_c3_an_undecided_version_is_settled_with_an_abort_if_no_voter_reports_a_change(self) -> None:
+    def test_c3_an_undecided_version_is_settled_with_an_abort_if_no_voter_reports_a_change(
+        self,
+    ) -> None:
         harness = coordinator_harness()
         harness.feed(SettleNow(BASE.version))
         assert sent(harness.receive(promise())) == [("abort", B), ("abort", C)]
@@ -281,10 +312,14 @@ class TestDecision:
         harness = owning()
         harness.slow = True
         assert sent(harness.feed(submitted("t1"))) == [("prepare", B), ("prepare", C)]
-        assert sent(harness.receive(vote(change("t1"))) + harness.receive(vote(change("t1")), C)) == []
+        assert (
+            sent(harness.receive(vote(change("t1"))) + harness.receive(vote(change("t1")), C)) == []
+        )
         assert sent(harness.write()) == [("commit", B), ("commit", C)]
 
-    def test_c15_without_a_spare_voter_the_local_vote_is_durable_before_the_prepare_is_sent(self) -> None:
+    def test_c15_without_a_spare_voter_the_local_vote_is_durable_before_the_prepare_is_sent(
+        self,
+    ) -> None:
         harness = owning()
         harness.feed(Suspected(frozenset({C})))
         harness.slow = True
@@ -295,10 +330,17 @@ class TestDecision:
         harness = owning()
         asked = submitted("t1")
         harness.slow = True
-        assert sent(harness.feed(replace(asked, request=replace(asked.request, node=NodeId("node-4"))))) == []
+        assert (
+            sent(
+                harness.feed(replace(asked, request=replace(asked.request, node=NodeId("node-4"))))
+            )
+            == []
+        )
         assert sent(harness.write()) == [("prepare", B), ("prepare", C)]
 
-    def test_c15_a_node_whose_disk_refuses_writes_takes_no_further_round_from_its_peers(self) -> None:
+    def test_c15_a_node_whose_disk_refuses_writes_takes_no_further_round_from_its_peers(
+        self,
+    ) -> None:
         harness = coordinator_harness()
         harness.slow = True
         harness.feed(submitted("t1", 9.0))
@@ -343,7 +385,9 @@ class TestDecision:
             assert only(Decide, harness.receive(late)) == []
         assert only(Alarm, harness.receive(vote(change("other"))))
         assert only(Alarm, harness.receive(replace(vote(change("t1")), quorum=3)))
-        assert only(Alarm, harness.receive(replace(vote(change("t1")), voters=VoterSet.of([A, B]).digest)))
+        assert only(
+            Alarm, harness.receive(replace(vote(change("t1")), voters=VoterSet.of([A, B]).digest))
+        )
         assert only(Decide, harness.receive(vote(change("t1")), NodeId("node-9"))) == []
         assert state(harness) is State.PREPARING
 
@@ -392,7 +436,9 @@ class TestAbort:
 
     def test_c5_with_two_voters_either_voter_can_abort_a_change_alone(self) -> None:
         two = VoterSet.of([A, B])
-        harness = Harness(Coordinator(A, RECORD, replace(ACCESS_REPOSITORY, voters=two), TIMING), RECORD)
+        harness = Harness(
+            Coordinator(A, RECORD, replace(ACCESS_REPOSITORY, voters=two), TIMING), RECORD
+        )
         harness.feed(submitted("t1"))
         harness.receive(replace(promise(), voters=two.digest))
         assert told(harness.tick(DEADLINE)) == [("t1", OutcomeKind.ABORTED)]
@@ -404,13 +450,19 @@ class TestAbort:
         assert sent(harness.tick(DEADLINE + 1.5)) == [("abort", B), ("abort", C)]
         assert told(harness.receive(vote(None, attempt=2))) == [("t1", OutcomeKind.ABORTED)]
 
-    @pytest.mark.parametrize("kind", [VoteKind.LAGGING, VoteKind.BEHIND_COORDINATOR, VoteKind.ALREADY_COMMITTED])
-    def test_c5_a_vote_that_reports_a_version_mismatch_does_not_abort_the_change(self, kind: VoteKind) -> None:
+    @pytest.mark.parametrize(
+        "kind", [VoteKind.LAGGING, VoteKind.BEHIND_COORDINATOR, VoteKind.ALREADY_COMMITTED]
+    )
+    def test_c5_a_vote_that_reports_a_version_mismatch_does_not_abort_the_change(
+        self, kind: VoteKind
+    ) -> None:
         harness = preparing()
         for peer in (B, C):
             harness.receive(vote(change("t1"), kind=kind), peer)
         assert state(harness) is State.PREPARING
-        out = harness.receive(replace(vote(change("t1"), kind=kind), committed=change("t9").position))
+        out = harness.receive(
+            replace(vote(change("t1"), kind=kind), committed=change("t9").position)
+        )
         assert len(only(CatchUp, out)) == 1
 
     def test_c5_a_set_aside_voter_counts_as_voting_no(self) -> None:
@@ -429,7 +481,9 @@ class TestOwnershipLost:
         assert told(out) == []
         assert only(Decide, harness.receive(vote(change("t1")))) == []
 
-    def test_c6_a_coordinator_loses_its_round_when_the_local_voter_promises_a_higher_ballot(self) -> None:
+    def test_c6_a_coordinator_loses_its_round_when_the_local_voter_promises_a_higher_ballot(
+        self,
+    ) -> None:
         harness = preparing()
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
         assert state(harness) is State.WAITING
@@ -470,12 +524,16 @@ class TestOwnershipLost:
         harness = preparing()
         harness.receive(refused(1, 1, 5, C), C)
         harness.tick(1.0)
-        assert sent(harness.receive(promise(accepted(5, C, None), 7))) == [("abort", B), ("abort", C)]
+        assert sent(harness.receive(promise(accepted(5, C, None), 7))) == [
+            ("abort", B),
+            ("abort", C),
+        ]
         assert told(harness.tick(3.0)) == [("t1", OutcomeKind.UNKNOWN)]
         assert told(harness.receive(vote(None, 7))) == [("t1", OutcomeKind.ABORTED)]
 
     def test_a_change_stays_in_doubt_if_writing_its_acceptance_fails(self) -> None:
-        """The acceptance may have reached the disk, so a retry under another ID could commit the change twice."""
+        """The acceptance may have reached the disk, so a retry under another ID could commit the
+        change twice."""
         harness = owning()
         harness.slow = True
         harness.feed(submitted("t1"))
@@ -515,8 +573,12 @@ class TestTurns:
         harness.tick(TIMING.turn_s + 2 * TIMING.backoff_s)
         assert state(harness) is State.CLAIMING
 
-    @pytest.mark.parametrize(("whose", "then"), [(C, State.CLAIMING), (B, State.WAITING)], ids=["its own", "a found one"])
-    def test_c7_a_rival_coordinator_ends_its_turn_by_proposing_its_own_change(self, whose: NodeId, then: State) -> None:
+    @pytest.mark.parametrize(
+        ("whose", "then"), [(C, State.CLAIMING), (B, State.WAITING)], ids=["its own", "a found one"]
+    )
+    def test_c7_a_rival_coordinator_ends_its_turn_by_proposing_its_own_change(
+        self, whose: NodeId, then: State
+    ) -> None:
         harness = self.overtaken()
         self.proposes(harness, whose)
         assert state(harness) is then
@@ -609,4 +671,7 @@ def test_no_wake_up_is_scheduled_in_the_past() -> None:
 
 
 def test_repr_shows_live_state() -> None:
-    assert repr(preparing().machine) == "<Coordinator alice/project PREPARING <Proposal NEW 1.node-1.1 1 yes 0 no of 2>>"
+    assert (
+        repr(preparing().machine)
+        == "<Coordinator alice/project PREPARING <Proposal NEW 1.node-1.1 1 yes 0 no of 2>>"
+    )

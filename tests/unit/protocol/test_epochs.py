@@ -25,12 +25,17 @@ EPOCH = JournalEpoch(2, "journal", 5, "mine", 100, writes_at_boot=97)
         (replace(EPOCH, writes=101), "101 writes"),
         (replace(EPOCH, boot=6, boot_id="later"), "start 6"),
         (replace(EPOCH, boot_id="theirs"), "another process"),
-        (replace(EPOCH, boot=4, boot_id="before", writes=98), "98 writes of its journal were seen before its start 5"),
+        (
+            replace(EPOCH, boot=4, boot_id="before", writes=98),
+            "98 writes of its journal were seen before its start 5",
+        ),
         (replace(EPOCH, writes=98, lost=True), "98 writes"),
         (replace(EPOCH, incarnation=1, writes=9999, lost=True), ""),
     ],
 )
-def test_an_epoch_is_outdated_if_peers_have_seen_a_later_epoch(seen: JournalEpoch, reason: str) -> None:
+def test_an_epoch_is_outdated_if_peers_have_seen_a_later_epoch(
+    seen: JournalEpoch, reason: str
+) -> None:
     assert reason in EPOCH.behind(seen)
     assert bool(EPOCH.behind(seen)) == bool(reason)
 
@@ -45,8 +50,11 @@ EARLIER = replace(EPOCH, boot=4, boot_id="before", writes=98, writes_at_boot=90)
 
 
 @pytest.mark.parametrize(("first", "second"), [(EPOCH, EARLIER), (EARLIER, EPOCH)])
-def test_a_node_that_lost_writes_across_a_restart_is_never_trusted(first: JournalEpoch, second: JournalEpoch) -> None:
-    """Two epochs together prove that writes were lost. Whichever epoch arrives second is rejected."""
+def test_a_node_that_lost_writes_across_a_restart_is_never_trusted(
+    first: JournalEpoch, second: JournalEpoch
+) -> None:
+    """Two epochs together prove that writes were lost.
+    Whichever epoch arrives second is rejected."""
     counts, known = merge_epochs(None, first)
     assert counts
     counts, known = merge_epochs(known, second)
@@ -67,7 +75,11 @@ def test_a_node_that_lost_writes_across_a_restart_is_never_trusted(first: Journa
 
 
 def test_a_restarted_node_that_still_has_all_earlier_writes_is_trusted() -> None:
-    for earlier in (replace(EARLIER, writes=97), replace(EARLIER, incarnation=1, writes=500), replace(EARLIER, writes=0)):
+    for earlier in (
+        replace(EARLIER, writes=97),
+        replace(EARLIER, incarnation=1, writes=500),
+        replace(EARLIER, writes=0),
+    ):
         assert merge_epochs(earlier, EPOCH) == (True, EPOCH)
         assert merge_epochs(EPOCH, earlier) == (False, EPOCH)
 
@@ -79,8 +91,12 @@ def test_merging_epochs_is_independent_of_their_order() -> None:
     for epochs, known in (
         ((honest, EPOCH), EPOCH),
         ((EARLIER, EPOCH), replace(EPOCH, writes=100, lost=True)),
-        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),  # ``between`` conflicts with neither epoch
-        ((EPOCH, replace(EPOCH, boot_id="theirs", writes=90)), replace(EPOCH, boot_id="theirs", writes=100, lost=True)),
+        # ``between`` conflicts with neither epoch.
+        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),
+        (
+            (EPOCH, replace(EPOCH, boot_id="theirs", writes=90)),
+            replace(EPOCH, boot_id="theirs", writes=100, lost=True),
+        ),
         ((EARLIER, EPOCH, rejoined), rejoined),
         ((EPOCH, replace(EPOCH, incarnation=1, lost=True)), EPOCH),
     ):

@@ -1,4 +1,5 @@
-"""Tests when a node with a new journal founds a cluster, and how separately founded clusters are distinguished."""
+"""Tests when a node with a new journal founds a cluster, and how separately founded clusters are
+distinguished."""
 
 from collections.abc import Mapping
 
@@ -6,7 +7,15 @@ import pytest
 
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberRecord, MemberState
-from node.protocol.recovery.founding import Found, Lost, Undecided, cluster_id, foreign, founding, merge_founders
+from node.protocol.recovery.founding import (
+    Found,
+    Lost,
+    Undecided,
+    cluster_id,
+    foreign,
+    founding,
+    merge_founders,
+)
 
 B = NodeId("node-2")
 C = NodeId("node-3")
@@ -57,4 +66,6 @@ def test_founder_lists_from_earlier_releases_converge_on_one_cluster_id() -> Non
     rejoined = ("a", "b", "c", "d")
     assert not foreign(founder, rejoined)
     assert foreign(founder, ("a", "e"))
-    assert cluster_id(merge_founders(founder, rejoined)) == cluster_id(rejoined) != cluster_id(("e",))
+    assert (
+        cluster_id(merge_founders(founder, rejoined)) == cluster_id(rejoined) != cluster_id(("e",))
+    )

@@ -1,4 +1,5 @@
-"""Handovers and labels: their values, encoding and outcomes for clients. The simulation covers their safety."""
+"""Handovers and labels: their values, encoding and outcomes for clients.
+The simulation covers their safety."""
 
 from dataclasses import replace
 
@@ -29,7 +30,17 @@ def formed(register, kind, list_version=None, **fields):
     name = REPOSITORY if kind is ChangeKind.CREATE else ""
     batch = form(
         register,
-        [Pending.of(Submitted(kind, Request("t", "alice", "a", 0, **fields), 1, name=name, list_version=list_version))],
+        [
+            Pending.of(
+                Submitted(
+                    kind,
+                    Request("t", "alice", "a", 0, **fields),
+                    1,
+                    name=name,
+                    list_version=list_version,
+                )
+            )
+        ],
     )
     return batch.change or batch.rejected[0][1]
 
@@ -56,26 +67,39 @@ def test_digests_and_message_fields_are_unchanged_at_level_1():
     text = msgspec.json.encode(messages)
     assert b'"voters":{"nodes":["a","b","c"]}' in text
     assert not [word for word in (b"handover", b"label", b'"committed"', b"moved") if word in text]
-    assert b"in_force" not in msgspec.json.encode(Status(REPOSITORY, ABC.digest, 1, ORIGIN, NO_BALLOT, ORIGIN, False, 0))
+    assert b"in_force" not in msgspec.json.encode(
+        Status(REPOSITORY, ABC.digest, 1, ORIGIN, NO_BALLOT, ORIGIN, False, 0)
+    )
 
 
 def test_voter_sets_and_labels_affect_the_digest_of_a_change():
     sets = (ABC, ABC.successor("abc", 0), ABC.successor("abc", 1), VoterSet(ABC.nodes, 0, 1))
     changes = [creation(voters) for voters in sets]
-    changes += (formed(CREATED, ChangeKind.HANDOVER, handover=Handover(ABC, new)) for new in sets[1:3])
-    changes += (formed(CREATED, ChangeKind.LABEL, label=label) for label in (Label(1), Label(2), Label(2, "x")))
+    changes += (
+        formed(CREATED, ChangeKind.HANDOVER, handover=Handover(ABC, new)) for new in sets[1:3]
+    )
+    changes += (
+        formed(CREATED, ChangeKind.LABEL, label=label)
+        for label in (Label(1), Label(2), Label(2, "x"))
+    )
     assert len({replace(change, value="").position for change in changes}) == len(changes)
     assert msgspec.json.decode(msgspec.json.encode(changes), type=list[Change]) == changes
 
 
 @pytest.mark.parametrize(
     ("old", "allowed", "refused"),
-    [("abc", "abd ab abcd", "ade a abcde"), ("a", "b ab abc", "bc abcd"), ("ab", "a ac abc", "abcd cd")],
+    [
+        ("abc", "abd ab abcd", "ade a abcde"),
+        ("a", "b ab abc", "bc abcd"),
+        ("ab", "a ac abc", "abcd cd"),
+    ],
 )
 def test_a_handover_either_changes_one_voter_or_expands_one_voter_to_three(old, allowed, refused):
     voters = VoterSet.of(old)
     for new in f"{allowed} {refused}".split():
-        assert (Handover(voters, voters.successor(new, 0)).objection(voters) is None) == (new in allowed.split()), new
+        assert (Handover(voters, voters.successor(new, 0)).objection(voters) is None) == (
+            new in allowed.split()
+        ), new
 
 
 def test_a_handover_based_on_outdated_state_is_rejected():
@@ -94,7 +118,12 @@ def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
     assert again.voters == REPLACE.new
     assert again.labeled == 5
     text = msgspec.json.encode(Snapshot(again, HistoryEntry(change, None, 0)).page(0))
-    assert proved(REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}).register == again
+    assert (
+        proved(
+            REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}
+        ).register
+        == again
+    )
 
 
 def test_a_request_is_rejected_if_its_repository_list_is_older_than_the_label_of_the_repository():
@@ -126,7 +155,9 @@ def test_a_queued_push_is_aborted_if_a_handover_replaces_its_node():
 
 
 def test_pushes_continue_if_the_new_voters_are_not_ready():
-    outcomes = outcomes_of("placed 3 1", "cut node-1", "handover node-1 h1 1 2 3", "push node-1 t1 main - a")
+    outcomes = outcomes_of(
+        "placed 3 1", "cut node-1", "handover node-1 h1 1 2 3", "push node-1 t1 main - a"
+    )
     assert outcomes["h1"].code == Reason.NO_QUORUM
     assert outcomes["h1"].sent is False
     assert "caught up (1/2)" in outcomes["h1"].reason

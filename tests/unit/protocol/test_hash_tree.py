@@ -1,4 +1,5 @@
-"""Tests that incremental updates of the hash tree match a rebuild, and that comparing two trees takes few queries."""
+"""Tests that incremental updates of the hash tree match a rebuild, and that comparing two trees
+takes few queries."""
 
 import pytest
 from hypothesis import given, settings
@@ -8,7 +9,11 @@ from node.protocol.model.ids import Digest, Position, RepoId
 from node.protocol.recovery.hash_tree import DEPTH, PREFIXES_MAX, Difference, HashTree, Leaf
 
 NAMES = st.integers(0, 60).map(lambda number: RepoId(f"o/r{number}"))
-POSITIONS = st.builds(lambda version, digit: Position(version, Digest(f"{digit:064x}")), st.integers(1, 5), st.integers(0, 3))
+POSITIONS = st.builds(
+    lambda version, digit: Position(version, Digest(f"{digit:064x}")),
+    st.integers(1, 5),
+    st.integers(0, 3),
+)
 
 
 def position(version: int, mark: int = 0) -> Position:
@@ -20,7 +25,8 @@ def tree(count: int) -> HashTree:
 
 
 def differences(mine: HashTree, theirs: HashTree) -> tuple[int, list[Difference]]:
-    """Compares two trees as nodes do after exchanging roots. Returns the number of queries and the differences."""
+    """Compares two trees as nodes do after exchanging roots.
+    Returns the number of queries and the differences."""
     if mine.hash() == theirs.hash():
         return 0, []
     asked = 0
@@ -38,7 +44,9 @@ def differences(mine: HashTree, theirs: HashTree) -> tuple[int, list[Difference]
 
 
 @given(st.lists(st.tuples(NAMES, POSITIONS)))
-def test_an_incrementally_updated_tree_equals_a_rebuilt_one(steps: list[tuple[RepoId, Position]]) -> None:
+def test_an_incrementally_updated_tree_equals_a_rebuilt_one(
+    steps: list[tuple[RepoId, Position]],
+) -> None:
     kept = HashTree()
     last: dict[RepoId, Position] = {}
     for name, at in steps:
@@ -68,7 +76,9 @@ def test_a_comparison_finds_every_difference_and_nothing_else(
     expected = {name for name in one.keys() | other.keys() if one.get(name) != other.get(name)}
     assert {difference.repository for difference in found} == expected
     assert len(found) == len(expected)
-    assert all((d.mine, d.theirs) == (one.get(d.repository), other.get(d.repository)) for d in found)
+    assert all(
+        (d.mine, d.theirs) == (one.get(d.repository), other.get(d.repository)) for d in found
+    )
 
 
 def test_equal_trees_need_no_query_whatever_their_size() -> None:

@@ -10,7 +10,15 @@ from node.protocol.model.ids import ORIGIN
 from node.protocol.reads.barrier import fresh
 from node.protocol.recovery.incarnations import merged, newest
 from tests.simulation.scenarios.values import REPOSITORY
-from tests.support.machine_harness import Harness, coordinator_harness, made, promise, sent, state, vote
+from tests.support.machine_harness import (
+    Harness,
+    coordinator_harness,
+    made,
+    promise,
+    sent,
+    state,
+    vote,
+)
 from tests.support.values.machines import BASE, TIMING, VOTERS, A, B, C, ballot, only, submitted
 
 YES = replace(vote(made("t1")), quorum=3)

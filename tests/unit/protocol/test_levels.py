@@ -1,7 +1,8 @@
 """An exhaustive model of an upgrade of three nodes, built on the real rules.
 
-At any time, an operator may finalize (possibly after an outdated check of the members), or restart a node with either program,
-if that program can open the journal. A disk may be lost or rolled back. A heartbeat may repeat any earlier state of its sender.
+At any time, an operator may finalize (possibly after an outdated check of the members), or restart
+a node with either program, if that program can open the journal. A disk may be lost or rolled back.
+A heartbeat may repeat any earlier state of its sender.
 """
 
 from dataclasses import replace
@@ -43,27 +44,41 @@ def steps(node, peers, faults):
     for peer in peers:
         level = peer.levels.sending
         if node.levels.accepts(level):
-            yield node.at(node.levels.received(level), has_new_data=node.has_new_data or peer.has_new_data)
+            yield node.at(
+                node.levels.received(level), has_new_data=node.has_new_data or peer.has_new_data
+            )
     if "restart" in faults:
         yield node.at(replace(node.levels, sending=node.levels.active).restarted())
     if "disk" in faults:
         for earlier in STAGES[: node.peak + 1]:
-            yield node.at(earlier.restarted(), has_new_data=node.has_new_data and earlier.sending == 2)
+            yield node.at(
+                earlier.restarted(), has_new_data=node.has_new_data and earlier.sending == 2
+            )
 
 
 def check(nodes, faults):
-    assert not any(node.has_new_data and node.stage < PREPARED for node in nodes), "U2: an old program can open new data"
+    assert not any(node.has_new_data and node.stage < PREPARED for node in nodes), (
+        "U2: an old program can open new data"
+    )
     if any(node.stage == ACTIVE for node in nodes):
-        assert all((node.peak if "disk" in faults else node.stage) >= PREPARED for node in nodes), "U4: a node can go back"
+        assert all((node.peak if "disk" in faults else node.stage) >= PREPARED for node in nodes), (
+            "U4: a node can go back"
+        )
     for sender, receiver in permutations(nodes, 2):
         accepted = receiver.levels.accepts(sender.levels.sending)
-        assert not (accepted and sender.stage == OLD and receiver.stage == ACTIVE), "U5: an old program takes part"
+        assert not (accepted and sender.stage == OLD and receiver.stage == ACTIVE), (
+            "U5: an old program takes part"
+        )
         assert accepted or faults, "the upgrade interrupts messages"
     current = [STAGES[max(node.stage, NEW)] for node in nodes]
     for _ in range(3):
-        current = [levels.advance(own, current[:at] + current[at + 1 :]) for at, own in enumerate(current)]
+        current = [
+            levels.advance(own, current[:at] + current[at + 1 :]) for at, own in enumerate(current)
+        ]
     begun = any(node.stage >= PREPARED for node in nodes)
-    assert set(current) == {STAGES[ACTIVE if begun else NEW]}, "it does not finish, or begins unasked"
+    assert set(current) == {STAGES[ACTIVE if begun else NEW]}, (
+        "it does not finish, or begins unasked"
+    )
 
 
 def explore(*faults):
@@ -73,7 +88,9 @@ def explore(*faults):
         check(nodes, faults)
         for at, node in enumerate(nodes):
             peers = nodes[:at] + nodes[at + 1 :]
-            following = {tuple(sorted((after, *peers))) for after in steps(node, peers, faults)} - seen
+            following = {
+                tuple(sorted((after, *peers))) for after in steps(node, peers, faults)
+            } - seen
             seen |= following
             queue += following
     return seen
@@ -90,11 +107,17 @@ def test_the_rules_hold_in_every_reachable_state(faults):
         ("accepts", lambda own, level: level <= own.prepared, "U5"),
         ("restarted", lambda own: own, "U2"),
         ("received", lambda own, level: own, "U2"),
-        ("merged", lambda own, other: STAGES[ACTIVE] if own.supported == other.prepared == 2 else own, "U4"),
+        (
+            "merged",
+            lambda own, other: STAGES[ACTIVE] if own.supported == other.prepared == 2 else own,
+            "U4",
+        ),
         ("merged", lambda own, other: own, "does not finish"),
     ],
 )
-def test_the_model_finds_a_violation_when_a_rule_is_deliberately_broken(monkeypatch, name, broken, violation):
+def test_the_model_finds_a_violation_when_a_rule_is_deliberately_broken(
+    monkeypatch, name, broken, violation
+):
     monkeypatch.setattr(Levels, name, broken)
     with pytest.raises(AssertionError, match=violation):
         explore("restart", "disk")

@@ -1,4 +1,5 @@
-"""Tests how a garbage collection mark changes the register, and which later changes are refused (K3)."""
+"""Tests how a garbage collection mark changes the register, and which later changes are refused
+(K3)."""
 
 from dataclasses import replace
 
@@ -20,7 +21,11 @@ def change(on: Register, kind: ChangeKind, request: Request) -> Change:
 
 
 def push(on: Register, word: str, marked: int) -> Change:
-    return change(on, ChangeKind.UPDATE, replace(ASKED, updates=(update(word, "-", word),), packs=(pack(word),), marked=marked))
+    return change(
+        on,
+        ChangeKind.UPDATE,
+        replace(ASKED, updates=(update(word, "-", word),), packs=(pack(word),), marked=marked),
+    )
 
 
 def replacing(on: Register, kind: ChangeKind, *packs: PackRef, marked: int = 4) -> Change:
@@ -30,7 +35,8 @@ def replacing(on: Register, kind: ChangeKind, *packs: PackRef, marked: int = 4) 
 
 @pytest.fixture
 def marked() -> Register:
-    """Returns a register with four packs: a and b precede the garbage collection mark at version 4; c and d follow it."""
+    """Returns a register with four packs: a and b precede the garbage collection mark at version 4;
+    c and d follow it."""
     register = Register(REPOSITORY, VOTERS).applied(creation(VOTERS))
     for word in "ab":
         register = register.applied(push(register, word, 0))
@@ -40,12 +46,25 @@ def marked() -> Register:
     return register
 
 
-def test_a_change_is_refused_if_garbage_collection_began_after_its_validation(marked: Register) -> None:
+def test_a_change_is_refused_if_garbage_collection_began_after_its_validation(
+    marked: Register,
+) -> None:
     assert marked.refuses(push(marked, "e", 4)) is None
     assert marked.refuses(push(marked, "e", 0)) == Reason.GC_BEGAN.sentence()
-    assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == Reason.GC_BEGAN.sentence()
-    assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, keeps_from=1))) == Reason.GC_BEGAN.sentence()
-    assert marked.refuses(change(marked, ChangeKind.UPDATE, replace(ASKED, head=update("b", "-", "b").ref))) is None
+    assert (
+        marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0))
+        == Reason.GC_BEGAN.sentence()
+    )
+    assert (
+        marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, keeps_from=1)))
+        == Reason.GC_BEGAN.sentence()
+    )
+    assert (
+        marked.refuses(
+            change(marked, ChangeKind.UPDATE, replace(ASKED, head=update("b", "-", "b").ref))
+        )
+        is None
+    )
 
 
 def test_marked_packs_are_skipped_by_a_repack_and_replaced_by_a_sweep(marked: Register) -> None:
@@ -62,13 +81,17 @@ def test_marked_packs_are_skipped_by_a_repack_and_replaced_by_a_sweep(marked: Re
     assert swept.marked_packs == ()
 
 
-def test_the_mark_is_part_of_the_repository_state_until_the_repository_is_deleted(marked: Register) -> None:
+def test_the_mark_is_part_of_the_repository_state_until_the_repository_is_deleted(
+    marked: Register,
+) -> None:
     assert replace(marked, marked=5).value != marked.value
     assert marked.applied(change(marked, ChangeKind.DELETE, ASKED)).marked == 0
     assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, marked=4, keeps_from=7)))
 
 
 @pytest.mark.parametrize("asked", [ASKED, replace(ASKED, keeps_from=1, packs=(pack("a"),))])
-def test_a_mark_request_is_rejected_if_it_is_incomplete_or_carries_packs(marked: Register, asked: Request) -> None:
+def test_a_mark_request_is_rejected_if_it_is_incomplete_or_carries_packs(
+    marked: Register, asked: Request
+) -> None:
     with pytest.raises(ValueError, match="a mark"):
         change(marked, ChangeKind.MARK, asked)

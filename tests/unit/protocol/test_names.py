@@ -20,7 +20,9 @@ from node.protocol.model.names import (
 )
 
 
-@pytest.mark.parametrize("text", ["alice/project", "A/b", "0/9", "a/.github", "a/_infra", "a.b-c_d/e.f", "a/" + "x" * 64])
+@pytest.mark.parametrize(
+    "text", ["alice/project", "A/b", "0/9", "a/.github", "a/_infra", "a.b-c_d/e.f", "a/" + "x" * 64]
+)
 def test_valid_repository_names_are_accepted(text: str) -> None:
     assert str(RepositoryName.parse(text)) == text
 
@@ -86,7 +88,15 @@ def test_an_owner_name_is_validated_like_the_owner_part_of_a_repository_name() -
 
 
 @pytest.mark.parametrize(
-    "text", ["refs/heads/main", "refs/tags/v1.0", "refs/notes/commits", "refs/heads/a/b/c", "refs/heads/ä", "refs/heads/@"]
+    "text",
+    [
+        "refs/heads/main",
+        "refs/tags/v1.0",
+        "refs/notes/commits",
+        "refs/heads/a/b/c",
+        "refs/heads/ä",
+        "refs/heads/@",
+    ],
 )
 def test_valid_refs_are_accepted(text: str) -> None:
     assert check_writable_ref(text) == text

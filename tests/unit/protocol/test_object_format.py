@@ -30,7 +30,12 @@ def submitted(kind, txn, **fields):
 def push(txn, object_format):
     oid = "1" * object_format.oid_digits
     pack = PackRef(f"pack-{oid}", "2" * 64, 100, "3" * 64, 1100)
-    return submitted(ChangeKind.UPDATE, txn, updates=(RefUpdate(f"refs/heads/{txn}", ZERO_OID, oid),), packs=(pack,))
+    return submitted(
+        ChangeKind.UPDATE,
+        txn,
+        updates=(RefUpdate(f"refs/heads/{txn}", ZERO_OID, oid),),
+        packs=(pack,),
+    )
 
 
 def after(register, *pending):
@@ -54,7 +59,12 @@ def test_the_first_of_two_concurrent_pushes_sets_the_object_format(first, second
     batch = form(register, [winner, loser])
     assert batch.included == [winner]
     assert batch.left == [loser]
-    mixed = Change(REPO, register.position, ChangeKind.UPDATE, (winner.submitted.request, loser.submitted.request))
+    mixed = Change(
+        REPO,
+        register.position,
+        ChangeKind.UPDATE,
+        (winner.submitted.request, loser.submitted.request),
+    )
     assert "object format" in register.refuses(mixed)
 
     register = register.applied(batch.change)
@@ -84,7 +94,10 @@ def test_the_object_format_is_fixed_until_the_repository_is_recreated(chosen, ot
     register = created(object_format=chosen)
     assert form(register, [push("other", other)]).change is None
     assert register.value != created().value
-    register = after(after(register, submitted(ChangeKind.DELETE, "delete")), submitted(ChangeKind.CREATE, "again"))
+    register = after(
+        after(register, submitted(ChangeKind.DELETE, "delete")),
+        submitted(ChangeKind.CREATE, "again"),
+    )
     assert register.takes_any_format
 
 
@@ -105,7 +118,9 @@ async def test_a_sha256_repository_needs_cluster_level_3():
         service = cluster[A].service
         advice = "needs cluster level 3"
         with pytest.raises(RecordRefused, match=advice):
-            await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA256)
+            await service.names.create(
+                NAME, by=Credential(), head=None, key=None, object_format=SHA256
+            )
         await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA1)
         outcome = await push_to(service, NAME, [Command("refs/heads/main", ZERO_OID, "1" * 64)])
         assert advice in outcome.reason

@@ -19,7 +19,9 @@ def position(version: int) -> Position:
 HERE = position(4)
 
 
-def promise(committed: Position = HERE, accepted: Accepted | None = None, *, staged: bool = False) -> Promise:
+def promise(
+    committed: Position = HERE, accepted: Accepted | None = None, *, staged: bool = False
+) -> Promise:
     return Promise(REPOSITORY, VOTERS.digest, BALLOT, 1, accepted, committed, staged=staged)
 
 
@@ -41,10 +43,12 @@ def test_the_highest_ballot_wins_over_the_most_common_change() -> None:
 
 
 def test_a_change_is_still_listed_when_an_abort_with_a_higher_ballot_overrides_it() -> None:
-    """The overridden change must not be committed. Other voters may store it, so the coordinator proposes an abort (C3)."""
+    """The overridden change must not be committed.
+    Other voters may store it, so the coordinator proposes an abort (C3)."""
     lower = change("lower", HERE)
     promises = gathered(
-        a=promise(accepted=Accepted(Ballot(2, A, 1), HERE, lower)), b=promise(accepted=Accepted(Ballot(3, B, 1), HERE, None))
+        a=promise(accepted=Accepted(Ballot(2, A, 1), HERE, lower)),
+        b=promise(accepted=Accepted(Ballot(3, B, 1), HERE, None)),
     )
     top = promises.top(HERE)
     assert top is not None
@@ -60,7 +64,8 @@ def test_an_accepted_change_counts_only_for_its_own_base_version() -> None:
 
 
 def test_a_higher_ballot_for_an_older_version_does_not_override_the_current_change() -> None:
-    """Ballots are compared only among the changes and aborts that are based on the current version (P5)."""
+    """Ballots are compared only among the changes and aborts that are based on the current version
+    (P5)."""
     old = Accepted(Ballot(8, A, 1), position(3), change("old", position(3)))
     new = Accepted(Ballot(2, B, 1), HERE, change("new", HERE))
     assert gathered(a=promise(position(3), old), b=promise(accepted=new)).top(HERE) == new

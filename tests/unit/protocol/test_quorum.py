@@ -1,4 +1,5 @@
-"""Majority, blocking set and quorum (RULES.md, Terms). The three-valued tally is compared with a naive version."""
+"""Majority, blocking set and quorum (RULES.md, Terms).
+The three-valued tally is compared with a naive version."""
 
 from itertools import combinations
 
@@ -7,13 +8,22 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.protocol.model.ids import NodeId
-from node.protocol.model.quorum import QuorumRefused, Verdict, VoterSet, blocking, majority, quorum, tally
+from node.protocol.model.quorum import (
+    QuorumRefused,
+    Verdict,
+    VoterSet,
+    blocking,
+    majority,
+    quorum,
+    tally,
+)
 
 NODES = [NodeId(f"node-{n}") for n in range(1, 8)]
 
 
 @pytest.mark.parametrize(
-    ("voters", "most", "block"), [(1, 1, 1), (2, 2, 1), (3, 2, 2), (4, 3, 2), (5, 3, 3), (6, 4, 3), (7, 4, 4)]
+    ("voters", "most", "block"),
+    [(1, 1, 1), (2, 2, 1), (3, 2, 2), (4, 3, 2), (5, 3, 3), (6, 4, 3), (7, 4, 4)],
 )
 def test_majority_and_blocking_set_sizes_are_correct(voters: int, most: int, block: int) -> None:
     assert majority(voters) == most
@@ -29,7 +39,11 @@ def test_any_two_majorities_intersect(voters: int) -> None:
 @pytest.mark.parametrize("voters", range(1, 8))
 def test_a_blocking_set_is_the_smallest_set_that_intersects_every_majority(voters: int) -> None:
     groups = [set(group) for group in combinations(range(voters), majority(voters))]
-    assert all(set(block) & group for block in combinations(range(voters), blocking(voters)) for group in groups)
+    assert all(
+        set(block) & group
+        for block in combinations(range(voters), blocking(voters))
+        for group in groups
+    )
     smaller = combinations(range(voters), blocking(voters) - 1)
     assert any(not set(block) & group for block in smaller for group in groups)
 
@@ -41,7 +55,9 @@ def test_half_of_an_even_number_of_voters_is_not_a_majority(voters: int) -> None
     assert 2 * majority(voters) > voters
 
 
-@pytest.mark.parametrize(("rule", "needed"), [("majority", 3), ("all", 5), ("3", 3), ("4", 4), ("5", 5)])
+@pytest.mark.parametrize(
+    ("rule", "needed"), [("majority", 3), ("all", 5), ("3", 3), ("4", 4), ("5", 5)]
+)
 def test_the_quorum_can_be_set_higher_than_a_majority(rule: str, needed: int) -> None:
     assert quorum(5, rule) == needed
 
@@ -73,7 +89,9 @@ ballots = st.tuples(
 
 
 @given(ballots)
-def test_tally_agrees_with_a_naive_implementation(case: tuple[int, int, set[NodeId], set[NodeId], set[NodeId]]) -> None:
+def test_tally_agrees_with_a_naive_implementation(
+    case: tuple[int, int, set[NodeId], set[NodeId], set[NodeId]],
+) -> None:
     size, needed, yes, no, unreachable = case
     voters = VoterSet.of(NODES[:size])
     ayes = open_ = 0
@@ -82,7 +100,13 @@ def test_tally_agrees_with_a_naive_implementation(case: tuple[int, int, set[Node
             ayes += 1
         elif node not in no and node not in unreachable:
             open_ += 1
-    expected = Verdict.WON if ayes >= needed else Verdict.PENDING if ayes + open_ >= needed else Verdict.LOST
+    expected = (
+        Verdict.WON
+        if ayes >= needed
+        else Verdict.PENDING
+        if ayes + open_ >= needed
+        else Verdict.LOST
+    )
     assert tally(voters, needed, yes, no, unreachable) is expected
 
 

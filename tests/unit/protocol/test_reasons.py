@@ -1,4 +1,5 @@
-"""Programs decide by a reason's code. Released nodes compare its sentence, and old journals hold it, so neither changes."""
+"""Programs decide by a reason's code.
+Released nodes compare its sentence, and old journals hold it, so neither changes."""
 
 from dataclasses import replace
 
@@ -42,7 +43,9 @@ TOPIC = "refs/heads/topic"
 
 def over_the_wire(outcome, **changes):
     sent = msgspec.to_builtins(outcome) | changes
-    return msgspec.convert({name: value for name, value in sent.items() if value is not UNSET}, Outcome).as_received()
+    return msgspec.convert(
+        {name: value for name, value in sent.items() if value is not UNSET}, Outcome
+    ).as_received()
 
 
 def test_each_reason_keeps_its_code():
@@ -61,8 +64,14 @@ def test_a_reason_keeps_its_released_sentence_and_is_recognized_by_it(line):
     ("text", "reason"),
     [
         ("quorum not reached (1/2): node-2 no answer, node-3 refused: disk full", Reason.NO_QUORUM),
-        ("quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent", Reason.NO_QUORUM),
-        ("waited too long for other changes of this repository; nothing was sent", Reason.WAITED_TOO_LONG),
+        (
+            "quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent",
+            Reason.NO_QUORUM,
+        ),
+        (
+            "waited too long for other changes of this repository; nothing was sent",
+            Reason.WAITED_TOO_LONG,
+        ),
         ("1024 requests are already waiting for this repository", Reason.OVERLOADED),
         ("disk full: 3 MiB are free, 512 MiB are needed (free_bytes_min)", Reason.DISK_FULL),
         ("", None),
@@ -70,7 +79,9 @@ def test_a_reason_keeps_its_released_sentence_and_is_recognized_by_it(line):
         ("no: repository does not exist", None),
     ],
 )
-def test_the_text_of_an_older_node_has_a_reason_only_if_all_of_it_is_a_released_sentence(text, reason):
+def test_the_text_of_an_older_node_has_a_reason_only_if_all_of_it_is_a_released_sentence(
+    text, reason
+):
     assert received(None, text) is reason
 
 
@@ -82,9 +93,21 @@ def test_inside_a_process_the_code_decides_and_the_text_does_not():
 
 
 def test_each_refused_ref_keeps_its_code_when_rejections_are_merged_and_sent():
-    outcome = Outcome(OutcomeKind.REJECTED, "t", rejections=((MAIN, Reason.REF_MOVED.worded("new words")), ("x", "bad name")))
-    merged = over_the_wire(replace(outcome, rejections=((TOPIC, Reason.OBJECTS_MISSING.sentence()), *outcome.rejections)))
-    assert [merged.code_of(ref) for ref in (MAIN, TOPIC, "x")] == [Reason.REF_MOVED, Reason.OBJECTS_MISSING, None]
+    outcome = Outcome(
+        OutcomeKind.REJECTED,
+        "t",
+        rejections=((MAIN, Reason.REF_MOVED.worded("new words")), ("x", "bad name")),
+    )
+    merged = over_the_wire(
+        replace(
+            outcome, rejections=((TOPIC, Reason.OBJECTS_MISSING.sentence()), *outcome.rejections)
+        )
+    )
+    assert [merged.code_of(ref) for ref in (MAIN, TOPIC, "x")] == [
+        Reason.REF_MOVED,
+        Reason.OBJECTS_MISSING,
+        None,
+    ]
 
 
 def test_the_outcome_of_an_older_node_gets_its_codes_and_the_code_of_a_later_node_is_tolerated():

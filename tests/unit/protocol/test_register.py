@@ -1,4 +1,5 @@
-"""Tests how a register applies valid changes, and how it refuses invalid ones with git's messages."""
+"""Tests how a register applies valid changes, and how it refuses invalid ones with git's
+messages."""
 
 from dataclasses import replace
 
@@ -15,10 +16,14 @@ from node.protocol.model.register import DEFAULT_HEAD, Register, preferred
 from tests.simulation.scenarios.values import REPOSITORY, oid, update
 from tests.support.values.machines import ACCESS_REPOSITORY, VOTERS, A, B, C, change
 
-DELETION = Change(REPOSITORY, ACCESS_REPOSITORY.position, ChangeKind.DELETE, (Request(TxnId("d"), "alice", A, 0),))
+DELETION = Change(
+    REPOSITORY, ACCESS_REPOSITORY.position, ChangeKind.DELETE, (Request(TxnId("d"), "alice", A, 0),)
+)
 
 
-def pushed(*updates: RefUpdate, register: Register = ACCESS_REPOSITORY, head: str | None = None) -> Change:
+def pushed(
+    *updates: RefUpdate, register: Register = ACCESS_REPOSITORY, head: str | None = None
+) -> Change:
     request = Request(TxnId("t"), "alice", A, 0, updates, RefName(head) if head else None)
     return Change(REPOSITORY, register.position, ChangeKind.UPDATE, (request,))
 
@@ -44,7 +49,13 @@ def test_refusals_use_the_wording_of_git(wanted: RefUpdate, words: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "wanted", [update("main", "a", "b"), update("new", "-", "b"), update("topic/one", "b", "-"), update("topic/two", "-", "c")]
+    "wanted",
+    [
+        update("main", "a", "b"),
+        update("new", "-", "b"),
+        update("topic/one", "b", "-"),
+        update("topic/two", "-", "c"),
+    ],
 )
 def test_a_valid_update_is_applied(wanted: RefUpdate) -> None:
     assert FULL.refuses(pushed(wanted, register=FULL)) is None
@@ -69,8 +80,18 @@ def test_a_deletion_adds_a_version_and_preserves_the_voters() -> None:
     assert gone.position.version == 2
     assert gone.deleted_at_version == 2
     assert gone.voters == VOTERS
-    assert reason_of(gone.refuses(pushed(update("main", "-", "a"), register=gone))) is Reason.REPOSITORY_ABSENT
-    again = Change(REPOSITORY, gone.position, ChangeKind.CREATE, (Request(TxnId("c"), "alice", A, 0),), str(REPOSITORY), VOTERS)
+    assert (
+        reason_of(gone.refuses(pushed(update("main", "-", "a"), register=gone)))
+        is Reason.REPOSITORY_ABSENT
+    )
+    again = Change(
+        REPOSITORY,
+        gone.position,
+        ChangeKind.CREATE,
+        (Request(TxnId("c"), "alice", A, 0),),
+        str(REPOSITORY),
+        VOTERS,
+    )
     assert gone.refuses(again) is None
     assert "voter set" in gone.refuses(replace(again, voters=VoterSet.of([A, B])))
     assert gone.applied(again).refs == {}

@@ -1,4 +1,5 @@
-"""Tests the rejoin state machine rule by rule (node/protocol/RULES.md, R4). The machine uses no clocks or randomness."""
+"""Tests the rejoin state machine rule by rule (node/protocol/RULES.md, R4).
+The machine uses no clocks or randomness."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -51,7 +52,9 @@ class Harness:
         self.now += after_s
         effects = self.machine.handle(event, self.now)
         for kept in only(Keep, effects):
-            effects += self.machine.handle(Kept(kept.incarnation, f"life-{kept.incarnation}"), self.now)
+            effects += self.machine.handle(
+                Kept(kept.incarnation, f"life-{kept.incarnation}"), self.now
+            )
         return effects
 
     def answer(self, node: NodeId, newest: int = 1, *, granted: bool = False) -> list[RejoinEffect]:
@@ -94,7 +97,8 @@ def test_the_new_incarnation_is_higher_than_any_known_or_attempted_one() -> None
     harness = Harness(tried=4)
     assert asked(harness.feed(Begin())) == [(A, Enrol(0, "")), (C, Enrol(0, ""))]
     harness.answer(A, 3)
-    assert harness.step is RejoinStep.ASKING  # the node does not count itself, so it needs both peers
+    # The node does not count itself, so it needs both peers.
+    assert harness.step is RejoinStep.ASKING
     effects = harness.answer(C, 2)
     assert only(Keep, effects) == [Keep(5)]
     assert asked(effects) == [(A, Enrol(5, "life-5")), (C, Enrol(5, "life-5"))]
@@ -113,7 +117,8 @@ def test_records_are_requested_only_from_nodes_that_stored_the_incarnation() -> 
         harness.answer(node)
     assert harness.step is RejoinStep.ENROLLING
     assert asked(harness.answer(others[0], 2, granted=True)) == []
-    harness.answer(others[1], 2, granted=False)  # this peer has already granted incarnation 2 to a different rejoin attempt
+    # This peer has already granted incarnation 2 to a different rejoin attempt.
+    harness.answer(others[1], 2, granted=False)
     harness.answer(others[2], 2, granted=True)
     assert harness.step is RejoinStep.ENROLLING
     effects = harness.answer(others[3], 2, granted=True)
@@ -168,7 +173,9 @@ def test_the_highest_value_of_each_field_is_restored() -> None:
     older = Accepted(ballot(2), BASE, change("t1"))
     newer = Accepted(ballot(3, C), BASE, change("t2"))
     harness.page(A, replace(HELD, promised=ballot(9, A, 0), accepted=older))
-    (restore,) = only(Restore, harness.page(C, replace(HELD, promised=ballot(3, C), accepted=newer)))
+    (restore,) = only(
+        Restore, harness.page(C, replace(HELD, promised=ballot(3, C), accepted=newer))
+    )
     assert restore.promised == ballot(9, A, 0)
     assert restore.accepted == newer
     assert restore.committed == BASE
@@ -235,11 +242,17 @@ EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
     ],
 )
 @pytest.mark.parametrize("reverse", [False, True])
-def test_nothing_is_restored_while_a_peer_has_an_outdated_epoch(seen: JournalEpoch, counts: bool, reverse: bool) -> None:
-    """node-3 was rolled back but is not fenced yet. Only node-1 remembers node-3's epoch from before the rollback."""
+def test_nothing_is_restored_while_a_peer_has_an_outdated_epoch(
+    seen: JournalEpoch, counts: bool, reverse: bool
+) -> None:
+    """node-3 was rolled back but is not fenced yet.
+    Only node-1 remembers node-3's epoch from before the rollback."""
     harness = Harness()
     harness.enrolled(A, C)
-    answers = [lambda: harness.page(A, HELD, seen={C: seen}), lambda: harness.page(C, HELD, epoch=EPOCH)]
+    answers = [
+        lambda: harness.page(A, HELD, seen={C: seen}),
+        lambda: harness.page(C, HELD, epoch=EPOCH),
+    ]
     first, second = reversed(answers) if reverse else answers
     first()
     assert bool(only(Restore, second())) is counts
@@ -252,7 +265,9 @@ def test_the_rollback_of_a_peer_is_detected_by_combining_two_reports() -> None:
     harness.enrolled(A, C, four)
     now = replace(EPOCH, boot=5, boot_id="now", writes_at_boot=200, writes=210)
     harness.page(A, HELD, seen={C: replace(EPOCH, writes=100)})
-    harness.page(four, HELD, seen={C: replace(EPOCH, boot=4, boot_id="set back", writes_at_boot=95)})
+    harness.page(
+        four, HELD, seen={C: replace(EPOCH, boot=4, boot_id="set back", writes_at_boot=95)}
+    )
     assert only(Restore, harness.page(C, HELD, epoch=now)) == []
     assert harness.step is RejoinStep.WAITING
 
@@ -288,7 +303,8 @@ def test_a_repository_is_restored_only_after_a_majority_of_its_voters_has_answer
     harness.feed(Tick(), PAUSE_S_MAX)
     for node in (A, four, five):
         harness.answer(node)
-    assert harness.step is RejoinStep.ASKING  # the second rejoin attempt waits for an answer from node-3
+    # The second rejoin attempt waits for an answer from node-3.
+    assert harness.step is RejoinStep.ASKING
     harness.answer(C)
     assert harness.step is RejoinStep.ENROLLING
 
@@ -329,7 +345,8 @@ def test_an_operator_override_needs_no_majority_but_still_asks_the_others() -> N
     harness = Harness(sources=frozenset({A}))
     harness.feed(Begin())
     harness.answer(A)
-    assert harness.step is RejoinStep.ASKING  # the rejoin waits for node-3, so that node-3 can learn the new incarnation too
+    # The rejoin waits for node-3, so that node-3 can learn the new incarnation too.
+    assert harness.step is RejoinStep.ASKING
     harness.feed(Tick(), ANSWER_S)
     assert harness.step is RejoinStep.ENROLLING
     harness.answer(A, 2, granted=True)
@@ -364,7 +381,9 @@ def test_a_rejoin_never_schedules_a_wake_up_in_the_past() -> None:
 @pytest.mark.parametrize("step", list(RejoinStep))
 def test_every_step_has_transitions_except_the_last(step: RejoinStep) -> None:
     assert (TRANSITIONS[step] == {}) is (step is RejoinStep.DONE)
-    reached = {after for row in TRANSITIONS.values() for after in row.values()} | {RejoinStep.WAITING}
+    reached = {after for row in TRANSITIONS.values() for after in row.values()} | {
+        RejoinStep.WAITING
+    }
     assert step in reached
     assert {trigger for row in TRANSITIONS.values() for trigger in row} == set(RejoinTrigger)
     assert ballot(1) > NO_BALLOT

@@ -15,18 +15,32 @@ BEHIND = Wait("a majority of its new voters is behind")
 
 def page(voters, *, set_aside=False, incarnations=()):
     committed = Position(1 + voters.number, Digest(str(voters.number) * 64))
-    return AcceptorPage(True, (HeldRecord("alice/r", voters, NO_BALLOT, None, committed, set_aside),), False, 1, incarnations)
+    return AcceptorPage(
+        True,
+        (HeldRecord("alice/r", voters, NO_BALLOT, None, committed, set_aside),),
+        False,
+        1,
+        incarnations,
+    )
 
 
 @pytest.mark.parametrize(
     ("pages", "waits"),
     [
-        pytest.param({"a": page(NEW), "b": page(OLD), "d": page(OLD)}, True, id="one has the handover"),
-        pytest.param({"a": page(NEW), "d": page(NEW)}, False, id="two have it"),
-        pytest.param({"a": page(NEW), "b": page(OLD), "e": page(NEW)}, True, id="one of two is no voter"),
-        pytest.param({"a": page(NEW), "d": page(NEW, set_aside=True)}, False, id="one of two is set aside"),
         pytest.param(
-            {"a": page(NEW, incarnations=(("d", 2),)), "b": page(OLD), "d": page(NEW)}, True, id="one of two has lost its disk"
+            {"a": page(NEW), "b": page(OLD), "d": page(OLD)}, True, id="one has the handover"
+        ),
+        pytest.param({"a": page(NEW), "d": page(NEW)}, False, id="two have it"),
+        pytest.param(
+            {"a": page(NEW), "b": page(OLD), "e": page(NEW)}, True, id="one of two is no voter"
+        ),
+        pytest.param(
+            {"a": page(NEW), "d": page(NEW, set_aside=True)}, False, id="one of two is set aside"
+        ),
+        pytest.param(
+            {"a": page(NEW, incarnations=(("d", 2),)), "b": page(OLD), "d": page(NEW)},
+            True,
+            id="one of two has lost its disk",
         ),
         pytest.param({"a": page(OLD), "b": page(OLD)}, False, id="no handover"),
     ],

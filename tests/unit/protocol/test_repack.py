@@ -13,7 +13,10 @@ USUAL = Thresholds(packs=128, small_bytes=4 * MIB, quiet_packs=20, bytes_max=204
 
 def packs(*sizes: int, first: int = 0) -> list[PackRef]:
     sha256 = Digest("0" * 64)
-    return [PackRef(f"pack-{number:040x}", sha256, size - 32, sha256, 32) for number, size in enumerate(sizes, first)]
+    return [
+        PackRef(f"pack-{number:040x}", sha256, size - 32, sha256, 32)
+        for number, size in enumerate(sizes, first)
+    ]
 
 
 def sizes(*each: int, quiet: bool = False, thresholds: Thresholds = USUAL) -> list[int]:
@@ -40,14 +43,30 @@ def test_a_repack_skips_a_pack_twice_the_size_of_all_smaller_packs_combined() ->
 def test_a_repack_skips_a_pack_with_far_more_objects_than_the_others() -> None:
     pushes = [replace(pack, index_size_bytes=1072 + 28 * 10) for pack in packs(*[60_000] * 128)]
     (history,) = packs(12 * MIB, first=128)
-    assert len(chosen([*pushes, replace(history, index_size_bytes=1072 + 28 * 5120)], USUAL, quiet=False)) == 128
-    assert len(chosen([*pushes, replace(history, index_size_bytes=1072 + 28 * 5119)], USUAL, quiet=False)) == 129
+    assert (
+        len(
+            chosen(
+                [*pushes, replace(history, index_size_bytes=1072 + 28 * 5120)], USUAL, quiet=False
+            )
+        )
+        == 128
+    )
+    assert (
+        len(
+            chosen(
+                [*pushes, replace(history, index_size_bytes=1072 + 28 * 5119)], USUAL, quiet=False
+            )
+        )
+        == 129
+    )
 
 
 def test_a_repack_is_bounded_in_number_and_size() -> None:
     assert len(sizes(*[2000] * 5000)) == REPLACED_MAX
     assert sizes(*[900 * MIB] * 30, quiet=True) == [900 * MIB] * 2
-    assert sizes(*[1500 * MIB] * 200, 2000, 2000) == [], "packs that cannot be joined do not make each push a join"
+    assert sizes(*[1500 * MIB] * 200, 2000, 2000) == [], (
+        "packs that cannot be joined do not make each push a join"
+    )
 
 
 def test_repacking_stays_efficient_over_ten_thousand_pushes() -> None:

@@ -1,23 +1,42 @@
-"""The order in which ``protocol.Replica`` delivers events to its voter and coordinator, which are both faked."""
+"""The order in which ``protocol.Replica`` delivers events to its voter and coordinator, which are
+both faked."""
 
 import pytest
 
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, WriteVerdict
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.effects import Alarm, Apply, Broke, Effect, KeepAside, Note, Wake, WriteLater
-from node.protocol.events import Committed, Decided, Event, ObjectsStaged, Received, Requested, SettleNow, Tick, Written
+from node.protocol.events import (
+    Committed,
+    Decided,
+    Event,
+    ObjectsStaged,
+    Received,
+    Requested,
+    SettleNow,
+    Tick,
+    Written,
+)
 from node.protocol.messages import Claim, Refused
 from node.protocol.model.ids import NO_BALLOT
 from node.protocol.replica import Replica
-from tests.support.values.machines import ACCESS_REPOSITORY, REPOSITORY, VOTERS, B, ballot, change, submitted
+from tests.support.values.machines import (
+    ACCESS_REPOSITORY,
+    REPOSITORY,
+    VOTERS,
+    B,
+    ballot,
+    change,
+    submitted,
+)
 
 REQUEST = Requested(1, B, Claim(REPOSITORY, VOTERS.digest, ballot(1, B, 0), 2.0))
 DIGEST = change("t1").position.digest
 
 
 class FakeMachine:
-    """A fake voter or coordinator that records events in a shared list. For each event, it returns the effects configured in
-    ``effects_for``."""
+    """A fake voter or coordinator that records events in a shared list. For each event, it returns
+    the effects configured in ``effects_for``."""
 
     def __init__(self, name: str, received: list[tuple[str, str]]) -> None:
         self.name = name
@@ -67,7 +86,9 @@ def test_the_voter_and_the_coordinator_receive_a_commit_before_the_write_result(
     one = change("t1")
     harness.voter.effects_for[Committed] = [Note("first")]
     effects = harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord()))
-    assert harness.received == [(half, event) for event in ("Committed", "Written") for half in ("voter", "coordinator")]
+    assert harness.received == [
+        (half, event) for event in ("Committed", "Written") for half in ("voter", "coordinator")
+    ]
     assert harness.replica.register == ACCESS_REPOSITORY.applied(one)
     assert effects == [Apply(one, harness.replica.register, None), Note("first")]
 
@@ -87,13 +108,19 @@ def test_j1_a_change_that_is_both_decided_and_learned_takes_effect_once() -> Non
     harness = Harness()
     one = change("t1")
     harness.feed(Decided(one, None))
-    assert harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord())) == []
+    assert (
+        harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord())) == []
+    )
     assert harness.feed(Decided(one, None)) == []
 
 
 def test_an_alarm_stops_both_the_voter_and_the_coordinator_immediately() -> None:
     harness = Harness()
-    harness.voter.effects_for[ObjectsStaged] = [Note("before"), Alarm("two values", set_aside=True), Note("after")]
+    harness.voter.effects_for[ObjectsStaged] = [
+        Note("before"),
+        Alarm("two values", set_aside=True),
+        Note("after"),
+    ]
     effects = harness.feed(ObjectsStaged(DIGEST))
     assert harness.received == [
         ("voter", "ObjectsStaged"),

@@ -50,14 +50,24 @@ def test_the_checksum_covers_the_name_the_value_and_the_peeled_value() -> None:
     b = oid("b")
     one = name(1)
     two = name(2)
-    tables = [{}, {one: Ref(a)}, {two: Ref(a)}, {one: Ref(b)}, {one: Ref(a, b)}, {one: Ref(a), two: Ref(b)}]
+    tables = [
+        {},
+        {one: Ref(a)},
+        {two: Ref(a)},
+        {one: Ref(b)},
+        {one: Ref(a, b)},
+        {one: Ref(a), two: Ref(b)},
+    ]
     assert len({RefTable(table).sum for table in (*tables, {one: Ref(b), two: Ref(a)})}) == 7
 
 
 def test_the_cost_of_adding_a_branch_does_not_grow_with_the_number_of_refs() -> None:
     def calls(refs: int) -> int:
         main = {ACCESS_REPOSITORY.head: Ref(oid("a"))}
-        register = replace(ACCESS_REPOSITORY, refs=RefTable(main | {name(number): Ref(oid("a")) for number in range(refs)}))
+        register = replace(
+            ACCESS_REPOSITORY,
+            refs=RefTable(main | {name(number): Ref(oid("a")) for number in range(refs)}),
+        )
         with cProfile.Profile() as profile:
             change = form(register, [Pending.of(submitted("t1", branch="3/new/one"))]).change
             assert change is not None

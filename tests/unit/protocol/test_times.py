@@ -43,4 +43,10 @@ def test_a_time_between_the_bounds_is_neither_passed_nor_ahead():
 @pytest.mark.parametrize("absurd", [-(10**18), 10**18])
 def test_an_absurd_clock_still_yields_dates(absurd):
     now = bounds(absurd, [TRUE, None], 3)
-    assert 0 <= now.earliest.timestamp() <= now.best.timestamp() <= now.latest.timestamp() <= END_MS / 1000
+    assert (
+        0
+        <= now.earliest.timestamp()
+        <= now.best.timestamp()
+        <= now.latest.timestamp()
+        <= END_MS / 1000
+    )

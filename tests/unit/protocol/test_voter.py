@@ -1,4 +1,5 @@
-"""The voter, rule by rule (node/protocol/RULES.md, V1–V6, C7, R1, O4). The harness's journal follows ``acceptor.py``."""
+"""The voter, rule by rule (node/protocol/RULES.md, V1–V6, C7, R1, O4).
+The harness's journal follows ``acceptor.py``."""
 
 from dataclasses import replace
 
@@ -8,14 +9,42 @@ from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, PromiseOp
 from node.protocol.consensus.session import TRANSITIONS, Phase, VoterTrigger
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.consensus.voter import SESSIONS_MAX, Voter
-from node.protocol.effects import Aborted, Alarm, CatchUp, CheckHistory, Discard, Settle, StageObjects
+from node.protocol.effects import (
+    Aborted,
+    Alarm,
+    CatchUp,
+    CheckHistory,
+    Discard,
+    Settle,
+    StageObjects,
+)
 from node.protocol.events import ObjectsStaged, Suspected, Written
 from node.protocol.messages import Promise, Refused, Vote, VoteKind
 from node.protocol.model.ids import Digest, Position
 from node.protocol.model.quorum import VoterSet
 from tests.simulation.scenarios.values import REPOSITORY
-from tests.support.machine_harness import Harness, abort, claim, commit, prepare, replies, voter_harness, wake_times
-from tests.support.values.machines import ACCESS_REPOSITORY, BASE, RECORD, TIMING, A, B, C, ballot, change, only
+from tests.support.machine_harness import (
+    Harness,
+    abort,
+    claim,
+    commit,
+    prepare,
+    replies,
+    voter_harness,
+    wake_times,
+)
+from tests.support.values.machines import (
+    ACCESS_REPOSITORY,
+    BASE,
+    RECORD,
+    TIMING,
+    A,
+    B,
+    C,
+    ballot,
+    change,
+    only,
+)
 
 ONE = change("t1")
 TWO = change("t2", ONE.position)
@@ -47,8 +76,13 @@ class TestTable:
         assert reached == set(Phase)
 
     @pytest.mark.parametrize("phase", [phase for phase in Phase if phase is not Phase.ANSWERED])
-    def test_every_unfinished_phase_has_a_transition_that_answers_the_request(self, phase: Phase) -> None:
-        assert Phase.ANSWERED in TRANSITIONS[phase].values() or VoterTrigger.ANSWER in TRANSITIONS[phase]
+    def test_every_unfinished_phase_has_a_transition_that_answers_the_request(
+        self, phase: Phase
+    ) -> None:
+        assert (
+            Phase.ANSWERED in TRANSITIONS[phase].values()
+            or VoterTrigger.ANSWER in TRANSITIONS[phase]
+        )
 
 
 class TestClaims:
@@ -103,7 +137,11 @@ class TestClaims:
             assert len(replies(harness.request(claim(2, A), A))) == 1
             return
         assert replies(harness.request(claim(2, C), C, now=0.1)) == []
-        out = harness.request(commit(ONE)) if why == "decided" else harness.feed(Suspected(frozenset({A})))
+        out = (
+            harness.request(commit(ONE))
+            if why == "decided"
+            else harness.feed(Suspected(frozenset({A})))
+        )
         assert any(isinstance(reply, Promise) for reply in replies(out))
 
 
@@ -145,7 +183,9 @@ class TestPrepares:
         assert harness.record.promised == ballot(4, C, 0)
         assert harness.record.accepted is None
 
-    def test_v2_a_prepare_is_refused_if_a_higher_promise_arrives_between_check_and_write(self) -> None:
+    def test_v2_a_prepare_is_refused_if_a_higher_promise_arrives_between_check_and_write(
+        self,
+    ) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -173,7 +213,9 @@ class TestPrepares:
         assert one_vote(harness, prepare(TWO, attempt=2)).kind is VoteKind.YES
         assert harness.register.position == ONE.position
 
-    def test_v2_a_voter_does_not_commit_its_accepted_change_if_the_next_change_has_another_base(self) -> None:
+    def test_v2_a_voter_does_not_commit_its_accepted_change_if_the_next_change_has_another_base(
+        self,
+    ) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         other = change("other")
@@ -237,7 +279,9 @@ class TestPrepares:
         assert reply.kind is VoteKind.NO
         assert "already exists" in reply.reason
 
-    def test_v2_a_voter_checks_a_prepare_again_if_another_change_commits_before_the_write(self) -> None:
+    def test_v2_a_voter_checks_a_prepare_again_if_another_change_commits_before_the_write(
+        self,
+    ) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -294,14 +338,18 @@ class TestCommits:
         harness.foreign(PromiseOp(REPOSITORY, ballot(9)))
         assert only(CatchUp, harness.write())
 
-    def test_v3_a_different_digest_at_the_local_version_raises_an_alarm_and_stops_voting(self) -> None:
+    def test_v3_a_different_digest_at_the_local_version_raises_an_alarm_and_stops_voting(
+        self,
+    ) -> None:
         harness = voter_harness()
         harness.learn(ONE)
         assert only(Alarm, harness.request(commit(change("other"))))[0].set_aside
         assert isinstance(replies(harness.request(prepare(TWO)))[0], Refused)
         assert isinstance(replies(harness.request(claim(9)))[0], Refused)
 
-    def test_v3_a_voter_does_not_commit_its_accepted_change_when_a_different_change_commits(self) -> None:
+    def test_v3_a_voter_does_not_commit_its_accepted_change_when_a_different_change_commits(
+        self,
+    ) -> None:
         harness = voter_harness(in_doubt())
         out = harness.request(commit(change("other")))
         assert harness.record.committed == BASE

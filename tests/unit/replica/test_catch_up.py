@@ -1,4 +1,5 @@
-"""Catching up after a long outage: pages of history include their small packs and are applied in batches (R2)."""
+"""Catching up after a long outage: pages of history include their small packs and are applied in
+batches (R2)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -9,7 +10,14 @@ from structlog.testing import capture_logs
 
 from node.ports.errors import DiskRefused
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, History, HistoryPage, InlinePack, Message, Summaries
+from node.protocol.messages import (
+    INLINE_TOTAL_BYTES_MAX,
+    History,
+    HistoryPage,
+    InlinePack,
+    Message,
+    Summaries,
+)
 from node.protocol.model.change import Change, PackRef
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register
@@ -44,9 +52,16 @@ async def test_small_packs_are_included_in_history_pages() -> None:
         assert len(await cluster.positions()) == 1
         assert len(cluster[C].store.repositories[str(NAME)].packs) == BEHIND
         assert cluster.network.sent[C, "Download"] == 0
-        pages = [m for _, to, m in cluster.network.log if to == C and isinstance(m, HistoryPage) and m.entries]
+        pages = [
+            m
+            for _, to, m in cluster.network.log
+            if to == C and isinstance(m, HistoryPage) and m.entries
+        ]
         assert len(pages) <= -(-BEHIND // HISTORY_PAGE) + 2
-        assert all(sum(len(pack.pack) + len(pack.index) for pack in page.packs) <= INLINE_TOTAL_BYTES_MAX for page in pages)
+        assert all(
+            sum(len(pack.pack) + len(pack.index) for pack in page.packs) <= INLINE_TOTAL_BYTES_MAX
+            for page in pages
+        )
 
 
 @simulated
@@ -106,7 +121,10 @@ async def test_catch_up_asks_another_peer_if_the_first_sends_a_corrupt_pack() ->
         await cluster[C].start()
         await cluster.settle(5)
         assert len(await cluster.positions()) == 1
-        assert all(pack.pack != b"rotten" for pack in cluster[C].store.repositories[str(NAME)].packs.values())
+        assert all(
+            pack.pack != b"rotten"
+            for pack in cluster[C].store.repositories[str(NAME)].packs.values()
+        )
 
 
 @simulated
@@ -118,7 +136,10 @@ async def test_catch_up_stops_at_the_first_change_with_unavailable_packs() -> No
         await cluster.push(A, 5, 4, content=b"after it")
         await cluster.settle(2)
         reference, _ = pack_of(lost)
-        held = {node: cluster[node].store.repositories[str(NAME)].packs.pop(reference.sha256) for node in (A, B)}
+        held = {
+            node: cluster[node].store.repositories[str(NAME)].packs.pop(reference.sha256)
+            for node in (A, B)
+        }
         await cluster[C].start()
         await cluster.settle(5)
         assert (await cluster[C].replica()).register.position.version == 4
@@ -180,7 +201,9 @@ async def test_a_batch_is_applied_one_change_at_a_time_after_a_disk_error() -> N
         apply = store.apply
         sizes: list[int] = []
 
-        async def picky(changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
+        async def picky(
+            changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]
+        ) -> None:
             sizes.append(len(changes))
             if len(changes) > 1 or (after.position.version == 8 and sizes.count(1) < 9):
                 raise DiskRefused("not now")
@@ -196,14 +219,19 @@ async def test_a_batch_is_applied_one_change_at_a_time_after_a_disk_error() -> N
 
 @simulated
 async def test_catch_up_switches_to_another_peer_if_the_first_does_not_respond() -> None:
-    """A freezes just as C asks it for history. If C kept waiting for A, pushes would wait two deadlines for C's vote."""
+    """A freezes just as C asks it for history.
+    If C kept waiting for A, pushes would wait two deadlines for C's vote."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         frozen: set[NodeId] = set()
         cut = True
 
         def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
-            return None if frozen & {sender, to} or (cut and isinstance(message, History | Summaries)) else 0.001
+            return (
+                None
+                if frozen & {sender, to} or (cut and isinstance(message, History | Summaries))
+                else 0.001
+            )
 
         cluster.network.rule = rule
         await cluster[C].start()
@@ -218,7 +246,8 @@ async def test_catch_up_switches_to_another_peer_if_the_first_does_not_respond()
 
 @simulated
 async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
-    """A long catch-up must sync regularly, because a large pack's staged copy expires a minute after the pack is written."""
+    """A long catch-up must sync regularly, because a large pack's staged copy expires a minute
+    after the pack is written."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()
@@ -227,7 +256,9 @@ async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
         sync = store.sync
         synced: list[int] = []
 
-        async def slow(changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
+        async def slow(
+            changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]
+        ) -> None:
             await asyncio.sleep(3)
             await apply(changes[:1], after, packs)
 
@@ -247,13 +278,18 @@ async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
 
 
 @simulated
-async def test_a_disk_error_while_staging_objects_is_an_ordinary_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_disk_error_while_staging_objects_is_an_ordinary_failure(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         with monkeypatch.context() as patch, capture_logs() as logs:
             patch.setattr(Packs, "stage_change", AsyncMock(side_effect=DiskRefused("no room")))
             await cluster[C].start()
             await cluster.settle(3)
-        assert any(line["event"] == "catch-up moves to another peer" and "no room" in line["error"] for line in logs)
+        assert any(
+            line["event"] == "catch-up moves to another peer" and "no room" in line["error"]
+            for line in logs
+        )
         await cluster.settle(5)
         assert len(await cluster.positions()) == 1

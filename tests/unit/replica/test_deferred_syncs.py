@@ -1,11 +1,21 @@
-"""Small pushes share one sync of their repository's files. The time, size and number of such deferrals are bounded."""
+"""Small pushes share one sync of their repository's files.
+The time, size and number of such deferrals are bounded."""
 
 import pytest
 
 from node.protocol.model.names import RepositoryName
 from node.replica import syncer
 from node.replica.syncer import DEFERRED_DELAYS, DEFERRED_PACKS_MAX, SYNC_DELAY_S
-from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, cluster_with_repository, oid, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    InProcessCluster,
+    cluster_with_repository,
+    oid,
+    simulated,
+)
 
 
 async def unsynced(cluster: InProcessCluster) -> int:
@@ -30,18 +40,24 @@ async def test_small_pushes_are_written_out_soon_and_synced_together_later() -> 
 
 @pytest.mark.parametrize("limit", ["packs", "bytes"])
 @simulated
-async def test_a_sync_is_not_deferred_beyond_the_limit_on(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_sync_is_not_deferred_beyond_the_limit_on(
+    limit: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     if limit == "bytes":
         monkeypatch.setattr(syncer, "DEFERRED_BYTES_MAX", 1000)
     async with cluster_with_repository(settle_s=3) as cluster:
         for number in range(1, DEFERRED_PACKS_MAX + 1 if limit == "packs" else 2):
-            await cluster.push(A, number, number - 1, content=b"%d" % number * (1 if limit == "packs" else 1000))
+            await cluster.push(
+                A, number, number - 1, content=b"%d" % number * (1 if limit == "packs" else 1000)
+            )
         await cluster.settle(1.5 * SYNC_DELAY_S)
         assert not await unsynced(cluster)
 
 
 @simulated
-async def test_only_a_limited_number_of_repositories_defer_their_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_a_limited_number_of_repositories_defer_their_syncs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(syncer, "DEFERRED_REPOSITORIES_MAX", 2)
     names = [RepositoryName.parse(f"team/app-{number}") for number in range(5)]
     async with InProcessCluster() as cluster:

@@ -1,4 +1,5 @@
-"""Any voter can resolve the ``unknown`` outcome of a delegated push, even after the sender has lost its disk (C12)."""
+"""Any voter can resolve the ``unknown`` outcome of a delegated push, even after the sender has lost
+its disk (C12)."""
 
 import asyncio
 from dataclasses import replace
@@ -20,13 +21,16 @@ HOP_S = 0.01
 
 
 async def delegated_and_lost(cluster):
-    """B delegates a push to A at version 2, then loses its disk. Returns B's answer and the undelivered delegation message."""
+    """B delegates a push to A at version 2, then loses its disk.
+    Returns B's answer and the undelivered delegation message."""
     await cluster.create()
     await cluster.push(A, 1)
     await cluster.settle(1)
     held = []
     sender = await cluster[B].replica()
-    cluster.network.rule = lambda _, to, message: held.append(message) or 60 if isinstance(message, Delegate) else HOP_S
+    cluster.network.rule = lambda _, to, message: (
+        held.append(message) or 60 if isinstance(message, Delegate) else HOP_S
+    )
     first = asyncio.create_task(cluster.push(A, 2, 1))
     await until(lambda: sender.in_doubt, 1, 0.001)
     pushing = asyncio.create_task(cluster.push(B, 7, ref=TOPIC, content=b"delegated"))
@@ -87,7 +91,9 @@ async def test_a_lookup_waits_while_the_owner_is_still_proposing_a_delegated_pus
     async with InProcessCluster() as cluster:
         told, delegation = await delegated_and_lost(cluster)
         owner = await cluster[A].replica()
-        cluster.network.rule = lambda sender, _, message: None if sender == A and isinstance(message, Prepare) else HOP_S
+        cluster.network.rule = lambda sender, _, message: (
+            None if sender == A and isinstance(message, Prepare) else HOP_S
+        )
         delivering = asyncio.create_task(deliver(cluster, delegation))
         await until(lambda: owner.in_doubt, 1, 0.001)
         assert (await ask(cluster, C, told)).outcome is ABORTED
@@ -104,7 +110,9 @@ async def test_a_lookup_reports_unknown_if_it_cannot_settle_the_push(monkeypatch
         told, _ = await delegated_and_lost(cluster)
         settling = cluster[C].service.outcomes._settling
         replica = await cluster[C].replica()
-        assert (await settling.fate(replica, told.txn, told.base.version, may_settle=False)).kind is UNKNOWN
+        assert (
+            await settling.fate(replica, told.txn, told.base.version, may_settle=False)
+        ).kind is UNKNOWN
         assert not cluster.network.sent[C, "Claim"]
         await cluster.push(A, 3, 2)
         monkeypatch.setattr(cluster[C].journal, "skipped", skipped)
@@ -121,8 +129,15 @@ async def test_concurrent_lookups_of_a_push_do_not_each_claim_a_round():
     async with InProcessCluster() as cluster:
         told, _ = await delegated_and_lost(cluster)
         began_at = cluster[C].clock.now()
-        assert {each.outcome for each in await asyncio.gather(*(ask(cluster, C, told) for _ in range(20)))} == {ABORTED}
-        assert 0 < cluster.network.sent[C, "Claim"] / 2 <= 1 + (cluster[C].clock.now() - began_at) / SETTLE_EVERY_S
+        assert {
+            each.outcome
+            for each in await asyncio.gather(*(ask(cluster, C, told) for _ in range(20)))
+        } == {ABORTED}
+        assert (
+            0
+            < cluster.network.sent[C, "Claim"] / 2
+            <= 1 + (cluster[C].clock.now() - began_at) / SETTLE_EVERY_S
+        )
 
 
 @simulated
@@ -131,5 +146,10 @@ async def test_a_new_voter_resolves_a_push_that_was_delegated_before_the_handove
         done = await cluster.push(cluster.first, 7, ref=TOPIC)
         await hand_over(cluster)
         await cluster.settle(5)
-        told = [Outcome(UNKNOWN, txn, base=Base(NAME.key, DELEGATED + 1)) for txn in (done.txn, "lost")]
-        assert [(await ask(cluster, cluster.spare, each)).outcome for each in told] == [COMMITTED, ABORTED]
+        told = [
+            Outcome(UNKNOWN, txn, base=Base(NAME.key, DELEGATED + 1)) for txn in (done.txn, "lost")
+        ]
+        assert [(await ask(cluster, cluster.spare, each)).outcome for each in told] == [
+            COMMITTED,
+            ABORTED,
+        ]

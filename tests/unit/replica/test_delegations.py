@@ -20,27 +20,41 @@ PUSHES = 5
 
 
 async def crowd(cluster):
-    """Pushes through all three nodes at once, with two clients each. Returns the node and the outcome of every push."""
+    """Pushes through all three nodes at once, with two clients each.
+    Returns the node and the outcome of every push."""
 
     async def client(node, branch):
         ref = RefName(f"refs/heads/{branch}")
-        return [(node, await cluster.push(node, n + 1, n, ref=ref, content=f"{branch} {n}".encode())) for n in range(PUSHES)]
+        return [
+            (node, await cluster.push(node, n + 1, n, ref=ref, content=f"{branch} {n}".encode()))
+            for n in range(PUSHES)
+        ]
 
     await cluster.create()
     await cluster.settle(1)
     cluster.network.rule = lambda *_: HOP_S
-    clients = await asyncio.gather(*(client(node, f"{node}-{n}") for node in (A, B, C) for n in range(2)))
+    clients = await asyncio.gather(
+        *(client(node, f"{node}-{n}") for node in (A, B, C) for n in range(2))
+    )
     await cluster.settle(1)
     return [push for pushes in clients for push in pushes]
 
 
 def delegated(cluster):
-    return {message.request.txn for *_, message in cluster.network.log if isinstance(message, Delegate) and message.in_round}
+    return {
+        message.request.txn
+        for *_, message in cluster.network.log
+        if isinstance(message, Delegate) and message.in_round
+    }
 
 
 async def committed(box):
     """Returns the original transaction ID of every push in the node's history."""
-    return [first_try(txn) for entry in await box.journal.history(NAME.key, 1, 999) for txn in entry.change.txns]
+    return [
+        first_try(txn)
+        for entry in await box.journal.history(NAME.key, 1, 999)
+        for txn in entry.change.txns
+    ]
 
 
 @simulated
@@ -48,13 +62,27 @@ async def test_a_delegated_push_is_recorded_only_by_the_node_that_the_client_pus
     async with InProcessCluster() as cluster:
         pushes = await crowd(cluster)
         assert {outcome.kind for _, outcome in pushes} == {OutcomeKind.COMMITTED}
-        assert sorted(await committed(cluster[A])) == sorted(first_try(outcome.txn) for _, outcome in pushes)
+        assert sorted(await committed(cluster[A])) == sorted(
+            first_try(outcome.txn) for _, outcome in pushes
+        )
         assert len(delegated(cluster)) > len(pushes) / 2
-        assert sum(Figures.of(box.runtime)("requests_delegated_total") for box in cluster.boxes.values()) > len(pushes) / 2
+        assert (
+            sum(
+                Figures.of(box.runtime)("requests_delegated_total")
+                for box in cluster.boxes.values()
+            )
+            > len(pushes) / 2
+        )
         for node, outcome in pushes:
-            assert [box.node for box in cluster.boxes.values() if await box.journal.transaction(outcome.txn)] == [node]
+            assert [
+                box.node
+                for box in cluster.boxes.values()
+                if await box.journal.transaction(outcome.txn)
+            ] == [node]
             record = await cluster[A].service.outcomes.transaction(outcome.txn, by=Credential())
-            assert [(vote.vote, vote.after_ms is not None) for vote in record.votes] == [("yes", True)] * 3
+            assert [(vote.vote, vote.after_ms is not None) for vote in record.votes] == [
+                ("yes", True)
+            ] * 3
             assert record.phases_ms["prepare"] >= 2 * HOP_S * 1000 - 1
             assert {"queue", "prepare", "decide", "answer"} <= record.phases_ms.keys()
         for box in cluster.boxes.values():
@@ -65,7 +93,8 @@ async def test_a_delegated_push_is_recorded_only_by_the_node_that_the_client_pus
 @pytest.mark.parametrize(("fault", "sent"), [("dies", True), ("freezes", False)])
 @simulated
 async def test_a_delegated_push_commits_exactly_once_if_the_owner_fails(fault, sent):
-    """With ``sent``, the owner's prepare reaches the other voters. B then finds the push when it recalls the delegation."""
+    """With ``sent``, the owner's prepare reaches the other voters.
+    B then finds the push when it recalls the delegation."""
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
@@ -80,26 +109,32 @@ async def test_a_delegated_push_commits_exactly_once_if_the_owner_fails(fault, s
         failed = asyncio.Event()
 
         def rule(source, to, message):
-            """Delays the owner's traffic by three seconds, starting when the owner proposes the delegated push."""
+            """Delays the owner's traffic by three seconds, starting when the owner proposes the
+            delegated push."""
             if isinstance(message, Prepare) and source == A and txn in message.change.txns:
                 failed.set()
                 return HOP_S if sent else 3.0
             return 3.0 if failed.is_set() and A in (source, to) else HOP_S
 
         cluster.network.rule = rule
-        pushing = asyncio.create_task(cluster.push(B, 7, ref=RefName("refs/heads/topic"), content=b"delegated"))
+        pushing = asyncio.create_task(
+            cluster.push(B, 7, ref=RefName("refs/heads/topic"), content=b"delegated")
+        )
         await asyncio.wait_for(failed.wait(), 1)
         assert txn in delegated(cluster)
         assert txn in owner.voter.record.in_doubt.txns
         if fault == "dies":
-            await until(lambda: sender.in_doubt and txn in sender.voter.record.in_doubt.txns, 1, 0.001)
+            await until(
+                lambda: sender.in_doubt and txn in sender.voter.record.in_doubt.txns, 1, 0.001
+            )
             await cluster[A].crash()
         outcome = await pushing
         assert outcome.kind == OutcomeKind.COMMITTED
         assert outcome.txn == (txn if sent else f"{txn}.2")
         assert cluster[B].clock.now() - began_at < Timing().recall_s + Timing().hold_s + 15 * HOP_S
 
-        await cluster.push(B, 0, 7, ref=RefName("refs/heads/topic"))  # a duplicate of the push would now be valid
+        # A duplicate of the push would now be valid.
+        await cluster.push(B, 0, 7, ref=RefName("refs/heads/topic"))
         cluster.network.rule = lambda *_: HOP_S
         if fault == "dies":
             await cluster[A].start()
@@ -113,7 +148,9 @@ async def test_a_delegated_push_commits_exactly_once_if_the_owner_fails(fault, s
 
 @pytest.mark.parametrize(("deadline_s", "recall_s"), [(1, 0.3), (2, 0.3), (6, 0.9)])
 def test_the_wait_before_recalling_a_push_scales_with_the_deadline(deadline_s, recall_s):
-    assert InProcessCluster(prepare_timeout_s=deadline_s).config(A).timing.recall_s == pytest.approx(recall_s)
+    assert InProcessCluster(prepare_timeout_s=deadline_s).config(
+        A
+    ).timing.recall_s == pytest.approx(recall_s)
 
 
 @simulated

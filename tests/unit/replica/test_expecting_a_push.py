@@ -10,7 +10,9 @@ from tests.support.in_process.runtime import NAME, A, B, cluster_with_repository
 
 
 @simulated
-async def test_c13_a_node_that_owes_a_vote_does_not_claim_early(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_c13_a_node_that_owes_a_vote_does_not_claim_early(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is OutcomeKind.COMMITTED
         await cluster.settle(3)
@@ -19,7 +21,9 @@ async def test_c13_a_node_that_owes_a_vote_does_not_claim_early(monkeypatch: pyt
         last_round = replica.coordinator.last_round
         allowed = list[bool]()
 
-        def announce_during_the_vote(sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
+        def announce_during_the_vote(
+            sender: NodeId, number: str, message: TransportRequest, obstacle: str = ""
+        ) -> None:
             request(sender, number, message, obstacle)
             if isinstance(message, Prepare):
                 allowed.append(insides.may_claim_early(replica))

@@ -1,4 +1,5 @@
-"""A forwarded push keeps one ID through all its attempts. No failed attempt is reported as the outcome of the push (C6)."""
+"""A forwarded push keeps one ID through all its attempts.
+No failed attempt is reported as the outcome of the push (C6)."""
 
 import asyncio
 
@@ -13,7 +14,17 @@ from node.service.routing import RoutedRequest
 from node.service.write.command import Command
 from node.service.write.writes import SUBMISSIONS_MAX
 from tests.support.in_process.outcomes import ABORTED, COMMITTED, UNKNOWN, lose, record_of, vanish
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 from tests.support.waiting import until
 
 TXN = as_forwarded(TxnId("20270101-5d0c41f2a6b97e83c1d4"))
@@ -32,11 +43,16 @@ async def test_the_abort_of_a_first_attempt_is_not_reported_for_a_push_whose_sec
         await cluster.settle(1)
         a = await cluster[A].replica()
         b = await cluster[B].replica()
-        lose(cluster, lambda sender, _, message: sender == A and isinstance(message, Prepare | Abort))
+        lose(
+            cluster, lambda sender, _, message: sender == A and isinstance(message, Prepare | Abort)
+        )
         pushing = asyncio.create_task(forwarded_push(cluster))
         await until(lambda: a.in_doubt, 1, 0.001)
-        # B stands in for a node that has settled the first attempt, while its own push takes that version.
-        await cluster[B].runtime.activity.transactions.settle(a.voter.record.in_doubt, ABORTED, "settled by node-2")
+        # B stands in for a node that has settled the first attempt, while its own push takes that
+        # version.
+        await cluster[B].runtime.activity.transactions.settle(
+            a.voter.record.in_doubt, ABORTED, "settled by node-2"
+        )
         lose(cluster, lambda sender, to, message: A in (sender, to))
         assert (await cluster.push(B, 5, ref="refs/heads/other")).kind is COMMITTED
         lose(cluster, lambda _, to, message: to == A and isinstance(message, Vote) and b.in_doubt)
@@ -49,10 +65,15 @@ async def test_the_abort_of_a_first_attempt_is_not_reported_for_a_push_whose_sec
             assert (await record_of(cluster, node, TXN)).outcome is COMMITTED
 
 
-@pytest.mark.parametrize("reason", [Reason.RELABELED.sentence(), Reason.GC_BEGAN.sentence()], ids=["renamed", "swept"])
+@pytest.mark.parametrize(
+    "reason", [Reason.RELABELED.sentence(), Reason.GC_BEGAN.sentence()], ids=["renamed", "swept"]
+)
 @simulated
-async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_delegated(reason, monkeypatch):
-    """A late answer to the first delegation could be taken for the answer to a second one, because both have one ID."""
+async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_delegated(
+    reason, monkeypatch
+):
+    """A late answer to the first delegation could be taken for the answer to a second one, because
+    both have one ID."""
 
     async def rejecting_once(submitted, watch):
         attempts.append(submitted.may_delegate)
@@ -81,12 +102,18 @@ async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_
 
 @pytest.mark.parametrize("forwarded", [False, True])
 @simulated
-async def test_renames_and_sweeps_share_one_limit_on_submissions_and_time_and_one_rule_for_the_id(forwarded, monkeypatch):
+async def test_renames_and_sweeps_share_one_limit_on_submissions_and_time_and_one_rule_for_the_id(
+    forwarded, monkeypatch
+):
     async def rejecting(submitted, watch):
         attempts.append(submitted)
         await asyncio.sleep(5)
         reason = Reason.GC_BEGAN if len(attempts) % 2 else Reason.RELABELED
-        return Outcome(OutcomeKind.REJECTED, f"{submitted.request.txn}.{submitted.tries + 1}", reason=reason.sentence())
+        return Outcome(
+            OutcomeKind.REJECTED,
+            f"{submitted.request.txn}.{submitted.tries + 1}",
+            reason=reason.sentence(),
+        )
 
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -97,5 +124,9 @@ async def test_renames_and_sweeps_share_one_limit_on_submissions_and_time_and_on
         assert outcome.code == Reason.GC_BEGAN
         assert len(attempts) == SUBMISSIONS_MAX
         assert len({each.request.txn for each in attempts}) == (1 if forwarded else SUBMISSIONS_MAX)
-        assert [each.tries for each in attempts] == ([1, 2, 3] if forwarded else [1, 1, 1]), "an aborted ID is not used again"
-        assert [each.patient_until for each in attempts] == pytest.approx([began_at + 60] * SUBMISSIONS_MAX, abs=0.1)
+        assert [each.tries for each in attempts] == ([1, 2, 3] if forwarded else [1, 1, 1]), (
+            "an aborted ID is not used again"
+        )
+        assert [each.patient_until for each in attempts] == pytest.approx(
+            [began_at + 60] * SUBMISSIONS_MAX, abs=0.1
+        )

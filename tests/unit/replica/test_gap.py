@@ -1,4 +1,5 @@
-"""Tests gaps: changes that are committed but not applied. A gap blocks later changes. Repairs start from durable state."""
+"""Tests gaps: changes that are committed but not applied. A gap blocks later changes.
+Repairs start from durable state."""
 
 import asyncio
 from collections.abc import Sequence
@@ -6,7 +7,14 @@ from dataclasses import replace
 
 import pytest
 
-from node.ports.errors import DamagedPart, DiskFailed, DiskFull, JournalDamaged, PackRefused, ReadUnavailable
+from node.ports.errors import (
+    DamagedPart,
+    DiskFailed,
+    DiskFull,
+    JournalDamaged,
+    PackRefused,
+    ReadUnavailable,
+)
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import Cause, SetAside
@@ -17,13 +25,22 @@ from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
 from tests.support.in_process.insides import repair, replicas, rows
 from tests.support.in_process.maintenance import FAST, KEY
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 
 COMMITTED = OutcomeKind.COMMITTED
 
 
 async def gapped(cluster: InProcessCluster) -> None:
-    """Creates a gap on B: version 2 is committed but not applied, and its pack is missing from B's disk."""
+    """Creates a gap on B: version 2 is committed but not applied, and its pack is missing from B's
+    disk."""
     await cluster.create()
     await cluster.settle(3)
     cluster[B].store.failures["apply"] = DiskFull("disk full")
@@ -89,7 +106,9 @@ async def stage_lost(cluster: InProcessCluster) -> None:
     store = cluster[B].store
     apply = store.apply
 
-    async def struck(changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
+    async def struck(
+        changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]
+    ) -> None:
         store.apply = apply  # type: ignore[method-assign]
         store.staged.clear()
         await apply(changes, after, packs)
@@ -109,7 +128,9 @@ async def test_a_pack_that_is_lost_between_vote_and_apply_is_fetched() -> None:
 
 @pytest.mark.parametrize("deleted", [False, True])
 @simulated
-async def test_a_replica_waits_for_a_lost_pack_unless_the_repository_is_deleted(deleted: bool) -> None:
+async def test_a_replica_waits_for_a_lost_pack_unless_the_repository_is_deleted(
+    deleted: bool,
+) -> None:
     async with InProcessCluster(**FAST) as cluster:
         await stage_lost(cluster)
         cluster[B].store.failures["stage_downloaded"] = PackRefused("a test says so")
@@ -128,7 +149,8 @@ async def test_a_replica_waits_for_a_lost_pack_unless_the_repository_is_deleted(
 @pytest.mark.parametrize("update_first", [False, True])
 @simulated
 async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: bool) -> None:
-    """With ``update_first``, another change commits before the deletion. The search must end in that case too."""
+    """With ``update_first``, another change commits before the deletion.
+    The search must end in that case too."""
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         for node in (A, C):
@@ -147,7 +169,8 @@ async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: 
 @pytest.mark.slow
 @simulated
 async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
-    """Fetching later history must not close the gap, or linearizable reads would be served while objects are missing."""
+    """Fetching later history must not close the gap, or linearizable reads would be served while
+    objects are missing."""
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         pushes = 300  # three pages of history
@@ -167,7 +190,8 @@ async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
 
 @simulated
 async def test_a_reloaded_replica_rewrites_its_files_after_a_failed_sync() -> None:
-    """A rejoin reloads the replica. After a failed fsync, the files are durable only if they are rewritten and synced again."""
+    """A rejoin reloads the replica.
+    After a failed fsync, the files are durable only if they are rewritten and synced again."""
     async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         calls: list[str] = []
@@ -200,7 +224,8 @@ async def test_a_reloaded_replica_rewrites_its_files_after_a_failed_sync() -> No
 
 @simulated
 async def test_a_deletion_is_not_reapplied_over_later_changes_after_a_full_disk() -> None:
-    """Reapplying the deletion would discard the only local copy of later packs, and stop reads and syncs."""
+    """Reapplying the deletion would discard the only local copy of later packs, and stop reads and
+    syncs."""
     async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         box.store.failures["sync"] = DiskFull("disk full")
@@ -242,7 +267,8 @@ async def test_a_missing_pack_is_fetched_before_it_is_rewritten() -> None:
 
 @simulated
 async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied() -> None:
-    """The replica learns a change while it is being repaired. The disk is full, so the change commits but is not applied."""
+    """The replica learns a change while it is being repaired.
+    The disk is full, so the change commits but is not applied."""
     async with cluster_with_repository(**FAST) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
@@ -259,7 +285,9 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
             await go.wait()
             box.store.failures["apply"] = DiskFull("disk full")
             await box.store.stage_inline([(pack, inline)])
-            await replica._writer._write_with(CommitOp(KEY, entry.change), entry.certificate, (inline,))
+            await replica._writer._write_with(
+                CommitOp(KEY, entry.change), entry.certificate, (inline,)
+            )
 
         replica._tasks.spawn(learn())
         look = box.store.checker.verify_objects
@@ -272,7 +300,9 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
 
         box.store.checker.verify_objects = looked  # type: ignore[method-assign]
         box.store.repositories[str(NAME)].refs.clear()
-        await repair(box.runtime).run(KEY, [], await box.store.checker.verify_refs(replica.register))
+        await repair(box.runtime).run(
+            KEY, [], await box.store.checker.verify_refs(replica.register)
+        )
         box.store.failures.clear()
         cluster.network.down.clear()
         await cluster.settle(20)
@@ -299,7 +329,8 @@ async def test_a_replica_stays_set_aside_despite_a_concurrent_load() -> None:
 
 @simulated
 async def test_a_repair_rewrites_its_files_if_a_full_disk_caused_a_failed_fsync() -> None:
-    """After a failed fsync, the files are readable but not durable. A second fsync cannot help, because no page is dirty."""
+    """After a failed fsync, the files are readable but not durable.
+    A second fsync cannot help, because no page is dirty."""
     async with cluster_with_repository(**FAST) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
@@ -350,7 +381,8 @@ async def test_a_failed_fsync_during_a_repair_stops_voting_and_is_not_retried() 
 @pytest.mark.parametrize("alone", [False, True])
 @simulated
 async def test_a_state_repair_does_not_delete_a_recreated_repository(alone: bool) -> None:
-    """The repair resets the synced version, but must not replay the old deletion, which would remove the only local packs."""
+    """The repair resets the synced version, but must not replay the old deletion, which would
+    remove the only local packs."""
     async with cluster_with_repository(**FAST) as cluster:
         await cluster.delete(A)
         await cluster.create()
@@ -368,7 +400,9 @@ async def test_a_state_repair_does_not_delete_a_recreated_repository(alone: bool
         async def repaired(value: Register) -> bool:
             row = rows(box.journal)[KEY]
             row.synced = 0
-            row.aside = SetAside(Cause.DAMAGED, "the journal was repaired, the repository is looked at")
+            row.aside = SetAside(
+                Cause.DAMAGED, "the journal was repaired, the repository is looked at"
+            )
             return await repair_value(value)
 
         integrity.repair_value = repaired  # type: ignore[method-assign]
@@ -376,7 +410,9 @@ async def test_a_state_repair_does_not_delete_a_recreated_repository(alone: bool
             await cluster[A].crash()
             await cluster[C].crash()
         fetched = cluster.network.sent[B, "Download"]
-        box.journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(KEY, DamagedPart.VALUE, "a test says so")
+        box.journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(
+            KEY, DamagedPart.VALUE, "a test says so"
+        )
         await cluster.settle(120)
         assert box.store.repositories[str(NAME)].packs == before
         assert cluster.network.sent[B, "Download"] == fetched

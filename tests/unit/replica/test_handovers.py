@@ -1,4 +1,5 @@
-"""Tests handovers on running nodes: what is copied, whose vote counts, and when an old copy may be removed."""
+"""Tests handovers on running nodes: what is copied, whose vote counts, and when an old copy may be
+removed."""
 
 import asyncio
 
@@ -43,7 +44,9 @@ def about(message, *kinds):
 
 
 def with_logo(cluster):
-    return {node for node, box in cluster.boxes.items() if file_of(LOGO).sha256 in box.store.files.whole}
+    return {
+        node for node, box in cluster.boxes.items() if file_of(LOGO).sha256 in box.store.files.whole
+    }
 
 
 @simulated
@@ -55,10 +58,16 @@ async def test_only_voters_receive_objects_and_take_part_in_anti_entropy():
         assert staged == {cluster.second, cluster.leaver}
         cluster.network.log.clear()
         await cluster.settle(10)
-        assert not [message for *_, message in cluster.network.log if isinstance(message, TreeHashes)]
+        assert not [
+            message for *_, message in cluster.network.log if isinstance(message, TreeHashes)
+        ]
         with pytest.raises(NotAVoter):
             await cluster.read(cluster.spare)
-        assert cluster.holders() == with_logo(cluster) == {cluster.first, cluster.second, cluster.leaver}
+        assert (
+            cluster.holders()
+            == with_logo(cluster)
+            == {cluster.first, cluster.second, cluster.leaver}
+        )
 
 
 @simulated
@@ -70,7 +79,11 @@ async def test_a_repository_keeps_its_history_when_it_moves_to_another_node_and_
         await cluster.begin_move()
         await cluster.moved()
         await leaver.runtime.integrity.repair(NAME.key)
-        await cluster.wait_for(lambda: with_logo(cluster) == cluster.holders() == {first, cluster.second, cluster.spare})
+        await cluster.wait_for(
+            lambda: (
+                with_logo(cluster) == cluster.holders() == {first, cluster.second, cluster.spare}
+            )
+        )
         assert not rows(leaver.journal)[NAME.key].history
 
         monkeypatch.setattr(snapshot, "FAR", 0)
@@ -79,15 +92,26 @@ async def test_a_repository_keeps_its_history_when_it_moves_to_another_node_and_
         await cluster.wait_for(lambda: cluster.holders() == {first, cluster.second, leaver.node})
         assert cluster.network.sent[leaver.node, "SnapshotWanted"]
         history = await leaver.journal.history(NAME.key, 0, 99)
-        assert [each.change.kind.value for each in history] == ["create", "update", "upload", "handover", "update", "handover"]
+        assert [each.change.kind.value for each in history] == [
+            "create",
+            "update",
+            "upload",
+            "handover",
+            "update",
+            "handover",
+        ]
         assert leaver.node in with_logo(cluster)
         assert await cluster.main(leaver.node) == 2
         assert not any(box.runtime.activity.alarms for box in cluster.boxes.values())
 
         repaired = []
         repair = leaver.journal.integrity.repair_history
-        leaver.journal.integrity.repair_history = lambda entry: repaired.append(entry) or repair(entry)
-        leaver.journal.damaged[NAME.key, DamagedPart.HISTORY, 2] = JournalDamaged(NAME.key, DamagedPart.HISTORY, "rot", 2)
+        leaver.journal.integrity.repair_history = lambda entry: (
+            repaired.append(entry) or repair(entry)
+        )
+        leaver.journal.damaged[NAME.key, DamagedPart.HISTORY, 2] = JournalDamaged(
+            NAME.key, DamagedPart.HISTORY, "rot", 2
+        )
         await cluster.wait_for(lambda: repaired)
         assert repaired[0].certificate == history[1].certificate is not None
 
@@ -101,7 +125,9 @@ async def test_a_node_does_not_become_a_voter_before_its_copy_is_complete(monkey
         if withheld == "files":
             lost = cluster.lose(lambda _, to, message: isinstance(message, DownloadFile))
         else:
-            lost = cluster.lose(lambda _, to, message: about(message, History) and not message.with_packs)
+            lost = cluster.lose(
+                lambda _, to, message: about(message, History) and not message.with_packs
+            )
         await cluster.begin_move()
         await cluster.settle(6)
         assert lost
@@ -125,7 +151,9 @@ async def test_an_old_copy_is_kept_until_every_voter_has_a_complete_copy():
     async with Placed() as cluster:
         await cluster[cluster.second].crash()
         await cluster.begin_move()
-        await cluster.wait_for(lambda: f"{cluster.second} is unreachable" in cluster.progress(cluster.leaver).problem)
+        await cluster.wait_for(
+            lambda: f"{cluster.second} is unreachable" in cluster.progress(cluster.leaver).problem
+        )
         assert cluster.leaver not in cluster.voters().nodes
         assert cluster.leaver in cluster.holders()
         assert cluster.progress(cluster.leaver).copies
@@ -147,7 +175,9 @@ async def test_a_former_voter_does_not_act_as_a_voter_while_it_receives_a_new_co
             replies = []
             outbox = leaver.runtime.cluster.peers.outbox
             outbox.reply, reply = lambda to, number, message: replies.append(message), outbox.reply
-            (await leaver.replica()).request(cluster.second, "1", Claim(NAME.key, old.digest, Ballot(99, cluster.second, 0), 1))
+            (await leaver.replica()).request(
+                cluster.second, "1", Claim(NAME.key, old.digest, Ballot(99, cluster.second, 0), 1)
+            )
             outbox.reply = reply
             return replies[0]
 
@@ -172,7 +202,9 @@ async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
         def hidden(sender, to, message):
             crossing = (sender in stale) != (to in stale)
             later = about(message, Claim, Prepare) and message.ballot.set_number
-            return crossing and (later or about(message, Commit, Query, History) or isinstance(message, Summaries))
+            return crossing and (
+                later or about(message, Commit, Query, History) or isinstance(message, Summaries)
+            )
 
         cluster.lose(hidden)
         for node in stale:
@@ -184,7 +216,9 @@ async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
         await asyncio.sleep(0.03)
         commits = [message for *_, message in cluster.network.log if about(message, Commit)]
         assert replica.in_doubt
-        replica.request(cluster.first, "1", next(each for each in commits if each.position.version == 3))
+        replica.request(
+            cluster.first, "1", next(each for each in commits if each.position.version == 3)
+        )
         with pytest.raises(ReadUnavailable):
             await read
         cluster.heal()
@@ -195,7 +229,9 @@ async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
 @simulated
 async def test_a_replaced_voter_learns_of_a_missed_handover_without_any_client_request():
     async with Placed(anti_entropy_interval_s=2) as cluster:
-        lost = cluster.lose(lambda _, to, message: to == cluster.leaver and about(message, Prepare, Commit))
+        lost = cluster.lose(
+            lambda _, to, message: to == cluster.leaver and about(message, Prepare, Commit)
+        )
         await hand_over(cluster)
         assert lost["Prepare"]
         await cluster.wait_for(lambda: cluster.leaver not in cluster.holders(), 30)
@@ -224,12 +260,17 @@ async def test_a_wiped_former_voter_postpones_its_restore_while_most_new_voters_
         version = (await box.replica()).register.position.version
 
         def hidden(_, to, message):
-            return (about(message, Commit) and to in behind) or (about(message, History) and message.since >= version)
+            return (about(message, Commit) and to in behind) or (
+                about(message, History) and message.since >= version
+            )
 
         cluster.lose(hidden)
         await hand_over(cluster)
         await lose_disk(box)
-        await cluster.wait_for(lambda: "a majority of its new voters is behind" in box.service.status.state().problem, 30)
+        await cluster.wait_for(
+            lambda: "a majority of its new voters is behind" in box.service.status.state().problem,
+            30,
+        )
         assert NAME.key in box.journal.epochs.unrestored
         cluster.heal()
         await restored(box)
@@ -245,12 +286,17 @@ async def test_writes_at_a_replaced_voter_are_forwarded_once():
             tip = len(outcomes) + 1
             outcomes.append(await cluster.push(leaver, tip + 1, tip, content=b"%d" % tip))
         await moving
-        outcomes += [await cluster.push(leaver, 900, tip + 1, content=LARGE + b"!"), await upload(cluster, leaver, LOGO)]
+        outcomes += [
+            await cluster.push(leaver, 900, tip + 1, content=LARGE + b"!"),
+            await upload(cluster, leaver, LOGO),
+        ]
         assert {each.kind for each in outcomes} == {OutcomeKind.COMMITTED}
         assert {vote.node for vote in outcomes[-1].votes} == set(cluster.voters().nodes)
 
         _, voter, last = [each for each in cluster.network.log if about(each[2], Delegate)][-1]
-        assert (await cluster[voter].runtime.serving.on_question(leaver, last)).outcome.position == outcomes[-1].position
+        assert (
+            await cluster[voter].runtime.serving.on_question(leaver, last)
+        ).outcome.position == outcomes[-1].position
 
         cluster[leaver].runtime.cluster.locator.pins[NAME.key] += 1
         lost = cluster.lose(lambda _, to, message: isinstance(message, Delegated))
@@ -267,11 +313,19 @@ async def test_writes_at_a_replaced_voter_are_forwarded_once():
 async def test_moving_a_fork_does_not_download_the_packs_of_its_parent_again(monkeypatch, far):
     async with Placed() as cluster:
         monkeypatch.setattr(snapshot, "FAR", far)
-        await cluster[cluster.first].service.forks.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
+        await cluster[cluster.first].service.forks.fork(
+            NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None
+        )
         await cluster.begin_move()
         await cluster.moved(fork)
-        downloads = [message for sender, _, message in cluster.network.log if sender == cluster.spare]
-        assert {each.repository for each in downloads if isinstance(each, Download) and each.size_bytes > 99_000} == {NAME.key}
+        downloads = [
+            message for sender, _, message in cluster.network.log if sender == cluster.spare
+        ]
+        assert {
+            each.repository
+            for each in downloads
+            if isinstance(each, Download) and each.size_bytes > 99_000
+        } == {NAME.key}
         assert cluster[cluster.spare].store.repositories[str(fork)].packs
 
 
@@ -294,7 +348,8 @@ async def test_a_voter_stores_a_late_certificate_for_a_handover():
         cluster.network.rule = lambda _, to, message: 0.1 if about(message, Commit) else 0.001
         await hand_over(cluster)
         pushing = asyncio.create_task(cluster.push(cluster.first, 2, 1))
-        await cluster.settle(0.05)  # the push's claim has arrived, but the handover's commit has not
+        # The push's claim has arrived, but the handover's commit has not.
+        await cluster.settle(0.05)
         journal = cluster[cluster.second].journal
         assert (await journal.history(NAME.key, 2, 1))[0].certificate is None
         await pushing

@@ -1,4 +1,5 @@
-"""If a replica's state machine raises an exception, all waiting requests are still answered and no resources leak."""
+"""If a replica's state machine raises an exception, all waiting requests are still answered and no
+resources leak."""
 
 import asyncio
 from collections.abc import Sequence
@@ -51,8 +52,11 @@ def test_a_request_is_answered_even_if_it_caused_an_exception_in_the_voter(also:
 
 @pytest.mark.parametrize("also", [Tick, SetAside])
 @pytest.mark.parametrize("event", [Submitted, Received])
-def test_a_client_gets_an_unknown_outcome_if_its_coordinator_raises(event: type, also: type) -> None:
-    """The client must not wait for ever. The change may have been sent, so it must not be reported as aborted."""
+def test_a_client_gets_an_unknown_outcome_if_its_coordinator_raises(
+    event: type, also: type
+) -> None:
+    """The client must not wait for ever.
+    The change may have been sent, so it must not be reported as aborted."""
 
     @simulated
     async def answered() -> None:
@@ -60,7 +64,8 @@ def test_a_client_gets_an_unknown_outcome_if_its_coordinator_raises(event: type,
             replica = await cluster[B].replica()
             breaks(replica, "coordinator", event, also)
             outcome = await asyncio.wait_for(cluster.push(B, 1), 10)
-            if (event, also) == (Received, Tick):  # the coordinator reports that it failed before sending anything
+            # The coordinator reports that it failed before sending anything.
+            if (event, also) == (Received, Tick):
                 assert outcome.kind == ABORTED
                 assert outcome.sent is False
             else:

@@ -1,4 +1,5 @@
-"""A commit takes effect before it is journaled, and before the repository on disk is updated (J1–J3, F1–F3)."""
+"""A commit takes effect before it is journaled, and before the repository on disk is updated
+(J1–J3, F1–F3)."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -17,7 +18,16 @@ from node.service.read.reads import Consistency
 from node.service.read.upload_pack import UploadPackRequest
 from node.storage.journal.group_commit import LINGER_S
 from tests.support.in_process.insides import rows
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    oid,
+    simulated,
+)
 
 COMMITTED = OutcomeKind.COMMITTED
 MAIN = RefName("refs/heads/main")
@@ -25,7 +35,8 @@ NODES = (A, B, C)
 
 
 def written(cluster: InProcessCluster, node: NodeId) -> int:
-    """Returns the version written to the journal. Querying the journal itself would flush its queue."""
+    """Returns the version written to the journal.
+    Querying the journal itself would flush its queue."""
     return rows(cluster[node].journal)[NAME.key].record.committed.version
 
 
@@ -33,9 +44,13 @@ def on_disk(cluster: InProcessCluster, node: NodeId) -> Oid | None:
     return cluster[node].store.repositories[str(NAME)].refs.get(MAIN)
 
 
-async def fetched(cluster: InProcessCluster, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE) -> None:
+async def fetched(
+    cluster: InProcessCluster, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE
+) -> None:
     register = await cluster.read(node, NAME, consistency)
-    pieces: Any = cluster[node].service.fetches.upload_pack(register, UploadPackRequest(b"request", "", b"request"))
+    pieces: Any = cluster[node].service.fetches.upload_pack(
+        register, UploadPackRequest(b"request", "", b"request")
+    )
     async with aclosing(pieces):
         async for _ in pieces:
             pass
@@ -55,16 +70,23 @@ async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
         before = [cluster[node].journal.commits for node in NODES]
         for number in range(1, 11):
-            assert (await cluster.push(A, number, number - 1, content=b"%d" % number)).kind is COMMITTED
+            assert (
+                await cluster.push(A, number, number - 1, content=b"%d" % number)
+            ).kind is COMMITTED
             assert written(cluster, A) == number, "the client has not waited for its commit"
             assert await cluster.main(B) == number
-        assert all(cluster[node].journal.commits - then <= 20 for node, then in zip(NODES, before, strict=True))
+        assert all(
+            cluster[node].journal.commits - then <= 20
+            for node, then in zip(NODES, before, strict=True)
+        )
         await cluster.settle(LINGER_S + 0.05)
         assert [written(cluster, node) for node in NODES] == [11] * 3
 
 
 @simulated
-async def test_j1_an_acknowledged_push_survives_if_all_nodes_crash_before_journaling_the_commit() -> None:
+async def test_j1_an_acknowledged_push_survives_if_all_nodes_crash_before_journaling_the_commit() -> (
+    None
+):
     async with cluster_with_repository(settle_s=3) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         for node in NODES:
@@ -183,7 +205,9 @@ async def test_f1_f2_git_can_check_a_push_before_earlier_ref_updates_reach_the_d
 @simulated
 async def test_f1_objects_of_a_change_in_doubt_are_not_written_out() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Commit) else 0.001
+        )
         await cluster.push(A, 1, content=b"first")
         replica = await cluster[B].replica()
         await replica.write_out_objects()
@@ -203,7 +227,10 @@ async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> No
             await apply(changes, *args)
 
         store.apply, store.failures["sync"] = counted, DiskFull("disk full")
-        outcomes = [await cluster.push(A, number, number - 1, content=b"%d" % number) for number in range(1, 6)]
+        outcomes = [
+            await cluster.push(A, number, number - 1, content=b"%d" % number)
+            for number in range(1, 6)
+        ]
         packs = [outcome.change.packs[0] for outcome in outcomes]
         await cluster.settle(DEFERRED_DELAYS * SYNC_DELAY_S + 0.5)
         assert runs == [5]

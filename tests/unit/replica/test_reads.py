@@ -1,4 +1,5 @@
-"""Once a push is acknowledged, every later read sees it on every node, despite network faults (R5)."""
+"""Once a push is acknowledged, every later read sees it on every node, despite network faults
+(R5)."""
 
 import asyncio
 import contextlib
@@ -13,12 +14,31 @@ import pytest
 from node.peers.majority import HEDGE_S, LATE_MAX
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, VersionNotReached
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import Abort, Claim, Commit, History, Message, Pong, Prepare, Query, Status
+from node.protocol.messages import (
+    Abort,
+    Claim,
+    Commit,
+    History,
+    Message,
+    Pong,
+    Prepare,
+    Query,
+    Status,
+)
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.quorum import VoterSet
 from node.service.read.reads import Consistency
 from tests.support.in_process.insides import late_answers
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, SimulatedLoop, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    SimulatedLoop,
+    cluster_with_repository,
+    simulated,
+)
 from tests.support.waiting import until
 
 Got = TypeVar("Got")
@@ -46,7 +66,9 @@ async def test_a_read_on_another_node_sees_an_acknowledged_push(rule: Rule) -> N
             writer, *readers = random.Random(number).sample((A, B, C), 3)
             main = await cluster.main(writer)
             assert main == number - 1
-            assert (await cluster.push(writer, number, main, content=b"%d" % number)).kind is OutcomeKind.COMMITTED
+            assert (
+                await cluster.push(writer, number, main, content=b"%d" % number)
+            ).kind is OutcomeKind.COMMITTED
             assert [await cluster.main(node) for node in readers] == [number, number]
 
 
@@ -55,7 +77,9 @@ async def test_a_node_that_missed_everything_serves_no_stale_data() -> None:
     async with cluster_with_repository() as cluster:
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         for number in range(1, 100):
-            assert (await cluster.push(A, number, number - 1, content=b"%d" % number)).kind is OutcomeKind.COMMITTED
+            assert (
+                await cluster.push(A, number, number - 1, content=b"%d" % number)
+            ).kind is OutcomeKind.COMMITTED
         cluster.network.cut = {frozenset((C, A))}
         await cluster.settle(0.6)
         assert await cluster.main(C) == 99
@@ -64,7 +88,8 @@ async def test_a_node_that_missed_everything_serves_no_stale_data() -> None:
 @pytest.mark.parametrize("frozen", [B, C])
 @simulated
 async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: NodeId) -> None:
-    """A push waits only briefly for this read. If the node asked the frozen peer first, git would be shown stale refs."""
+    """A push waits only briefly for this read.
+    If the node asked the frozen peer first, git would be shown stale refs."""
     async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: None if A in (sender, to) else 0.001
         await cluster.push(B, 1)
@@ -87,13 +112,16 @@ async def test_a_read_succeeds_with_one_peer_down() -> None:
 
 @simulated
 async def test_a_non_voter_does_not_count_its_own_answer_toward_a_read_majority() -> None:
-    """This node is a member, but not one of the repository's three voters. If it counted itself, it would need only one
-    voter's answer. The read could then miss a change that the other two voters have decided.
+    """This node is a member, but not one of the repository's three voters. If it counted itself, it
+    would need only one voter's answer. The read could then miss a change that the other two voters
+    have decided.
     """
     async with cluster_with_repository(settle_s=1) as cluster:
         for node in cluster.nodes:
             replica = await cluster[node].replica()
-            replica._machine.register = replace(replica.register, voters=VoterSet.of((A, B, NodeId("node-0"))))
+            replica._machine.register = replace(
+                replica.register, voters=VoterSet.of((A, B, NodeId("node-0")))
+            )
             replica.voter.register = replica.register
         assert await cluster.main(C) == 0
         cluster.network.cut = {frozenset((C, A))}
@@ -103,7 +131,8 @@ async def test_a_non_voter_does_not_count_its_own_answer_toward_a_read_majority(
 
 @simulated
 async def test_a_read_does_not_see_a_change_that_is_being_aborted() -> None:
-    """The reader's node has accepted the change, but does not know the outcome. The abort ends before the read times out."""
+    """The reader's node has accepted the change, but does not know the outcome.
+    The abort ends before the read times out."""
     async with cluster_with_repository() as cluster:
         cluster.network.rule = lost(Prepare)
         pushing = asyncio.create_task(cluster.push(A, 1))
@@ -116,7 +145,9 @@ async def test_a_read_does_not_see_a_change_that_is_being_aborted() -> None:
 async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None:
     """Node A crashes before it decides a change that B has accepted. A read on C then queries B."""
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: None if sender == B and to == A else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if sender == B and to == A else 0.001
+        )
         pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await asyncio.sleep(0.02)
         await cluster[A].crash()
@@ -134,7 +165,9 @@ async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None
 
 @pytest.mark.parametrize("after_s", [0.0015, 0.03], ids=["during its query", "during its wait"])
 @simulated
-async def test_a_read_does_not_count_the_time_for_which_its_process_was_stopped(after_s: float) -> None:
+async def test_a_read_does_not_count_the_time_for_which_its_process_was_stopped(
+    after_s: float,
+) -> None:
     async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: None if to == A else 0.001
         holder = await cluster[B].replica()
@@ -151,9 +184,12 @@ async def test_a_read_does_not_count_the_time_for_which_its_process_was_stopped(
 
 @simulated
 async def test_a_reader_settles_an_undecided_change_if_the_accepting_voter_is_cut_off() -> None:
-    """B has accepted the change, but cannot send anything through the broker. So the reader's node settles the change (C3)."""
+    """B has accepted the change, but cannot send anything through the broker.
+    So the reader's node settles the change (C3)."""
     async with cluster_with_repository(settle_s=1) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if to == C and isinstance(message, Prepare | Claim) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if to == C and isinstance(message, Prepare | Claim) else 0.001
+        )
         holder = await cluster[B].replica()
         pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await until(lambda: holder.in_doubt)
@@ -213,7 +249,8 @@ async def test_a_node_cut_off_from_the_broker_refuses_writes_without_delaying_ot
 @pytest.mark.parametrize("seed", range(2))
 @simulated
 async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> None:
-    """All nodes serve writes and reads. Meanwhile the network loses and delays messages, and isolates one node at a time."""
+    """All nodes serve writes and reads.
+    Meanwhile the network loses and delays messages, and isolates one node at a time."""
     chance = random.Random(seed)
     acknowledged = 0
     async with cluster_with_repository(read_timeout_s=3.0) as cluster:
@@ -258,7 +295,9 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
         async def cut() -> None:
             while not ended.is_set():
                 alone = chance.choice((A, B, C))
-                cluster.network.cut = {frozenset((alone, other)) for other in (A, B, C) if other != alone}
+                cluster.network.cut = {
+                    frozenset((alone, other)) for other in (A, B, C) if other != alone
+                }
                 await asyncio.sleep(chance.random() * 3)
                 cluster.network.cut = set()
                 await asyncio.sleep(chance.random() * 5)
@@ -278,14 +317,17 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
             assert not (await cluster[node].replica()).aside
 
 
-# ---------------------------------------------------------------- the cost of a read, and slow peers
+# --------------------------------------------------------------- the cost of a read, and slow peers
 
 
 @simulated
 async def test_a_read_queries_a_second_peer_only_if_the_first_is_slow() -> None:
-    """A read neither cancels nor awaits its query to the slower peer. Later reads never reuse that query (R5)."""
+    """A read neither cancels nor awaits its query to the slower peer.
+    Later reads never reuse that query (R5)."""
     async with cluster_with_repository(settle_s=1) as cluster:
-        cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Query) and to == C else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            0.5 if isinstance(message, Query) and to == C else 0.001
+        )
         cluster.network.sent.clear()
         for _ in range(10):
             began_at = asyncio.get_running_loop().time()
@@ -298,13 +340,18 @@ async def test_a_read_queries_a_second_peer_only_if_the_first_is_slow() -> None:
 
 @simulated
 async def test_a_lost_query_counts_as_one_failure_even_if_several_reads_share_it() -> None:
-    """Five failures in a row would open the circuit breaker, so reads that share a query must count as one failure (M7)."""
+    """Five failures in a row would open the circuit breaker, so reads that share a query must count
+    as one failure (M7)."""
     async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.down.add(C)
         await cluster.settle(5)
-        cluster.network.rule = lambda sender, to, message: 9.0 if isinstance(message, Query) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            9.0 if isinstance(message, Query) else 0.001
+        )
         cluster.network.sent.clear()
-        refused = await asyncio.gather(*(cluster.main(A) for _ in range(10)), return_exceptions=True)
+        refused = await asyncio.gather(
+            *(cluster.main(A) for _ in range(10)), return_exceptions=True
+        )
         assert all(isinstance(error, ReadUnavailable) for error in refused)
         assert cluster.network.sent[A, "Query"] == 2
         cluster.network.rule = lambda sender, to, message: 0.001
@@ -330,8 +377,12 @@ async def test_a_read_queries_another_peer_immediately_if_one_fails() -> None:
 
 @simulated
 async def test_abandoned_queries_are_limited_in_number_and_dropped_at_shutdown() -> None:
-    async with cluster_with_repository(settle_s=1, reads_max=1000, repository_reads_max=1000) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query) and to == C else 0.001
+    async with cluster_with_repository(
+        settle_s=1, reads_max=1000, repository_reads_max=1000
+    ) as cluster:
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Query) and to == C else 0.001
+        )
         await asyncio.gather(*(cluster.main(A) for _ in range(LATE_MAX + 50)))
         runtime = cluster[A].runtime
         assert len(late_answers(runtime)) <= LATE_MAX
@@ -339,7 +390,7 @@ async def test_abandoned_queries_are_limited_in_number_and_dropped_at_shutdown()
         assert not late_answers(runtime)
 
 
-# ---------------------------------------------------------------- local reads, and versions seen before
+# ------------------------------------------------------------ local reads, and versions seen before
 
 
 @simulated
@@ -354,11 +405,18 @@ async def test_a_local_read_asks_no_peer_and_may_be_stale() -> None:
 
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
-async def test_a_read_with_a_minimum_version_sees_that_version_on_every_node(consistency: Consistency) -> None:
-    """The read must see the version even on a node that missed the commit, must fetch history, or was partitioned."""
+async def test_a_read_with_a_minimum_version_sees_that_version_on_every_node(
+    consistency: Consistency,
+) -> None:
+    """The read must see the version even on a node that missed the commit, must fetch history, or
+    was partitioned."""
     async with cluster_with_repository(settle_s=1) as cluster:
-        for number, rule in enumerate((lost(Commit), lost(Commit, Prepare), late(1.5, Commit), late(0.3, History)), start=1):
-            cluster.network.rule = rule if number != 2 else lambda sender, to, message: None if to == C else 0.001
+        for number, rule in enumerate(
+            (lost(Commit), lost(Commit, Prepare), late(1.5, Commit), late(0.3, History)), start=1
+        ):
+            cluster.network.rule = (
+                rule if number != 2 else lambda sender, to, message: None if to == C else 0.001
+            )
             outcome = await cluster.push(A, number, number - 1, content=b"%d" % number)
             assert outcome.position is not None
             if number == 2:
@@ -384,13 +442,16 @@ async def test_a_local_read_with_a_minimum_version_triggers_catch_up_after_a_par
 
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
-async def test_a_read_of_a_version_unknown_to_a_majority_is_refused_after_one_query(consistency: Consistency) -> None:
+async def test_a_read_of_a_version_unknown_to_a_majority_is_refused_after_one_query(
+    consistency: Consistency,
+) -> None:
     async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.sent.clear()
         began_at = asyncio.get_running_loop().time()
         for version in (2, 2**53 - 1):
             with pytest.raises(
-                VersionNotReached, match=f"version {version} .* not known to a majority, 1 is the newest"
+                VersionNotReached,
+                match=f"version {version} .* not known to a majority, 1 is the newest",
             ) as told:
                 await cluster.main(B, consistency, version)
             assert told.value.position is not None
@@ -405,13 +466,18 @@ async def test_a_read_without_a_majority_sends_few_queries_while_waiting_for_a_v
     cut: bool,
 ) -> None:
     async with cluster_with_repository(settle_s=1, read_timeout_s=20.0) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query | Status) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Query | Status) else 0.001
+        )
         if cut:
             cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
             await cluster.settle(5)
         cluster.network.sent.clear()
         began_at = asyncio.get_running_loop().time()
-        with pytest.raises(VersionNotReached, match="this node has version 1, but needs 7; try again, or ask another node"):
+        with pytest.raises(
+            VersionNotReached,
+            match="this node has version 1, but needs 7; try again, or ask another node",
+        ):
             await cluster.main(C, Consistency.LOCAL, 7)
         assert 19.9 < asyncio.get_running_loop().time() - began_at < 21.1
         assert cluster.network.sent[C, "Query"] <= (0 if cut else 40)
@@ -442,7 +508,9 @@ async def test_a_replica_that_is_set_aside_serves_no_reads(consistency: Consiste
         replica = await cluster[A].replica()
         replica.alarm("its digest is another one", set_aside=True)
         for at_least in (0, 1, 5):
-            with pytest.raises(ReadUnavailable, match=r"set aside \(its digest is another one\); another node") as told:
+            with pytest.raises(
+                ReadUnavailable, match=r"set aside \(its digest is another one\); another node"
+            ) as told:
                 await cluster.main(A, consistency, at_least)
             assert told.value.position is not None
         with pytest.raises(ReadUnavailable, match="set aside"):
@@ -453,7 +521,9 @@ async def test_a_replica_that_is_set_aside_serves_no_reads(consistency: Consiste
 @simulated
 async def test_a_waiting_reader_is_notified_when_its_replica_is_set_aside() -> None:
     async with cluster_with_repository(settle_s=1) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query | Status) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Query | Status) else 0.001
+        )
         reading = asyncio.create_task(cluster.main(C, Consistency.LOCAL, 7))
         await asyncio.sleep(2)
         (await cluster[C].replica()).alarm("it is wrong", set_aside=True)
@@ -462,7 +532,9 @@ async def test_a_waiting_reader_is_notified_when_its_replica_is_set_aside() -> N
 
 
 @simulated
-async def test_an_existence_check_asks_peers_only_if_the_node_does_not_know_the_repository() -> None:
+async def test_an_existence_check_asks_peers_only_if_the_node_does_not_know_the_repository() -> (
+    None
+):
     async with InProcessCluster() as cluster:
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: (
@@ -488,19 +560,25 @@ async def test_an_existence_check_asks_peers_only_if_the_node_does_not_know_the_
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 @simulated
-async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitions(seed: int) -> None:
-    """Nodes crash, restart and get partitioned. Each client sends the highest version that it has seen as Min-Version.
-    No local or linearizable read may return an older version. No linearizable read may miss an acknowledged push.
+async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitions(
+    seed: int,
+) -> None:
+    """Nodes crash, restart and get partitioned. Each client sends the highest version that it has
+    seen as Min-Version. No local or linearizable read may return an older version. No linearizable
+    read may miss an acknowledged push.
     """
     chance = random.Random(seed)
     crashes = cuts = served = 0
     async with cluster_with_repository(read_timeout_s=2.0) as cluster:
-        cluster.network.rule = lambda sender, to, message: None if chance.random() < 0.03 else chance.random() * 0.02
+        cluster.network.rule = lambda sender, to, message: (
+            None if chance.random() < 0.03 else chance.random() * 0.02
+        )
         acknowledged = 0
         ended = asyncio.Event()
 
         async def answered(ask: Callable[[NodeId], Coroutine[Any, Any, Got]]) -> Got | None:
-            """Queries a random running node. Returns None if the node fails, is killed or times out."""
+            """Queries a random running node.
+            Returns None if the node fails, is killed or times out."""
             node = chance.choice([node for node in (A, B, C) if cluster[node].up])
             task = asyncio.ensure_future(ask(node))
             await asyncio.wait({task}, timeout=5)
@@ -508,7 +586,9 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
             (answer,) = await asyncio.gather(task, return_exceptions=True)
             if isinstance(answer, BaseException):
                 gone = isinstance(answer, AssertionError) and not cluster[node].up
-                assert gone or isinstance(answer, StorageError | ReadUnavailable | asyncio.CancelledError), answer
+                assert gone or isinstance(
+                    answer, StorageError | ReadUnavailable | asyncio.CancelledError
+                ), answer
                 return None
             return answer
 
@@ -518,7 +598,11 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
                 ref = RefName(f"refs/heads/{number}")
                 push = partial(cluster.push, new=number, ref=ref, content=b"%d" % number)
                 outcome = await answered(push)
-                if outcome is not None and outcome.kind is OutcomeKind.COMMITTED and outcome.position is not None:
+                if (
+                    outcome is not None
+                    and outcome.kind is OutcomeKind.COMMITTED
+                    and outcome.position is not None
+                ):
                     acknowledged = max(acknowledged, outcome.position.version)
                 await asyncio.sleep(chance.random() * 0.3)
             ended.set()
@@ -528,12 +612,16 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
             seen = 1  # the version that created the repository
             while not ended.is_set():
                 before = acknowledged
-                register = await answered(partial(cluster.read, consistency=consistency, at_least=seen))
+                register = await answered(
+                    partial(cluster.read, consistency=consistency, at_least=seen)
+                )
                 if register is not None:
                     served += 1
                     assert register.position.version >= seen, f"seed {seed}: back in time"
                     if consistency is Consistency.LINEARIZABLE:
-                        assert register.position.version >= before, f"seed {seed}: an acknowledged push is missing"
+                        assert register.position.version >= before, (
+                            f"seed {seed}: an acknowledged push is missing"
+                        )
                     seen = register.position.version
                 await asyncio.sleep(chance.random() * 0.1)
 
@@ -541,13 +629,16 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
             nonlocal crashes, cuts
             while not ended.is_set():
                 victim = chance.choice((A, B, C))
-                if crashes == 0 or (cuts and chance.random() < 0.5):  # every seed causes at least one crash and one partition
+                # Every seed causes at least one crash and one partition.
+                if crashes == 0 or (cuts and chance.random() < 0.5):
                     await cluster[victim].crash()
                     crashes += 1
                     await asyncio.sleep(chance.random() * 3)
                     await cluster[victim].start()
                 else:
-                    cluster.network.cut = {frozenset((victim, other)) for other in (A, B, C) if other != victim}
+                    cluster.network.cut = {
+                        frozenset((victim, other)) for other in (A, B, C) if other != victim
+                    }
                     cuts += 1
                     await asyncio.sleep(chance.random() * 3)
                     cluster.network.cut = set()
@@ -559,7 +650,11 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
             finally:
                 ended.set()
 
-        works = [write(), disturb(), *(read(consistency) for consistency in (*Consistency, *Consistency))]
+        works = [
+            write(),
+            disturb(),
+            *(read(consistency) for consistency in (*Consistency, *Consistency)),
+        ]
         await asyncio.gather(*map(to_its_end, works))
         assert acknowledged > 20
         assert served > 100
@@ -572,7 +667,8 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
 
 @simulated
 async def test_a_suspended_node_serves_immediately_when_it_is_resumed() -> None:
-    """After SIGSTOP, the node's heartbeat timers have expired. The node must not suspect all its peers and refuse reads."""
+    """After SIGSTOP, the node's heartbeat timers have expired.
+    The node must not suspect all its peers and refuse reads."""
     async with cluster_with_repository() as cluster:
         await cluster.push(A, 1)
         await cluster.settle(2)
@@ -588,7 +684,8 @@ async def test_a_suspended_node_serves_immediately_when_it_is_resumed() -> None:
         cluster.network.rule = lost(Pong)
         await cluster.settle(0.7)
         stand_still(10.0)
-        await cluster.settle(2)  # after the pause, a peer is suspected if it misses one more heartbeat
+        # After the pause, a peer is suspected if it misses one more heartbeat.
+        await cluster.settle(2)
         assert {peer.state for peer in cluster[A].service.status.state().peers} == {"suspected"}
 
 

@@ -1,4 +1,5 @@
-"""Tests how each node reports running, unknown and settled transactions, before and after a crash."""
+"""Tests how each node reports running, unknown and settled transactions, before and after a
+crash."""
 
 import asyncio
 
@@ -8,7 +9,15 @@ from node.protocol.messages import Abort, Commit, Message, Prepare, Vote
 from node.protocol.model.ids import NodeId, RefName, TxnId
 from tests.support.in_process.insides import transactions
 from tests.support.in_process.outcomes import record_of, vanish
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 from tests.support.waiting import until
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -41,7 +50,12 @@ async def test_every_node_reports_a_committed_transaction_with_its_votes_and_pha
 @simulated
 async def test_a_recreated_repository_does_not_show_the_transactions_of_its_predecessor() -> None:
     async with InProcessCluster() as cluster:
-        outcomes = [await cluster.create(), await cluster.push(A, 1), await cluster.delete(), await cluster.create()]
+        outcomes = [
+            await cluster.create(),
+            await cluster.push(A, 1),
+            await cluster.delete(),
+            await cluster.create(),
+        ]
         outcomes.append(await cluster.push(B, 2))
         await cluster.settle(1)
         service = cluster[A].service
@@ -49,7 +63,8 @@ async def test_a_recreated_repository_does_not_show_the_transactions_of_its_pred
         async def seen(**more: bool) -> tuple[list[int], list[bool]]:
             history = await service.inspector.history(NAME, 0, 9, **more)
             known = [
-                await service.outcomes.transaction(outcome.txn, by=Credential(), **more) is not None for outcome in outcomes
+                await service.outcomes.transaction(outcome.txn, by=Credential(), **more) is not None
+                for outcome in outcomes
             ]
             return [entry.change.position.version for entry in history], known
 
@@ -60,7 +75,9 @@ async def test_a_recreated_repository_does_not_show_the_transactions_of_its_pred
 @simulated
 async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: 0.3 if isinstance(message, Prepare) else QUICK
+        cluster.network.rule = lambda sender, to, message: (
+            0.3 if isinstance(message, Prepare) else QUICK
+        )
         txn = cluster[A].next_txn
         pushing = asyncio.create_task(cluster.push(A, 1))
         await asyncio.sleep(0.1)
@@ -72,7 +89,9 @@ async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
 @simulated
 async def test_the_receiving_node_eventually_records_the_outcome_of_an_undecided_push() -> None:
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare | Abort) else QUICK
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Prepare | Abort) else QUICK
+        )
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.kind is UNKNOWN
         record = await record_of(cluster, A, outcome.txn)
@@ -133,10 +152,13 @@ async def test_a_push_known_only_to_a_dead_coordinator_is_not_reported_as_aborte
 
 @simulated
 async def test_a_restarted_coordinator_learns_the_outcome_settled_by_other_nodes() -> None:
-    """A crashes with a change that only it has accepted. After its restart, every node reports the same outcome."""
+    """A crashes with a change that only it has accepted.
+    After its restart, every node reports the same outcome."""
     async with cluster_with_repository(settle_s=1) as cluster:
         # A's own acceptance is durable, but its prepare reaches no peer before the crash.
-        cluster.network.rule = lambda sender, to, message: None if sender == A and isinstance(message, Prepare) else QUICK
+        cluster.network.rule = lambda sender, to, message: (
+            None if sender == A and isinstance(message, Prepare) else QUICK
+        )
         txn = cluster[A].next_txn
         pushing: asyncio.Task[object] = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await asyncio.sleep(0.05)
@@ -155,7 +177,8 @@ async def test_a_restarted_coordinator_learns_the_outcome_settled_by_other_nodes
 
 @simulated
 async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> None:
-    """C accepted the change, but B accepted an abort at a higher ballot. Only B and C learn the final outcome."""
+    """C accepted the change, but B accepted an abort at a higher ballot.
+    Only B and C learn the final outcome."""
     async with cluster_with_repository(settle_s=1) as cluster:
 
         def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
@@ -216,7 +239,8 @@ async def test_a_retried_push_can_be_looked_up_by_its_first_and_last_ids() -> No
 
 @simulated
 async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(monkeypatch) -> None:
-    """A retry gets a new ID, but the client knows only the first ID (C6). The test stops node A from delegating the retry."""
+    """A retry gets a new ID, but the client knows only the first ID (C6).
+    The test stops node A from delegating the retry."""
     monkeypatch.setattr("node.service.write.writes.may_delegate", lambda *_: False)
     async with cluster_with_repository(settle_s=1) as cluster:
         replica = await cluster[A].replica()
@@ -234,7 +258,8 @@ async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(mon
         cluster.network.rule = rule
         pushing: asyncio.Task[object] = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await asyncio.sleep(0.1)
-        # Another change is committed at that version, so A's change is aborted and retried under a new ID.
+        # Another change is committed at that version, so A's change is aborted and retried under a
+        # new ID.
         rival = await cluster.push(B, 9, content=b"y", ref=MAIN_OTHER)
         assert rival.kind is COMMITTED
         for _ in range(400):
@@ -258,7 +283,9 @@ async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(mon
 
 
 @simulated
-async def test_the_record_still_names_the_settling_node_after_the_coordinator_answers_late() -> None:
+async def test_the_record_still_names_the_settling_node_after_the_coordinator_answers_late() -> (
+    None
+):
     async with cluster_with_repository(settle_s=1) as cluster:
 
         def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:

@@ -1,4 +1,5 @@
-"""Every ``unknown`` outcome can be resolved, even if the coordinator loses its disk. An ``aborted`` outcome is final."""
+"""Every ``unknown`` outcome can be resolved, even if the coordinator loses its disk.
+An ``aborted`` outcome is final."""
 
 import asyncio
 import random
@@ -14,7 +15,15 @@ from node.protocol.messages import Abort, Claim, Commit, Message, Prepare, Query
 from node.protocol.model.ids import NodeId, RefName, RepoId, TxnId
 from node.replica.transactions.settling import SETTLE_EVERY_S
 from tests.support.in_process.outcomes import ABORTED, COMMITTED, QUICK, UNKNOWN, ask, lose
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 from tests.support.waiting import until
 
 OTHER = RefName("refs/heads/other")
@@ -27,7 +36,8 @@ async def lose_disk(cluster: InProcessCluster, node: NodeId) -> None:
 
 
 async def unknown_that_nobody_got(cluster: InProcessCluster) -> Outcome:
-    """Pushes through A while all prepares and aborts are dropped, then wipes A's disk. Returns the unknown outcome."""
+    """Pushes through A while all prepares and aborts are dropped, then wipes A's disk.
+    Returns the unknown outcome."""
     lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
     told = await cluster.push(A, 1, content=b"x")
     assert told.kind is UNKNOWN
@@ -41,7 +51,9 @@ async def test_a_push_is_aborted_for_good_if_no_surviving_node_received_it() -> 
         told = await unknown_that_nobody_got(cluster)
         assert told.base == Base(NAME.key, 1)
         assert await cluster[B].service.outcomes.transaction(told.txn, by=Credential()) is None
-        prepare = next(message for *_, message in reversed(cluster.network.log) if isinstance(message, Prepare))
+        prepare = next(
+            message for *_, message in reversed(cluster.network.log) if isinstance(message, Prepare)
+        )
         for node in (B, C):
             record = await ask(cluster, node, told)
             assert record.outcome == ABORTED
@@ -78,7 +90,12 @@ async def test_without_a_majority_the_outcome_stays_unknown() -> None:
 @simulated
 async def test_a_push_is_reported_as_committed_if_one_surviving_voter_accepted_it() -> None:
     async with cluster_with_repository(settle_s=1) as cluster:
-        lose(cluster, lambda sender, to, m: isinstance(m, Abort | Vote | Claim) or (isinstance(m, Prepare) and to == B))
+        lose(
+            cluster,
+            lambda sender, to, m: (
+                isinstance(m, Abort | Vote | Claim) or (isinstance(m, Prepare) and to == B)
+            ),
+        )
         told = await cluster.push(A, 1, content=b"x")
         await lose_disk(cluster, A)
         record = await ask(cluster, B, told)
@@ -91,7 +108,8 @@ async def test_a_push_is_reported_as_committed_if_one_surviving_voter_accepted_i
 
 @simulated
 async def test_an_abort_of_an_earlier_push_does_not_prove_that_a_later_push_was_aborted() -> None:
-    """B and C accepted an earlier abort on the same base. A is down but still has the push, which is committed later."""
+    """B and C accepted an earlier abort on the same base.
+    A is down but still has the push, which is committed later."""
     async with cluster_with_repository(settle_s=1) as cluster:
         earlier = await ask(cluster, B, Outcome(UNKNOWN, TxnId("earlier"), base=Base(NAME.key, 1)))
         assert earlier.outcome is ABORTED
@@ -130,11 +148,21 @@ async def test_a_retried_push_reports_the_id_and_base_of_its_last_attempt(how: s
     """The first try is aborted on base 1, and the second is committed on base 2."""
     async with cluster_with_repository(settle_s=1) as cluster:
         first = cluster[A].next_txn
-        lose(cluster, lambda sender, to, m: (isinstance(m, Prepare) and sender == A) or (isinstance(m, Vote) and to == A))
+        lose(
+            cluster,
+            lambda sender, to, m: (
+                (isinstance(m, Prepare) and sender == A) or (isinstance(m, Vote) and to == A)
+            ),
+        )
         pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await asyncio.sleep(0.1)
         assert (await cluster.push(B, 9, ref=OTHER)).kind is COMMITTED
-        lose(cluster, lambda sender, to, m: isinstance(m, Abort) or (isinstance(m, Vote | Commit | Claim) and sender != A))
+        lose(
+            cluster,
+            lambda sender, to, m: (
+                isinstance(m, Abort) or (isinstance(m, Vote | Commit | Claim) and sender != A)
+            ),
+        )
         replica = await cluster[C].replica()
         await until(lambda: replica.in_doubt and replica.register.position.version == 2)
         if how == "its time is over":
@@ -180,7 +208,9 @@ async def test_unknown_outcomes_can_be_resolved_across_creations_and_deletions()
         for node in (A, B, C):
             records = [await ask(cluster, node, told) for told in (creation, lost, done)]
             assert [record.outcome for record in records] == [ABORTED, ABORTED, COMMITTED]
-            assert not any(record.actor or record.votes for record in records), "they are an earlier repository's"
+            assert not any(record.actor or record.votes for record in records), (
+                "they are an earlier repository's"
+            )
 
 
 @simulated
@@ -188,44 +218,72 @@ async def test_many_concurrent_lookups_cause_few_proposals() -> None:
     async with cluster_with_repository() as cluster:
         began_at = cluster[B].clock.now()
         for batch in range(5):
-            asked = [Outcome(UNKNOWN, TxnId(f"t{batch}-{number}"), base=Base(NAME.key, 1)) for number in range(20)]
-            assert {record.outcome for record in await asyncio.gather(*(ask(cluster, B, told) for told in asked))} == {ABORTED}
-        assert cluster.network.sent[B, "Abort"] / 2 <= 1 + (cluster[B].clock.now() - began_at) / SETTLE_EVERY_S
+            asked = [
+                Outcome(UNKNOWN, TxnId(f"t{batch}-{number}"), base=Base(NAME.key, 1))
+                for number in range(20)
+            ]
+            assert {
+                record.outcome
+                for record in await asyncio.gather(*(ask(cluster, B, told) for told in asked))
+            } == {ABORTED}
+        assert (
+            cluster.network.sent[B, "Abort"] / 2
+            <= 1 + (cluster[B].clock.now() - began_at) / SETTLE_EVERY_S
+        )
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.long)])
 @simulated
 async def test_reported_outcomes_stay_consistent_under_random_faults(nodes: int) -> None:
-    """Messages are lost or late while pushes compete, coordinators crash or lose their disks, and all nodes are queried."""
+    """Messages are lost or late while pushes compete, coordinators crash or lose their disks, and
+    all nodes are queried."""
     chance = random.Random(nodes)
     seen = Counter[str]()
     for _ in range(12):
-        async with InProcessCluster(tuple(NodeId(f"node-{number + 1}") for number in range(nodes))) as cluster:
+        async with InProcessCluster(
+            tuple(NodeId(f"node-{number + 1}") for number in range(nodes))
+        ) as cluster:
             await _random_faults(cluster, chance, seen)
-    assert min(seen[what] for what in ("committed", "aborted", "unknown", "wiped", "delegated")) > 0, seen
+    assert (
+        min(seen[what] for what in ("committed", "aborted", "unknown", "wiped", "delegated")) > 0
+    ), seen
 
 
-async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen: Counter[str]) -> None:
+async def _random_faults(
+    cluster: InProcessCluster, chance: random.Random, seen: Counter[str]
+) -> None:
     def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
         if chance.random() < (
-            0.6 if isinstance(message, Prepare | Abort | Vote | Commit) else 0.2 * isinstance(message, Query)
+            0.6
+            if isinstance(message, Prepare | Abort | Vote | Commit)
+            else 0.2 * isinstance(message, Query)
         ):
             return None
-        return chance.choice((QUICK, QUICK, 0.05, 1.0, 4.0)) if isinstance(message, Prepare | Abort | Vote) else QUICK
+        return (
+            chance.choice((QUICK, QUICK, 0.05, 1.0, 4.0))
+            if isinstance(message, Prepare | Abort | Vote)
+            else QUICK
+        )
 
     async def push(number: int, node: NodeId) -> None:
         await asyncio.sleep(chance.random())
         ref = RefName(f"refs/heads/b{number}")
         try:
-            told = await cluster.push(node, number + 1, ref=ref, content=b"%d" % number) if cluster[node].up else None
+            told = (
+                await cluster.push(node, number + 1, ref=ref, content=b"%d" % number)
+                if cluster[node].up
+                else None
+            )
         except NodeError:
             return
         if told is not None and told.kind is UNKNOWN:
             unknown[ref] = told
             while not calm:
                 await asyncio.sleep(chance.random())
-                await note(ref, chance.choice([box.node for box in cluster.boxes.values() if box.up]))
+                await note(
+                    ref, chance.choice([box.node for box in cluster.boxes.values() if box.up])
+                )
 
     async def note(ref: RefName, node: NodeId) -> None:
         try:
@@ -264,5 +322,9 @@ async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen:
     await cluster.push(victim, 99, ref=OTHER)
     refs = (await cluster.read(victim)).refs
     for ref, outcome in answers:
-        assert outcome in (UNKNOWN, COMMITTED if ref in refs else ABORTED), (ref, unknown[ref], answers)
+        assert outcome in (UNKNOWN, COMMITTED if ref in refs else ABORTED), (
+            ref,
+            unknown[ref],
+            answers,
+        )
         seen[outcome.value] += 1

@@ -61,14 +61,17 @@ def no_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backfill, "fill", fill)
 
 
-async def pushes(cluster: InProcessCluster, first: int, last: int, name: RepositoryName = NAME) -> None:
+async def pushes(
+    cluster: InProcessCluster, first: int, last: int, name: RepositoryName = NAME
+) -> None:
     for number in range(first, last + 1):
         outcome = await cluster.push(A, number, number - 1, content=b"pack %d" % number, name=name)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
 
 
 async def away(cluster: InProcessCluster, missed: int) -> None:
-    """Makes node-3 fall behind: pushes twice, crashes node-3, and then pushes ``missed`` more times."""
+    """Makes node-3 fall behind: pushes twice, crashes node-3, and then pushes ``missed`` more
+    times."""
     await cluster.create()
     await pushes(cluster, 1, 2)
     await cluster.settle()
@@ -81,25 +84,39 @@ async def replace_packs(cluster: InProcessCluster) -> None:
     old = (await cluster[A].replica()).register.needs(0).packs
     joined = await cluster[A].store.receive(NAME, "t", b"joined")
     await cluster[A].store.stage_inline(zip(joined.packs, joined.inline, strict=True))
-    request = Request("join", "gitquorum", A, 0, packs=joined.packs, replaces=tuple(pack.name for pack in old))
-    outcome = await (await cluster[A].replica()).submit(Submitted(ChangeKind.PACK, request, cluster[A].clock.now() + 2))
+    request = Request(
+        "join", "gitquorum", A, 0, packs=joined.packs, replaces=tuple(pack.name for pack in old)
+    )
+    outcome = await (await cluster[A].replica()).submit(
+        Submitted(ChangeKind.PACK, request, cluster[A].clock.now() + 2)
+    )
     assert outcome.kind is OutcomeKind.COMMITTED, outcome
     await cluster.settle()
     for box in (box for box in cluster.boxes.values() if box.up):
         await box.journal.flush()
         for pack in old:
-            for place in (box.store.repositories[str(NAME)].packs, box.store.small, box.store.staged):
+            for place in (
+                box.store.repositories[str(NAME)].packs,
+                box.store.small,
+                box.store.staged,
+            ):
                 place.pop(pack.sha256, None)
 
 
 async def level(cluster: InProcessCluster, name: RepositoryName = NAME) -> None:
-    """Asserts that node-3 has caught up with node-1: it has the same repository state, all packs, and the full history."""
+    """Asserts that node-3 has caught up with node-1: it has the same repository state, all packs,
+    and the full history."""
     await cluster.settle(30)
     here, there = [(await cluster[node].replica(name)).register for node in (C, A)]
     assert here == there
     assert len(await cluster.positions(name)) == 1
-    assert {pack.sha256 for pack in here.needs(0).packs} <= cluster[C].store.repositories[str(name)].packs.keys()
-    histories = [[entry.change for entry in await cluster[node].journal.history(name.key, 0, 1000)] for node in (C, A)]
+    assert {pack.sha256 for pack in here.needs(0).packs} <= cluster[C].store.repositories[
+        str(name)
+    ].packs.keys()
+    histories = [
+        [entry.change for entry in await cluster[node].journal.history(name.key, 0, 1000)]
+        for node in (C, A)
+    ]
     assert histories[0] == histories[1]
     assert not await cluster[C].journal.skipped(name.key)
     await cluster[C].journal.flush()
@@ -108,16 +125,27 @@ async def level(cluster: InProcessCluster, name: RepositoryName = NAME) -> None:
 
 @pytest.mark.parametrize("lost_disk", [False, True])
 @simulated
-async def test_a_node_that_is_far_behind_downloads_a_snapshot(asked: list[Any], lost_disk: bool) -> None:
+async def test_a_node_that_is_far_behind_downloads_a_snapshot(
+    asked: list[Any], lost_disk: bool
+) -> None:
     async with InProcessCluster() as cluster:
         await away(cluster, 3 * FAR)
         if lost_disk:
             cluster[C].wipe()
         await cluster[C].start()
         await level(cluster)
-        assert [question.page for question in asked if isinstance(question, SnapshotWanted)] == [0, 1, 2, 3, 4, 5]
+        assert [question.page for question in asked if isinstance(question, SnapshotWanted)] == [
+            0,
+            1,
+            2,
+            3,
+            4,
+            5,
+        ]
         assert sum(isinstance(question, History) and question.with_packs for question in asked) == 1
-        assert not any(isinstance(question, Download) for question in asked), "small packs ride along"
+        assert not any(isinstance(question, Download) for question in asked), (
+            "small packs ride along"
+        )
         await cluster[B].crash()
         await pushes(cluster, 3 * FAR + 3, 3 * FAR + 4)
 
@@ -133,7 +161,9 @@ async def test_a_node_that_is_slightly_behind_catches_up_from_history(asked: lis
 
 @pytest.mark.parametrize("lost_disk", [False, True])
 @simulated
-async def test_a_snapshot_is_used_when_needed_packs_are_gone(asked: list[Any], lost_disk: bool) -> None:
+async def test_a_snapshot_is_used_when_needed_packs_are_gone(
+    asked: list[Any], lost_disk: bool
+) -> None:
     async with InProcessCluster() as cluster:
         await away(cluster, 2)
         await replace_packs(cluster)
@@ -172,7 +202,9 @@ async def test_a_damaged_replica_is_readmitted_once_a_repack_replaces_its_lost_p
 
 @pytest.mark.parametrize("name", [NAME, RepositoryName("alice", "Project")])
 @simulated
-async def test_a_snapshot_of_a_recreated_repository_removes_the_data_of_its_predecessor(name: RepositoryName) -> None:
+async def test_a_snapshot_of_a_recreated_repository_removes_the_data_of_its_predecessor(
+    name: RepositoryName,
+) -> None:
     """The old repository has two packs. The new repository contains only the first one."""
     async with InProcessCluster() as cluster:
         await away(cluster, FAR)
@@ -181,12 +213,17 @@ async def test_a_snapshot_of_a_recreated_repository_removes_the_data_of_its_pred
         await pushes(cluster, 1, 1, name)
         await cluster[C].start()
         await level(cluster, name)
-        assert {key: len(each.packs) for key, each in cluster[C].store.repositories.items()} == {str(name): 1}
+        assert {key: len(each.packs) for key, each in cluster[C].store.repositories.items()} == {
+            str(name): 1
+        }
 
 
 @simulated
-async def test_a_paginated_rejoin_removes_all_data_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The deleted repository shares a pack with its successor. Reusing the old folder would expose objects that peers lack."""
+async def test_a_paginated_rejoin_removes_all_data_of_a_deleted_repository(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The deleted repository shares a pack with its successor.
+    Reusing the old folder would expose objects that peers lack."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
     async with InProcessCluster() as cluster:
         await away(cluster, 0)
@@ -203,7 +240,10 @@ async def test_a_paginated_rejoin_removes_all_data_of_a_deleted_repository(monke
         await cluster[C].start()
         await level(cluster)
         assert cluster[C].journal.identity.incarnation == 2
-        assert {each.pack for each in cluster[C].store.repositories[str(NAME)].packs.values()} == {b"pack 1", b"pack 9"}
+        assert {each.pack for each in cluster[C].store.repositories[str(NAME)].packs.values()} == {
+            b"pack 1",
+            b"pack 9",
+        }
 
 
 @simulated
@@ -234,7 +274,9 @@ async def test_only_requests_for_skipped_history_are_refused() -> None:
 
 
 @simulated
-async def test_a_ready_node_reports_whether_its_history_is_complete(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_ready_node_reports_whether_its_history_is_complete(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """An operator checks that the history is complete before replacing the next disk."""
 
     async def nobody_has_it(*_: object) -> None:
@@ -248,8 +290,12 @@ async def test_a_ready_node_reports_whether_its_history_is_complete(monkeypatch:
                 await cluster[C].start()
                 await cluster.settle()
                 assert cluster[C].service.status.state().write_ready
-                assert [cluster[node].service.status.state().history_whole for node in (A, B, C)] == [True, True, False]
-                assert [Figures.of(cluster[node].runtime)("history_whole") for node in (A, B, C)] == [1, 1, 0]
+                assert [
+                    cluster[node].service.status.state().history_whole for node in (A, B, C)
+                ] == [True, True, False]
+                assert [
+                    Figures.of(cluster[node].runtime)("history_whole") for node in (A, B, C)
+                ] == [1, 1, 0]
                 await cluster[C].crash()
         await cluster[C].start()
         await until(lambda: cluster[C].service.status.state().history_whole)
@@ -257,7 +303,9 @@ async def test_a_ready_node_reports_whether_its_history_is_complete(monkeypatch:
 
 
 @simulated
-async def test_the_download_of_history_continues_after_an_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_download_of_history_continues_after_an_internal_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     errors = [RuntimeError("planted")]
 
     async def fill(*arguments: Any, real: Any = backfill.fill) -> None:
@@ -275,7 +323,9 @@ async def test_the_download_of_history_continues_after_an_internal_error(monkeyp
 
 
 @simulated
-async def test_skipped_history_is_backfilled_even_after_a_second_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_skipped_history_is_backfilled_even_after_a_second_snapshot(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with InProcessCluster() as cluster:
         with monkeypatch.context() as patch:
             patch.setattr(backfill.Backfill, "run", lambda _: asyncio.Event().wait())
@@ -298,7 +348,9 @@ async def test_a_snapshot_with_a_wrong_ref_is_refused(monkeypatch: pytest.Monkey
     async def lying(self: PeerHistory, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
         page = await plain(self, sender, question)
         lies.append(page)
-        return structs.replace(page, refs=tuple((RefName(f"{name}-2"), *rest) for name, *rest in page.refs))
+        return structs.replace(
+            page, refs=tuple((RefName(f"{name}-2"), *rest) for name, *rest in page.refs)
+        )
 
     async with InProcessCluster() as cluster:
         await away(cluster, 2 * FAR)
@@ -311,8 +363,11 @@ async def test_a_snapshot_with_a_wrong_ref_is_refused(monkeypatch: pytest.Monkey
 
 
 @simulated
-async def test_a_snapshot_keeps_its_packs_when_the_fsync_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The snapshot may have reached the journal despite the error, so its packs may be needed after a restart."""
+async def test_a_snapshot_keeps_its_packs_when_the_fsync_fails(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The snapshot may have reached the journal despite the error, so its packs may be needed after
+    a restart."""
     async with InProcessCluster() as cluster:
         await away(cluster, 3 * FAR)
         journal = cluster[C].journal

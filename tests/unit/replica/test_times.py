@@ -1,4 +1,5 @@
-"""A transaction record shows the duration of each phase, and ``tx show`` identifies the slow voter and the cause."""
+"""A transaction record shows the duration of each phase, and ``tx show`` identifies the slow voter
+and the cause."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -16,7 +17,17 @@ from node.protocol.model.ids import ZERO_OID, NodeId
 from node.replica.messaging import Messaging
 from node.replica.transactions.times import PHASES
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 
 QUICK = 0.001
 
@@ -39,8 +50,12 @@ async def test_a_slow_disk_is_identified_for_each_of_twenty_pushes(slow: NodeId)
         await ready(cluster)
         cluster[slow].journal.write_s = 0.05
         for number in range(20):
-            body = await shown(cluster, await cluster.push(A, number + 1, number, content=b"%d" % number))
-            assert timeline.causes(body) == [f"It waited {50 if slow == A else 52} ms for {slow}: its disk took 50 ms."]
+            body = await shown(
+                cluster, await cluster.push(A, number + 1, number, content=b"%d" % number)
+            )
+            assert timeline.causes(body) == [
+                f"It waited {50 if slow == A else 52} ms for {slow}: its disk took 50 ms."
+            ]
 
 
 @simulated
@@ -49,9 +64,13 @@ async def test_a_slow_link_is_identified_for_each_of_twenty_pushes() -> None:
         await ready(cluster)
         cluster.network.rule = lambda sender, to, message: 0.025 if C in (sender, to) else QUICK
         for number in range(20):
-            body = await shown(cluster, await cluster.push(A, number + 1, number, content=b"%d" % number))
+            body = await shown(
+                cluster, await cluster.push(A, number + 1, number, content=b"%d" % number)
+            )
             (cause,) = timeline.causes(body)
-            assert cause.startswith("It waited 50 ms for node-3: the round trip to node-3 took 50 ms")
+            assert cause.startswith(
+                "It waited 50 ms for node-3: the round trip to node-3 took 50 ms"
+            )
 
 
 @simulated
@@ -70,7 +89,12 @@ async def test_the_phase_durations_add_up_to_the_total() -> None:
             ("prepare", "7.0 ms", "█" * 8, ""),
             ("  node-1", "3.0 ms", "█" * 3, "disk 3.0 ms, work 0.0 ms"),
             ("  node-2", "7.0 ms", "█" * 8, "transit 2.0 ms, disk 5.0 ms, work 0.0 ms"),
-            ("  node-3", "27.0 ms", "█" * 30, "transit 2.0 ms, disk 25.0 ms, work 0.0 ms; delayed only the answer"),
+            (
+                "  node-3",
+                "27.0 ms",
+                "█" * 30,
+                "transit 2.0 ms, disk 25.0 ms, work 0.0 ms; delayed only the answer",
+            ),
             ("decide", "0.0 ms", " " * 8 + "█", ""),
             ("answer", "20.0 ms", " " * 8 + "█" * 22, ""),
             ("total", "27.0 ms", "", ""),
@@ -87,7 +111,9 @@ async def test_the_delay_is_attributed_to_the_voter_that_completed_the_quorum() 
         await cluster.settle(2)
         body = await shown(cluster, outcome)
         assert timeline.causes(body) == ["It waited 402 ms for node-2: its disk took 400 ms."]
-        assert [step.name for step in timeline.steps(body) if step.remark.endswith("decided without it")] == ["node-3"]
+        assert [
+            step.name for step in timeline.steps(body) if step.remark.endswith("decided without it")
+        ] == ["node-3"]
 
 
 @simulated
@@ -97,14 +123,20 @@ async def test_a_vote_received_after_the_client_response_is_added_to_the_record(
         cluster[C].journal.write_s = 0.3
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.confirmed == 2
-        assert timeline.causes(await shown(cluster, outcome)) == ["It waited 102 ms for node-3, and got no answer."]
+        assert timeline.causes(await shown(cluster, outcome)) == [
+            "It waited 102 ms for node-3, and got no answer."
+        ]
         await cluster.settle(1)
-        assert timeline.causes(await shown(cluster, outcome)) == ["It waited 102 ms for node-3: its disk took 300 ms."]
+        assert timeline.causes(await shown(cluster, outcome)) == [
+            "It waited 102 ms for node-3: its disk took 300 ms."
+        ]
 
 
 @pytest.mark.parametrize("way_s", [QUICK / 2, QUICK * 4])
 @simulated
-async def test_a_full_disk_is_reported_even_if_that_node_votes_after_the_decision(way_s: float) -> None:
+async def test_a_full_disk_is_reported_even_if_that_node_votes_after_the_decision(
+    way_s: float,
+) -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[C].store.free = 0
@@ -121,12 +153,22 @@ async def test_a_full_disk_is_reported_even_if_that_node_votes_after_the_decisio
 async def test_an_aborted_push_records_the_duration_of_its_prepare_and_its_abort() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else QUICK
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Prepare) else QUICK
+        )
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.kind is OutcomeKind.ABORTED
         body = await shown(cluster, outcome)
-        assert body["phases_ms"] == {"judge": 0, "stage": 0, "queue": 0, "prepare": 2000, "abort": 2}
-        assert timeline.causes(body) == ["It waited 2000 ms for node-2 and node-3, and got no answer."]
+        assert body["phases_ms"] == {
+            "judge": 0,
+            "stage": 0,
+            "queue": 0,
+            "prepare": 2000,
+            "abort": 2,
+        }
+        assert timeline.causes(body) == [
+            "It waited 2000 ms for node-2 and node-3, and got no answer."
+        ]
 
 
 @simulated
@@ -147,7 +189,9 @@ async def test_the_delay_from_a_lost_prepare_message_is_attributed_to_the_networ
 
 
 @simulated
-async def test_only_the_total_time_is_shown_for_a_voter_on_an_older_release(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_the_total_time_is_shown_for_a_voter_on_an_older_release(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     complete = Messaging._complete_vote
 
     def older(messages: Messaging, vote: Vote, request: Any) -> Vote:
@@ -158,8 +202,12 @@ async def test_only_the_total_time_is_shown_for_a_voter_on_an_older_release(monk
         await ready(cluster)
         cluster[C].journal.write_s = 0.05
         body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
-        assert timeline.causes(body) == ["It waited 52 ms for node-3, which reported no timing details."]
-        assert ("  node-3", "52.0 ms", "█" * 30, "delayed only the answer") in timeline.picture(body)
+        assert timeline.causes(body) == [
+            "It waited 52 ms for node-3, which reported no timing details."
+        ]
+        assert ("  node-3", "52.0 ms", "█" * 30, "delayed only the answer") in timeline.picture(
+            body
+        )
 
 
 @pytest.mark.parametrize("size", [10, 100_000])
@@ -172,7 +220,9 @@ async def test_the_upload_time_of_the_client_is_not_counted(size: int) -> None:
 
     async with InProcessCluster() as cluster:
         await ready(cluster)
-        outcome = await push_to(cluster[A].service, NAME, [Command(MAIN, ZERO_OID, oid(1))], slowly())
+        outcome = await push_to(
+            cluster[A].service, NAME, [Command(MAIN, ZERO_OID, oid(1))], slowly()
+        )
         phases = (await shown(cluster, outcome))["phases_ms"]
         assert phases["judge"] == 0
         assert (phases["stage"] > 0) == (size > 10), "a large pack is copied before the vote"

@@ -16,7 +16,14 @@ from node.access import operators, parts
 from node.access.records import ACCESS_REPOSITORY, RecordRefused, User
 from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
-from node.ports.errors import AccessRefused, Busy, DiskFull, PackRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.errors import (
+    AccessRefused,
+    Busy,
+    DiskFull,
+    PackRefused,
+    ReadUnavailable,
+    RepositoryAbsent,
+)
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.ids import OwnerId
@@ -26,7 +33,18 @@ from node.service.access.authorizer import FOLLOW_SHARE, QUERY_TIMEOUT_S
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, B, C, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    OPERATOR,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 from tests.support.in_process.runtime import stream as pack
 from tests.support.values.access import tokens, user
 from tests.support.waiting import until
@@ -39,12 +57,16 @@ def closed(**settings: Any) -> InProcessCluster:
     return InProcessCluster(access="tokens", **settings)
 
 
-async def edit(cluster: InProcessCluster, patch: dict[str, Any], node: Any = A, by: Credential = OPERATOR) -> None:
+async def edit(
+    cluster: InProcessCluster, patch: dict[str, Any], node: Any = A, by: Credential = OPERATOR
+) -> None:
     outcome = await cluster[node].service.edits.edit(by, patch)
     assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
 
 
-async def answer(cluster: InProcessCluster, node: Any, secret: str, right: Right = Right.READ, on: Any = NAME.key) -> Ruling:
+async def answer(
+    cluster: InProcessCluster, node: Any, secret: str, right: Right = Right.READ, on: Any = NAME.key
+) -> Ruling:
     decision = await cluster[node].service.access.decide(Credential.of(secret), right, on)
     return decision.answer  # type: ignore[no-any-return]
 
@@ -92,8 +114,11 @@ async def test_a_node_does_not_use_stale_rights_after_being_frozen() -> None:
         assert await answer(cluster, A, "ada-read") is Ruling.UNKNOWN
 
 
-def slow_down_reads(cluster: InProcessCluster, node: Any, monkeypatch: pytest.MonkeyPatch, *delays_s: float) -> list[float]:
-    """Delays the node's next queries after the majority has answered. Returns the delays that have not been used yet."""
+def slow_down_reads(
+    cluster: InProcessCluster, node: Any, monkeypatch: pytest.MonkeyPatch, *delays_s: float
+) -> list[float]:
+    """Delays the node's next queries after the majority has answered.
+    Returns the delays that have not been used yet."""
     reader = cluster[node].service.access._reader
     left = list(delays_s)
     read = reader.linearizable
@@ -108,7 +133,9 @@ def slow_down_reads(cluster: InProcessCluster, node: Any, monkeypatch: pytest.Mo
 
 
 @simulated
-async def test_a_client_waits_for_a_slow_confirmation_but_a_probe_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_waits_for_a_slow_confirmation_but_a_probe_does_not(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         left = slow_down_reads(cluster, C, monkeypatch, 8, 8)
@@ -118,7 +145,9 @@ async def test_a_client_waits_for_a_slow_confirmation_but_a_probe_does_not(monke
 
 
 @simulated
-async def test_a_confirmation_that_took_longer_than_the_maximum_age_grants_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_confirmation_that_took_longer_than_the_maximum_age_grants_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster.settle()
@@ -163,10 +192,14 @@ async def test_names_and_rights_are_written_and_confirmed_on_slow_disks() -> Non
             service = cluster[node].service
             name = RepositoryName("ada", node)
             assert await answer(cluster, node, "eve-read") is Ruling.UNIDENTIFIED
-            assert (await service.names.create(name, by=ada, head=None, key=None)).kind is OutcomeKind.COMMITTED
+            assert (
+                await service.names.create(name, by=ada, head=None, key=None)
+            ).kind is OutcomeKind.COMMITTED
             await edit(cluster, {f"user-{node}": user(node)}, node, ada)
             found = await service.access.resolve(name, ada)
-            renamed = await service.names.rename(found, RepositoryName("ada", f"{node}-new"), by=ada)
+            renamed = await service.names.rename(
+                found, RepositoryName("ada", f"{node}-new"), by=ada
+            )
             assert renamed.kind is OutcomeKind.COMMITTED
 
         await asyncio.gather(*map(work, (A, B, C)))
@@ -177,10 +210,14 @@ async def test_names_and_rights_are_written_and_confirmed_on_slow_disks() -> Non
 async def test_concurrent_edits_do_not_undo_each_other() -> None:
     async with closed() as cluster:
         await edit(cluster, {name: user(name) for name in ("ada", "bob", "eve")})
-        patches = [(node, name) for node, name in zip((A, B, C), ("ada", "bob", "eve"), strict=True)]
+        patches = [
+            (node, name) for node, name in zip((A, B, C), ("ada", "bob", "eve"), strict=True)
+        ]
         acme = {"acme": {"kind": "group"}}
         await edit(cluster, acme)
-        await asyncio.gather(*(edit(cluster, {"acme": {"members": {name: "write"}}}, node) for node, name in patches))
+        await asyncio.gather(
+            *(edit(cluster, {"acme": {"members": {name: "write"}}}, node) for node, name in patches)
+        )
         await until(lambda: len(cluster[A].service.access.state.members("acme")) == 3)
 
 
@@ -194,7 +231,13 @@ async def test_a_queued_push_is_refused_if_its_user_loses_access() -> None:
         ahead = asyncio.create_task(push_to(cluster[A].service, NAME, [], pack(b""), by=ada))
         pushes = [
             asyncio.create_task(
-                push_to(cluster[A].service, NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=ada)
+                push_to(
+                    cluster[A].service,
+                    NAME,
+                    [Command(f"{MAIN}{n}", oid(0), oid(1))],
+                    pack(b"%d" % n),
+                    by=ada,
+                )
             )
             for n in range(2)
         ]
@@ -245,7 +288,9 @@ async def test_tokens_stay_valid_if_one_clock_jumps_ahead_by_a_year() -> None:
         ada = user("ada")
         ada["tokens"]["read"]["ends"] = ends
         await edit(cluster, {"ada": ada})
-        made = operators.secret("gitquorum", B, cluster[B].clock.wall_ms() // 1000, cluster.signers[B].sign)
+        made = operators.secret(
+            "gitquorum", B, cluster[B].clock.wall_ms() // 1000, cluster.signers[B].sign
+        )
         cluster[A].clock.ahead_ms = YEAR_MS
         assert await answer(cluster, A, "ada-read", on=OwnerId("ada")) is Ruling.ALLOWED
         assert (await access.credential(made)).operator == B
@@ -269,7 +314,9 @@ async def test_both_times_are_possible_if_two_clocks_disagree() -> None:
 async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
     async with closed() as cluster:
         access = cluster[A].service.access
-        stranger = await access.credential(jwt.encode({"iss": "https://login.example.org"}, "x" * 32))
+        stranger = await access.credential(
+            jwt.encode({"iss": "https://login.example.org"}, "x" * 32)
+        )
         assert "not in this node's configuration" in stranger.flaw
         assert (await access.decide(stranger, Right.FETCH, NAME.key)).answer is Ruling.UNIDENTIFIED
 
@@ -277,7 +324,9 @@ async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
 @simulated
 async def test_the_access_log_shows_each_record_before_and_after_a_change() -> None:
     async with closed() as cluster:
-        assert (await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)).changes == ()
+        assert (
+            await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)
+        ).changes == ()
         await edit(cluster, {"bob": {"kind": "user"}})
         await edit(cluster, {"bob": {"admin": True}}, B, Credential(operator=B))
         pages = []
@@ -307,7 +356,9 @@ def named(text: str) -> RepositoryName:
 
 
 async def make(cluster: InProcessCluster, text: str, secret: str, node: Any = A) -> Any:
-    return await cluster[node].service.names.create(named(text), by=Credential.of(secret), head=None, key=None)
+    return await cluster[node].service.names.create(
+        named(text), by=Credential.of(secret), head=None, key=None
+    )
 
 
 @simulated
@@ -315,7 +366,11 @@ async def test_a_rejected_duplicate_creation_does_not_alter_the_existing_setting
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "bob": user("bob")})
         await make(cluster, "ada/Web", "ada-all")
-        await edit(cluster, {"ada/web": {"grants": {"bob": "read"}, "archived": True}}, by=Credential.of("ada-all"))
+        await edit(
+            cluster,
+            {"ada/web": {"grants": {"bob": "read"}, "archived": True}},
+            by=Credential.of("ada-all"),
+        )
         assert (await make(cluster, "ada/WEB", "ada-all")).kind is OutcomeKind.REJECTED
         assert cluster[A].service.access.state.repository("ada/web").archived
 
@@ -326,12 +381,17 @@ async def test_a_new_repository_inherits_no_settings_despite_concurrent_edits() 
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
         await make(cluster, "ada/web", "ada-all")
         await edit(cluster, {"ada/web": {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
-        await cluster[A].service.writes.delete(named("ada/web"), by=Credential.of("ada-all"), key=None)  # the record remains
+        # The record remains.
+        await cluster[A].service.writes.delete(
+            named("ada/web"), by=Credential.of("ada-all"), key=None
+        )
 
         async def keep_busy() -> None:
             for number in range(10):
                 with suppress(AccessRefused, Busy, RepositoryAbsent):
-                    await edit(cluster, {"ada/web": {"about": f"{number}"}}, B, Credential.of("eve-all"))
+                    await edit(
+                        cluster, {"ada/web": {"about": f"{number}"}}, B, Credential.of("eve-all")
+                    )
 
         busy = asyncio.create_task(keep_busy())
         assert (await make(cluster, "ada/web", "ada-all")).kind is OutcomeKind.COMMITTED
@@ -353,7 +413,8 @@ async def test_only_admins_can_see_which_accounts_have_a_linked_login() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
-    """Users flood the cluster with allowed and forbidden edits. An operator must still be able to disable a user."""
+    """Users flood the cluster with allowed and forbidden edits.
+    An operator must still be able to disable a user."""
     async with closed() as cluster:
         await edit(cluster, {"eve": user("eve"), "mallory": user("mallory")})
         answers = Counter[str]()
@@ -364,10 +425,13 @@ async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
                 try:
                     if number % 2:
                         await node.edits.create_token(
-                            Credential.of("eve-all"), TokenRequest("eve", f"t{number}", "write", 1, rotate=True)
+                            Credential.of("eve-all"),
+                            TokenRequest("eve", f"t{number}", "write", 1, rotate=True),
                         )
                     else:
-                        await node.edits.edit(Credential.of("mallory-read"), {"eve": {"disabled": False}})
+                        await node.edits.edit(
+                            Credential.of("mallory-read"), {"eve": {"disabled": False}}
+                        )
                 except (AccessRefused, Busy, RecordRefused) as refusal:
                     answers[type(refusal).__name__] += 1
                     await asyncio.sleep(0.05)
@@ -385,7 +449,8 @@ async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> None:
-    """A concurrent creation must not take over the grants of the repository that was just deleted."""
+    """A concurrent creation must not take over the grants of the repository that was just
+    deleted."""
 
     async def after(delay_s: float, doing: Awaitable[Outcome]) -> Outcome:
         await asyncio.sleep(delay_s)
@@ -406,7 +471,9 @@ async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> No
             create = cluster[node].service.names.create
             deleted, made = await asyncio.gather(
                 after(-delay_s, delete(named(web), by=Credential.of("ada-all"), key=None)),
-                after(delay_s, create(named(web), by=Credential.of("ada-all"), head=None, key=None)),
+                after(
+                    delay_s, create(named(web), by=Credential.of("ada-all"), head=None, key=None)
+                ),
             )
             assert deleted.kind is OutcomeKind.COMMITTED
             outcomes.add(made.kind)
@@ -427,7 +494,11 @@ async def test_a_queued_push_is_subject_to_newly_added_rules() -> None:
         service = cluster[A].service
         bob = Credential.of("bob-all")
         pushes = [
-            asyncio.create_task(push_to(service, NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=bob))
+            asyncio.create_task(
+                push_to(
+                    service, NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=bob
+                )
+            )
             for n in range(3)
         ]
         await asyncio.sleep(0.1)
@@ -437,9 +508,13 @@ async def test_a_queued_push_is_subject_to_newly_added_rules() -> None:
         assert "push again" in str(done[-1])
 
 
-@pytest.mark.parametrize("failure", [None, PackRefused("did not receive expected object")], ids=["stale", "missing"])
+@pytest.mark.parametrize(
+    "failure", [None, PackRefused("did not receive expected object")], ids=["stale", "missing"]
+)
 @simulated
-async def test_a_push_reveals_no_refs_if_its_user_is_disabled_during_the_upload(failure: PackRefused | None) -> None:
+async def test_a_push_reveals_no_refs_if_its_user_is_disabled_during_the_upload(
+    failure: PackRefused | None,
+) -> None:
     """A large push with wrong old values must not reveal the current value of each ref."""
     async with closed() as cluster:
         await edit(cluster, {"alice": user("alice")})
@@ -453,12 +528,19 @@ async def test_a_push_reveals_no_refs_if_its_user_is_disabled_during_the_upload(
                 raise failure
 
         with pytest.raises(AccessRefused):
-            await push_to(cluster[A].service, NAME, [Command(MAIN, oid(7), oid(1))], held(), by=Credential.of("alice-all"))
+            await push_to(
+                cluster[A].service,
+                NAME,
+                [Command(MAIN, oid(7), oid(1))],
+                held(),
+                by=Credential.of("alice-all"),
+            )
 
 
 @simulated
 async def test_a_node_keeps_running_if_its_access_records_are_set_aside() -> None:
-    """The task that watches the access records must not busy-loop and starve the node's other tasks."""
+    """The task that watches the access records must not busy-loop and starve the node's other
+    tasks."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         with capture_logs() as logs:
@@ -466,7 +548,11 @@ async def test_a_node_keeps_running_if_its_access_records_are_set_aside() -> Non
             await asyncio.sleep(60)
         assert await answer(cluster, A, "ada-read") is Ruling.UNKNOWN
         assert await answer(cluster, B, "ada-read") is Ruling.ALLOWED
-        assert sorted(line["event"] for line in logs) == ["access rights not followed", "access rights not known", "alarm"]
+        assert sorted(line["event"] for line in logs) == [
+            "access rights not followed",
+            "access rights not known",
+            "alarm",
+        ]
 
 
 @simulated
@@ -476,7 +562,10 @@ async def test_an_unreadable_record_raises_an_alarm_until_it_is_removed() -> Non
             newer.setattr(parts, "encode", lambda record: b'{"kind": "robot"}')
             await edit(cluster, ADA)
         await asyncio.sleep(3)
-        assert "alarm on gitquorum/access: the record refs/tags/owner/ada" in cluster[B].service.status.state().problem
+        assert (
+            "alarm on gitquorum/access: the record refs/tags/owner/ada"
+            in cluster[B].service.status.state().problem
+        )
         await edit(cluster, {"ada": None})
         await until(lambda: not cluster[B].service.status.state().problem)
 
@@ -512,8 +601,12 @@ async def test_deleting_a_repository_revokes_its_tokens() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA | {"bob": user("bob")})
         await make(cluster, "ada/Web", "ada-all")
-        await edit(cluster, {"ada/web": {"tokens": tokens("ada/web", "read"), "grants": {"bob": "admin"}}})
-        await cluster[A].service.names.delete(named("ada/Web"), by=Credential.of("bob-all"), key=None)
+        await edit(
+            cluster, {"ada/web": {"tokens": tokens("ada/web", "read"), "grants": {"bob": "admin"}}}
+        )
+        await cluster[A].service.names.delete(
+            named("ada/Web"), by=Credential.of("bob-all"), key=None
+        )
         await asyncio.sleep(0.02)
         assert await answer(cluster, B, "ada/web-read", on="ada/web") is Ruling.UNIDENTIFIED
 
@@ -557,7 +650,9 @@ async def test_a_rotated_token_cannot_revoke_its_replacement_with_a_queued_reque
         await edit(cluster, ADA)
         await cluster[A].service.access.try_refresh()
         rotating = asyncio.create_task(
-            cluster[A].service.edits.create_token(OPERATOR, TokenRequest("ada", "read", None, 1, rotate=True))
+            cluster[A].service.edits.create_token(
+                OPERATOR, TokenRequest("ada", "read", None, 1, rotate=True)
+            )
         )
         await asyncio.sleep(0)
         with pytest.raises(AccessRefused, match="ada/read~ allows only read"):
@@ -570,7 +665,10 @@ async def test_logins_and_job_rules_must_name_a_configured_issuer() -> None:
     async with closed(issuers=(CORP,)) as cluster:
         await edit(cluster, ADA)
         await make(cluster, "ada/web", "ada-all")
-        for patch in ({"ada": {"links": {"crop": "1"}}}, {"ada/web": {"jobs": {"ci": {"issuer": "crop", "sub": "1"}}}}):
+        for patch in (
+            {"ada": {"links": {"crop": "1"}}},
+            {"ada/web": {"jobs": {"ci": {"issuer": "crop", "sub": "1"}}}},
+        ):
             with pytest.raises(RecordRefused, match=r"no issuer crop \(it has corp\)"):
                 await edit(cluster, patch)
 
@@ -592,7 +690,8 @@ async def test_refusing_a_private_repository_takes_as_long_as_refusing_an_absent
 
 @simulated
 async def test_records_not_yet_written_because_of_a_full_disk_are_not_treated_as_damaged() -> None:
-    """If a node treated unwritten records as empty, it would reject every token of the affected accounts (F2)."""
+    """If a node treated unwritten records as empty, it would reject every token of the affected
+    accounts (F2)."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster.settle(3)

@@ -1,4 +1,5 @@
-"""The concurrency limiter and the retry budget: which requests run, which wait, and which are refused."""
+"""The concurrency limiter and the retry budget: which requests run, which wait, and which are
+refused."""
 
 import asyncio
 
@@ -15,11 +16,17 @@ ONE = RepoId("alice/one")
 TWO = RepoId("alice/two")
 
 
-def limiter(at_once: int = 4, each: int = 2, waiting: int = 6, wait_s: float = 5.0) -> ConcurrencyLimiter:
-    return ConcurrencyLimiter("pushes", at_once=at_once, at_once_each=each, waiting=waiting, wait_s=wait_s)
+def limiter(
+    at_once: int = 4, each: int = 2, waiting: int = 6, wait_s: float = 5.0
+) -> ConcurrencyLimiter:
+    return ConcurrencyLimiter(
+        "pushes", at_once=at_once, at_once_each=each, waiting=waiting, wait_s=wait_s
+    )
 
 
-async def work(through: ConcurrencyLimiter, key: RepoId, takes_s: float, done: list[str], name: str = "") -> None:
+async def work(
+    through: ConcurrencyLimiter, key: RepoId, takes_s: float, done: list[str], name: str = ""
+) -> None:
     async with through.turn(key):
         await asyncio.sleep(takes_s)
         done.append(name or str(key))
@@ -91,7 +98,9 @@ async def test_a_slot_granted_at_the_moment_of_a_timeout_is_not_lost() -> None:
         done = list[str]()
         first = asyncio.create_task(work(through, ONE, 1.0 + offset, done))
         await asyncio.sleep(0)
-        await asyncio.gather(*(work(through, ONE, 0.01, done) for _ in range(3)), return_exceptions=True)
+        await asyncio.gather(
+            *(work(through, ONE, 0.01, done) for _ in range(3)), return_exceptions=True
+        )
         await first
         assert repr(through).startswith("<Limiter pushes: 0/1 run, 0 wait")
 
@@ -113,8 +122,11 @@ async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_per_second(
 # ---------------------------------------------------------------- fairness
 
 
-async def queue(through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, takes_s: float = 1.0) -> list[str]:
-    """Queues one request per client. Each character of ``clients`` is a name. Returns the names in completion order."""
+async def queue(
+    through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, takes_s: float = 1.0
+) -> list[str]:
+    """Queues one request per client. Each character of ``clients`` is a name.
+    Returns the names in completion order."""
     done: list[str] = []
 
     async def one(client: str) -> None:
@@ -175,7 +187,9 @@ async def test_a_request_waits_while_the_queue_advances_but_not_beyond_the_limit
     through = limiter(at_once=1, each=1, waiting=100)
     done = list[str]()
     began_at = LoopClock().now()
-    results = await asyncio.gather(*(work(through, ONE, 4.5, done) for _ in range(20)), return_exceptions=True)
+    results = await asyncio.gather(
+        *(work(through, ONE, 4.5, done) for _ in range(20)), return_exceptions=True
+    )
     assert len(done) == 14, "these get their turn within 60 s"
     assert all("waited 60 s" in str(error) for error in results[14:])
     assert LoopClock().now() - began_at == pytest.approx(14 * 4.5)
@@ -185,7 +199,10 @@ async def test_a_request_waits_while_the_queue_advances_but_not_beyond_the_limit
 async def test_the_progress_of_another_repository_does_not_keep_a_request_waiting() -> None:
     through = limiter(at_once=2, each=1, waiting=100)
     done = list[str]()
-    others = [asyncio.create_task(work(through, key, takes_s, done)) for key, takes_s in [(ONE, 30), *[(TWO, 1)] * 20]]
+    others = [
+        asyncio.create_task(work(through, key, takes_s, done))
+        for key, takes_s in [(ONE, 30), *[(TWO, 1)] * 20]
+    ]
     await asyncio.sleep(0)
     with pytest.raises(Busy, match="waited 5 s"):
         await work(through, ONE, 1, done)
@@ -193,13 +210,22 @@ async def test_the_progress_of_another_repository_does_not_keep_a_request_waitin
 
 
 @simulated
-async def test_a_request_waits_behind_slow_work_for_as_long_as_that_work_is_known_to_advance() -> None:
+async def test_a_request_waits_behind_slow_work_for_as_long_as_that_work_is_known_to_advance() -> (
+    None
+):
     until_at = LoopClock().now() + 12
     done = list[str]()
     through = ConcurrencyLimiter(
-        "pushes", at_once=1, at_once_each=1, waiting=8, wait_s=5, advances=lambda _: LoopClock().now() < until_at
+        "pushes",
+        at_once=1,
+        at_once_each=1,
+        waiting=8,
+        wait_s=5,
+        advances=lambda _: LoopClock().now() < until_at,
     )
-    first, second, third = await asyncio.gather(*(work(through, ONE, s, done) for s in (9, 30, 1)), return_exceptions=True)
+    first, second, third = await asyncio.gather(
+        *(work(through, ONE, s, done) for s in (9, 30, 1)), return_exceptions=True
+    )
     assert first is None
     assert second is None
     assert isinstance(third, Busy)

@@ -24,12 +24,20 @@ def cause(cluster, node):
 
 
 def stand_ins(cluster):
-    found = {node: set(box.service.routing.stand_ins(NAME.key)) for node, box in cluster.boxes.items() if box.up}
+    found = {
+        node: set(box.service.routing.stand_ins(NAME.key))
+        for node, box in cluster.boxes.items()
+        if box.up
+    }
     return {node: others for node, others in found.items() if others}
 
 
 def failing_probes(cluster):
-    return {node for node, box in cluster.boxes.items() if box.up and not box.runtime.readiness.passes_probe("read")}
+    return {
+        node
+        for node, box in cluster.boxes.items()
+        if box.up and not box.runtime.readiness.passes_probe("read")
+    }
 
 
 def fill(cluster, *nodes):
@@ -51,7 +59,9 @@ def measurements(cluster, monkeypatch):
 
 
 @simulated
-async def test_a_stalled_disk_is_noticed_before_its_write_ends_and_recovers_in_an_idle_cluster(monkeypatch):
+async def test_a_stalled_disk_is_noticed_before_its_write_ends_and_recovers_in_an_idle_cluster(
+    monkeypatch,
+):
     async with cluster_with_repository(settle_s=IDLE_S) as cluster:
         made = measurements(cluster, monkeypatch)
         cluster[C].journal.write_s = 5.0
@@ -60,7 +70,9 @@ async def test_a_stalled_disk_is_noticed_before_its_write_ends_and_recovers_in_a
         await asyncio.sleep(IDLE_S)
         assert stand_ins(cluster) == {C: {A, B}}
         assert failing_probes(cluster) == set()
-        assert cluster[C].service.status.state().problem.startswith("disk slow: a write takes 5.0 s")
+        assert (
+            cluster[C].service.status.state().problem.startswith("disk slow: a write takes 5.0 s")
+        )
         assert Figures.of(cluster[C].runtime)("degraded", cause="disk_slow") == 1
         # Healthy nodes measure only to confirm a suspicion.
         assert made.count(A) == 1
@@ -82,7 +94,10 @@ async def test_a_new_write_waits_to_see_whether_the_running_sync_is_a_stall(writ
         pushing = asyncio.create_task(cluster.push(A, 1))
         await until(lambda: cluster[C].journal.write_delay_s > 0.05, 1.0, 0.01)
         began_at = clock.now()
-        with RoutedRequest(cluster[C].service.routing, movable=True), pytest.raises(Elsewhere) if forwarded else nullcontext():
+        with (
+            RoutedRequest(cluster[C].service.routing, movable=True),
+            pytest.raises(Elsewhere) if forwarded else nullcontext(),
+        ):
             await require_local(NAME.key)
         assert 0.1 < clock.now() - began_at < min(write_s, 1.0)
         await pushing
@@ -163,7 +178,9 @@ async def test_a_node_forwards_for_a_lagging_replica_and_is_degraded_if_the_lag_
     async with cluster_with_repository() as cluster:
         await cluster[C].crash()
         await cluster.push(A, 1)
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, History) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, History) else 0.001
+        )
         await cluster[C].start()
         await asyncio.sleep(5)
         assert cause(cluster, C) is None

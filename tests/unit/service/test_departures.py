@@ -1,4 +1,5 @@
-"""Departures on three nodes with simulated time: large records, rules, races and the daily cleanup."""
+"""Departures on three nodes with simulated time: large records, rules, races and the daily
+cleanup."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -23,7 +24,11 @@ WEB = RepositoryName.parse("acme/web")
 @asynccontextmanager
 async def company(trash_days=0, **web):
     async with InProcessCluster(access="tokens", trash_days=trash_days) as cluster:
-        await edit(cluster, {name: user(name) for name in ("ada", "bob", "eve")} | {"qa": group(bob="read", eve="read")})
+        await edit(
+            cluster,
+            {name: user(name) for name in ("ada", "bob", "eve")}
+            | {"qa": group(bob="read", eve="read")},
+        )
         await edit(cluster, {"acme": group(ada="admin", bob="write")})
         await cluster[A].service.names.create(WEB, by=OPERATOR, head=None, key=None)
         await edit(cluster, {WEB.key: web})
@@ -40,7 +45,9 @@ async def listed(cluster, fate, name="bob"):
     found = []
     cursor = ""
     while cursor is not None:
-        _, effects, cursor, _ = await cluster[B].service.departures.page(OPERATOR, Departure(name, True), cursor, 40)
+        _, effects, cursor, _ = await cluster[B].service.departures.page(
+            OPERATOR, Departure(name, True), cursor, 40
+        )
         found += [each.text for each in effects if each.fate == fate]
     return found
 
@@ -52,30 +59,48 @@ async def listed(cluster, fate, name="bob"):
         ({"refs/heads/a": {"push": ["bob", "acme"]}}, []),
         ({"refs/heads/a": {"push": ["bob"], "force": []}, "refs/heads/*": {"push": []}}, []),
         ({"refs/heads/a": {"push": ["qa"]}}, ["nobody can push to refs/heads/a in acme/web"]),
-        ({"refs/heads/a": {"force": ["bob"]}}, ["nobody can force-push or delete refs/heads/a in acme/web"]),
+        (
+            {"refs/heads/a": {"force": ["bob"]}},
+            ["nobody can force-push or delete refs/heads/a in acme/web"],
+        ),
         (
             {"refs/heads/a": {"push": ["bob", "eve"]}, "refs/heads/*": {"push": ["bob", "ada"]}},
             ["nobody can push to refs/heads/a in acme/web"],
         ),
     ],
-    ids=["a role", "another member", "closed on purpose", "the other member cannot write", "force", "two rules"],
+    ids=[
+        "a role",
+        "another member",
+        "closed on purpose",
+        "the other member cannot write",
+        "force",
+        "two rules",
+    ],
 )
 @simulated
 async def test_refs_are_unusable_only_if_nobody_satisfies_all_rules(rules, unusable):
     async with company(protect=rules) as cluster:
         assert await listed(cluster, "unusable") == unusable
-        await cluster[A].service.departures.settle(OPERATOR, Departure("bob", True, successor="ada"), "")
+        await cluster[A].service.departures.settle(
+            OPERATOR, Departure("bob", True, successor="ada"), ""
+        )
         assert await listed(cluster, "unusable") == []
 
 
 @simulated
 async def test_a_successor_joins_the_rule_and_is_told_what_else_it_needs():
-    rules = {"refs/heads/a": {"push": ["bob"]}, "refs/tags/v*": {"push": ["bob", "ada"], "force": ["bob"]}}
+    rules = {
+        "refs/heads/a": {"push": ["bob"]},
+        "refs/tags/v*": {"push": ["bob", "ada"], "force": ["bob"]},
+    }
     async with company(protect=rules) as cluster:
         service = cluster[A].service
         departure = Departure("bob", True, successor="eve")
         planned = await service.departures.page(OPERATOR, departure, "", 100)
-        assert any(each.text.endswith("gitquorum repo grant acme/web eve write") for each in planned.effects)
+        assert any(
+            each.text.endswith("gitquorum repo grant acme/web eve write")
+            for each in planned.effects
+        )
         await service.departures.settle(OPERATOR, departure, "")
         await service.access.refresh()
         now = service.access.state.named(WEB.key)
@@ -87,7 +112,9 @@ async def test_a_successor_joins_the_rule_and_is_told_what_else_it_needs():
 @simulated
 async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
     made = {
-        f"t{number}": tokens(f"t{number}", "read")["read"] | {"by": ("ada/all", "bob/all")[number % 2]} for number in range(260)
+        f"t{number}": tokens(f"t{number}", "read")["read"]
+        | {"by": ("ada/all", "bob/all")[number % 2]}
+        for number in range(260)
     }
     people = [f"p{number}" for number in range(150)]
     async with company(tokens=made) as cluster:
@@ -98,7 +125,11 @@ async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
         service = cluster[A].service
         cursor = ""
         while cursor is not None:
-            cursor = (await service.departures.settle(OPERATOR, Departure("bob", True, True, "eve"), cursor)).next
+            cursor = (
+                await service.departures.settle(
+                    OPERATOR, Departure("bob", True, True, "eve"), cursor
+                )
+            ).next
         await edit(cluster, {"bob": None})
         await cluster.settle()
         now = service.access.state
@@ -115,7 +146,9 @@ async def test_a_token_that_was_replaced_meanwhile_is_not_revoked():
         basis = cluster[A].service.access.state
         await edit(cluster, {WEB.key: {"tokens": tokens("new", "read")}})
         with pytest.raises(Busy):
-            await write_in_steps(service.edits, OPERATOR, {WEB.key: {"tokens": {"read": None}}}, basis)
+            await write_in_steps(
+                service.edits, OPERATOR, {WEB.key: {"tokens": {"read": None}}}, basis
+            )
         assert service.access.state.token(Credential.of("new-read").sha256)
 
 
@@ -145,7 +178,9 @@ async def test_an_aborted_cleanup_is_repeated_within_seconds(monkeypatch):
             await write_in_steps(*arguments)
 
         monkeypatch.setattr(cleanup, "write_in_steps", write)
-        assert (await cluster[B].service.edits.edit(OPERATOR, {"bob": None})).kind is OutcomeKind.COMMITTED
+        assert (
+            await cluster[B].service.edits.edit(OPERATOR, {"bob": None})
+        ).kind is OutcomeKind.COMMITTED
         await cluster.settle(30)
         assert failures == []
         assert cluster[A].service.access.state.groups_of("bob") == []
@@ -166,7 +201,9 @@ async def test_locks_are_found_on_other_nodes_and_a_silent_node_is_named():
         await cluster[voter].service.locks.lock(name, "a.psd", by=Credential.of("bob-all"))
         assert f"the lock on a.psd in {name}" in await listed(cluster, "survives")
         await cluster[voter].crash()
-        assert await listed(cluster, "unknown") == [f"the locks in repositories that only {voter} can show"]
+        assert await listed(cluster, "unknown") == [
+            f"the locks in repositories that only {voter} can show"
+        ]
 
 
 @simulated
@@ -174,7 +211,9 @@ async def test_what_an_account_did_under_a_former_name_is_found():
     async with company() as cluster:
         service = cluster[A].service
         bob = Credential.of("bob-all")
-        await edit(cluster, {WEB.key: {"tokens": {"ci": tokens("ci", "read")["read"] | {"by": "bob/all"}}}})
+        await edit(
+            cluster, {WEB.key: {"tokens": {"ci": tokens("ci", "read")["read"] | {"by": "bob/all"}}}}
+        )
         await service.locks.lock(WEB, "a.psd", by=bob)
         await service.owners.rename("bob", "rob", by=OPERATOR)
         left = ["the token ci of acme/web, which rob created", "the lock on a.psd in acme/web"]
@@ -183,7 +222,9 @@ async def test_what_an_account_did_under_a_former_name_is_found():
             await listed(cluster, "survives", "bob")
         await edit(cluster, {"rob": None})
         found, _ = await service.departures.leftovers(OPERATOR, "")
-        assert {name: [each.text for each in effects] for name, effects in found.items()} == {"rob": left}
+        assert {name: [each.text for each in effects] for name, effects in found.items()} == {
+            "rob": left
+        }
 
 
 async def trash_web(cluster):
@@ -197,20 +238,34 @@ async def trash_web(cluster):
 @pytest.mark.parametrize("revoke", [True, False], ids=["revoked", "handed over"])
 @simulated
 async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_undelete(count, revoke):
-    made = {f"t{n}": tokens(f"t{n}", "read")["read"] | {"by": ("ada/all", "bob/all")[n % 2]} for n in range(count)}
-    async with company(7, tokens=made, keys={"deploy": {"key": public_line(), "by": "bob/all"}}) as cluster:
+    made = {
+        f"t{n}": tokens(f"t{n}", "read")["read"] | {"by": ("ada/all", "bob/all")[n % 2]}
+        for n in range(count)
+    }
+    async with company(
+        7, tokens=made, keys={"deploy": {"key": public_line(), "by": "bob/all"}}
+    ) as cluster:
         service = cluster[A].service
         repository = await trash_web(cluster)
         await service.names.create(WEB, by=OPERATOR, head=None, key=None)
-        await edit(cluster, {WEB.key: {"tokens": {"t1": tokens("namesake", "read")["read"]}}, "bob": None})
+        await edit(
+            cluster, {WEB.key: {"tokens": {"t1": tokens("namesake", "read")["read"]}}, "bob": None}
+        )
         shown = await listed(cluster, "survives")
         assert len(set(shown)) == len(shown) == count // 2 + 1
-        assert "the token t1 of acme/web, which bob created; it works again if the repository leaves the trash" in shown
+        assert (
+            "the token t1 of acme/web, which bob created; "
+            "it works again if the repository leaves the trash"
+        ) in shown
         assert len((await service.departures.leftovers(OPERATOR, ""))[0]["bob"]) == len(shown)
 
         cursor = ""
         while cursor is not None:
-            cursor = (await service.departures.settle(OPERATOR, Departure("bob", True, revoke, "eve"), cursor)).next
+            cursor = (
+                await service.departures.settle(
+                    OPERATOR, Departure("bob", True, revoke, "eve"), cursor
+                )
+            ).next
         assert await listed(cluster, "survives") == []
         await service.names.undelete(repository, RepositoryName.parse("acme/old"), by=OPERATOR)
         now = service.access.state

@@ -1,4 +1,5 @@
-"""Tests lookup, listing and readiness in clusters where each repository is stored on only some of the nodes."""
+"""Tests lookup, listing and readiness in clusters where each repository is stored on only some of
+the nodes."""
 
 import asyncio
 
@@ -15,7 +16,16 @@ from node.service.read import directory
 from node.service.routing import Elsewhere, RoutedRequest, require_local
 from node.service.write.command import Command
 from tests.support.in_process.moves import Placed
-from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 
 SEVEN = tuple(f"node-{number}" for number in range(1, 8))
 
@@ -33,17 +43,27 @@ async def test_every_node_lists_every_repository_even_when_its_voters_are_down(m
             await cluster.create(A, name)
             await cluster.settle(0.1)
         for box in cluster.boxes.values():
-            pages = [await box.service.directory.repositories(after, size) for after, size in (("", 5), ("ada/r4", 4))]
-            assert [(each.name, each.position.version) for page in pages for each in page] == [(str(name), 1) for name in names]
-            latest = [each.name async for each in box.service.contents.latest() if each.repository != ACCESS_REPOSITORY.key]
+            pages = [
+                await box.service.directory.repositories(after, size)
+                for after, size in (("", 5), ("ada/r4", 4))
+            ]
+            assert [(each.name, each.position.version) for page in pages for each in page] == [
+                (str(name), 1) for name in names
+            ]
+            latest = [
+                each.name
+                async for each in box.service.contents.latest()
+                if each.repository != ACCESS_REPOSITORY.key
+            ]
             assert latest == [str(name) for name in reversed(names)]
 
         for voter in await voters_of(cluster, names[0]):
             await cluster[voter].crash()
         service = next(box.service for box in cluster.boxes.values() if box.up)
-        assert [(each.name, each.position.version) for each in await service.directory.repositories("", 1)] == [
-            (str(names[0]), 0)
-        ]
+        assert [
+            (each.name, each.position.version)
+            for each in await service.directory.repositories("", 1)
+        ] == [(str(names[0]), 0)]
         with pytest.raises(ReadUnavailable):
             await service.directory.where(names[0])
 
@@ -54,11 +74,15 @@ async def test_a_node_is_ready_for_writes_only_if_the_access_records_have_a_quor
     async with InProcessCluster(SEVEN, replicas=3, access="tokens") as cluster:
         operator = Credential(operator=A)
         for number in range(8):
-            await cluster[A].service.names.create(RepositoryName("ada", f"r{number}"), by=operator, head=None, key=None)
+            await cluster[A].service.names.create(
+                RepositoryName("ada", f"r{number}"), by=operator, head=None, key=None
+            )
         await cluster.rebalanced()
         voters = await voters_of(cluster, ACCESS_REPOSITORY)
         writer, listener = (cluster[node] for node in SEVEN if node not in voters)
-        assert (await writer.service.edits.edit(operator, {"bob": {"kind": "user"}})).kind is OutcomeKind.COMMITTED
+        assert (
+            await writer.service.edits.edit(operator, {"bob": {"kind": "user"}})
+        ).kind is OutcomeKind.COMMITTED
         await cluster.settle(0.1)  # shorter than the lag detector's delay
         assert listener.service.access.state.user("bob")
 
@@ -66,8 +90,13 @@ async def test_a_node_is_ready_for_writes_only_if_the_access_records_have_a_quor
             await cluster[node].crash()
         await cluster.settle()
         states = [cluster[node].service.status.state() for node in voters[2:]]
-        assert {(state.write_ready, state.voters, state.quorum) for state in states} == {(True, voters, 3)}
-        assert "no quorum is reachable for" in max(states, key=lambda state: state.without_quorum).problem
+        assert {(state.write_ready, state.voters, state.quorum) for state in states} == {
+            (True, voters, 3)
+        }
+        assert (
+            "no quorum is reachable for"
+            in max(states, key=lambda state: state.without_quorum).problem
+        )
         await cluster[voters[2]].crash()
         await cluster.settle()
         assert not cluster[voters[3]].service.status.state().write_ready
@@ -100,7 +129,10 @@ async def test_a_push_survives_the_replacement_of_all_its_voters():
         with RoutedRequest(box.service.routing), pytest.raises(Elsewhere):
             await require_local(NAME.key)
         service = cluster[new[0]].service
-        assert [await service.overview.flaw(entry) for entry in await service.inspector.history(NAME, 0, 10)] == [None] * 5
+        assert [
+            await service.overview.flaw(entry)
+            for entry in await service.inspector.history(NAME, 0, 10)
+        ] == [None] * 5
 
 
 @simulated
@@ -114,7 +146,9 @@ async def test_a_node_removal_resumes_where_it_stopped_only_if_retried_promptly(
         await cluster.rebalanced()
         for pause_s, reached in (0, "ada/a"), (nodes.RESUME_S + 1, "ada/a"), (0, "ada/b"):
             await cluster.settle(pause_s)
-            with pytest.raises(NodeChangeRefused, match=f"up to {reached}; repeat the request at once"):
+            with pytest.raises(
+                NodeChangeRefused, match=f"up to {reached}; repeat the request at once"
+            ):
                 await cluster[A].service.nodes.remove("operator", B)
         await cluster[A].service.nodes.remove("operator", B)
         assert B in cluster[A].runtime.cluster.nodes.current.having("removed")

@@ -1,11 +1,21 @@
-"""A writer cannot shadow a protected ref by creating another ref that git would prefer for the same short name."""
+"""A writer cannot shadow a protected ref by creating another ref that git would prefer for the same
+short name."""
 
 import pytest
 
 from node.access.rules import Credential
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    OPERATOR,
+    A,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 from tests.support.values.access import user
 
 
@@ -37,14 +47,20 @@ from tests.support.values.access import user
 @simulated
 async def test_only_admins_may_shadow_a_protected_ref(existing, new, refused):
     async def create(ref, by, number=2):
-        return dict((await push_to(service, NAME, [Command(ref, ZERO_OID, oid(number))], by=by)).rejections)
+        return dict(
+            (await push_to(service, NAME, [Command(ref, ZERO_OID, oid(number))], by=by)).rejections
+        )
 
     async with InProcessCluster(access="tokens") as cluster:
         service = cluster[A].service
         await service.edits.edit(OPERATOR, {"bob": user("bob")})
         await service.names.create(NAME, by=OPERATOR, head=MAIN, key=None)
-        protect = {pattern: {"push": ["admin"]} for pattern in ("refs/heads/main", "refs/heads/rel*")}
-        await service.edits.edit(OPERATOR, {str(NAME): {"grants": {"bob": "write"}, "protect": protect}})
+        protect = {
+            pattern: {"push": ["admin"]} for pattern in ("refs/heads/main", "refs/heads/rel*")
+        }
+        await service.edits.edit(
+            OPERATOR, {str(NAME): {"grants": {"bob": "write"}, "protect": protect}}
+        )
         assert not await create(existing, OPERATOR, 1)
         rejections = await create(new, Credential.of("bob-all"))
         assert bool(rejections) == refused
@@ -53,4 +69,6 @@ async def test_only_admins_may_shadow_a_protected_ref(existing, new, refused):
             assert not await create(new, OPERATOR)
             await push_to(service, NAME, [Command(new, oid(2), ZERO_OID)], by=OPERATOR)
             if new.startswith("refs/tags/"):
-                assert not await create(new, Credential.of("bob-all"), 1), "the tip of the branch may be tagged"
+                assert not await create(new, Credential.of("bob-all"), 1), (
+                    "the tip of the branch may be tagged"
+                )

@@ -14,7 +14,16 @@ from node.protocol.model.change import ChangeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.replica.transfer import relay
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, one_repository, simulated, stream
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    one_repository,
+    simulated,
+    stream,
+)
 from tests.support.values.lfs import download, file_of, upload
 
 LOGO = b"logo" * 1000
@@ -23,7 +32,11 @@ MIB = 1024**2
 
 
 def holders(cluster: InProcessCluster, content: bytes = LOGO) -> set[str]:
-    return {node for node, box in cluster.boxes.items() if file_of(content).sha256 in box.store.files.whole}
+    return {
+        node
+        for node, box in cluster.boxes.items()
+        if file_of(content).sha256 in box.store.files.whole
+    }
 
 
 @simulated
@@ -38,7 +51,9 @@ async def test_an_upload_reaches_all_nodes_and_is_sent_to_each_only_once() -> No
 @simulated
 async def test_uploads_that_finish_together_are_batched() -> None:
     async with one_repository() as cluster:
-        await asyncio.gather(*(upload(cluster, A, b"%d" % n) for n in range(10)), cluster.push(A, 1))
+        await asyncio.gather(
+            *(upload(cluster, A, b"%d" % n) for n in range(10)), cluster.push(A, 1)
+        )
         register = await cluster.read(B)
         assert len(register.files) == 10
         assert register.files.size_bytes == 10
@@ -64,14 +79,19 @@ async def test_a_voter_votes_no_if_it_has_lost_a_staged_file() -> None:
 
 @simulated
 async def test_a_node_applies_a_change_even_if_a_large_file_is_missing() -> None:
-    """The node fetches the file afterwards (L1), and counts it as missing until the download completes (L6)."""
+    """The node fetches the file afterwards (L1), and counts it as missing until the download
+    completes (L6)."""
     async with one_repository() as cluster:
         cluster[C].store.files.failure = DiskFull("disk full")
         assert (await upload(cluster, A, LOGO)).confirmed == 2
         assert (await cluster.push(C, 1)).confirmed == 3
         assert await download(cluster, C, LOGO) == LOGO
         await cluster.settle()
-        assert [box.service.status.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 1]
+        assert [box.service.status.state().lfs_missing for box in cluster.boxes.values()] == [
+            0,
+            0,
+            1,
+        ]
         cluster[C].store.files.failure = None
         await cluster.settle(40)
         assert holders(cluster) == {A, B, C}
@@ -80,7 +100,8 @@ async def test_a_node_applies_a_change_even_if_a_large_file_is_missing() -> None
 
 @simulated
 async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
-    """After a disk loss, the node reports each file as missing until it is fully downloaded (L6)."""
+    """After a disk loss, the node reports each file as missing until it is fully downloaded
+    (L6)."""
     async with one_repository() as cluster:
         await upload(cluster, A, LOGO)
         await cluster[C].crash()
@@ -98,7 +119,9 @@ async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
 
 @pytest.mark.slow
 @simulated
-async def test_an_upload_is_throttled_to_the_speed_of_its_replication(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_upload_is_throttled_to_the_speed_of_its_replication(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Otherwise the final sync could exceed git-lfs's timeout (L2)."""
     monkeypatch.setattr(relay, "SYNC_BYTES", 4 * MIB)
     content = bytes(30 * MIB)
@@ -119,14 +142,18 @@ async def test_an_upload_is_throttled_to_the_speed_of_its_replication(monkeypatc
         assert cluster[C].service.status.state().lfs_missing == 1
         await cluster[A].crash()
         await cluster.settle(200)
-        assert cluster[C].store.files.written_bytes == len(content), "the slow one has not begun again"
+        assert cluster[C].store.files.written_bytes == len(content), (
+            "the slow one has not begun again"
+        )
 
 
 @simulated
 async def test_an_upload_fails_if_no_peer_can_store_the_file() -> None:
     async with one_repository() as cluster:
         cluster[B].store.files.failure = DiskFull("disk full")
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, StageFile) and to == C else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, StageFile) and to == C else 0.001
+        )
         outcome = await upload(cluster, A, LOGO)
         assert outcome.kind is OutcomeKind.ABORTED
         assert outcome.code is Reason.NO_QUORUM
@@ -142,7 +169,9 @@ async def test_an_upload_turns_to_a_peer_that_has_recovered_if_the_other_one_fai
         await cluster.settle(10)
         assert C in cluster[A].runtime.cluster.peers.suspected
         cluster[B].store.files.failure = DiskFull("disk full")
-        cluster.network.rule = lambda sender, to, message: 5.0 if isinstance(message, StageFile) and to == B else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            5.0 if isinstance(message, StageFile) and to == B else 0.001
+        )
         uploading = asyncio.create_task(upload(cluster, A, LOGO))
         await asyncio.sleep(0.5)
         await cluster[C].start()
@@ -153,7 +182,9 @@ async def test_an_upload_turns_to_a_peer_that_has_recovered_if_the_other_one_fai
 async def test_other_nodes_finish_an_upload_if_its_coordinator_dies() -> None:
     async with one_repository() as cluster:
         cluster[C].store.files.failure = DiskFull("disk full")
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Vote | Commit) else 0.001
+        )
         uploading = asyncio.create_task(upload(cluster, A, LOGO))
         await cluster.settle(1)
         await cluster[A].crash()
@@ -173,7 +204,9 @@ async def test_a_file_cannot_be_added_to_a_repository_by_its_hash_alone() -> Non
         await upload(cluster, A, LOGO)
         files = cluster[B].service.files
         assert await files.offer(await cluster.read(B), [file_of(LOGO)]) == {}
-        assert await files.offer(await cluster.read(B, OTHER), [file_of(LOGO)]) == {file_of(LOGO): None}
+        assert await files.offer(await cluster.read(B, OTHER), [file_of(LOGO)]) == {
+            file_of(LOGO): None
+        }
         with pytest.raises(FileRefused):
             await upload(cluster, B, LOGO, OTHER, stream(bytes(len(LOGO))))
         assert not (await cluster.read(B, OTHER)).files
@@ -183,9 +216,17 @@ async def test_a_file_cannot_be_added_to_a_repository_by_its_hash_alone() -> Non
 @simulated
 async def test_an_exceeded_limit_is_reported_before_the_upload_begins() -> None:
     async with one_repository(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
-        files = [file_of(letter * size) for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))]
+        files = [
+            file_of(letter * size)
+            for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))
+        ]
         refusals = await cluster[A].service.files.offer(await cluster.read(A), files)
-        assert [isinstance(each, FileTooLarge) for each in refusals.values()] == [True, False, True, False]
+        assert [isinstance(each, FileTooLarge) for each in refusals.values()] == [
+            True,
+            False,
+            True,
+            False,
+        ]
         cluster[A].store.free = cluster.config(A).free_bytes_min + 100
         with pytest.raises(DiskFull):
             await upload(cluster, A, LOGO)
@@ -209,7 +250,11 @@ async def test_an_uploaded_file_is_deleted_if_its_change_was_never_voted_on() ->
     async with one_repository() as cluster:
         register = await cluster.read(A)
         await cluster.delete()
-        assert (await cluster[A].service.files.upload(register, file_of(LOGO), stream(LOGO), by=Credential())).sent is False
+        assert (
+            await cluster[A].service.files.upload(
+                register, file_of(LOGO), stream(LOGO), by=Credential()
+            )
+        ).sent is False
         await cluster.settle(700)
         assert not holders(cluster)
 
@@ -233,10 +278,16 @@ async def test_a_file_lost_on_all_nodes_can_be_uploaded_again() -> None:
         with pytest.raises(ReadUnavailable):
             await download(cluster, A, LOGO)
         await cluster.settle()
-        assert file_of(LOGO) in await cluster[A].service.files.offer(await cluster.read(A), [file_of(LOGO)])
+        assert file_of(LOGO) in await cluster[A].service.files.offer(
+            await cluster.read(A), [file_of(LOGO)]
+        )
         await upload(cluster, A, LOGO)
         await cluster.settle(40)
-        assert [box.service.status.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 0]
+        assert [box.service.status.state().lfs_missing for box in cluster.boxes.values()] == [
+            0,
+            0,
+            0,
+        ]
 
 
 @pytest.mark.slow

@@ -43,7 +43,9 @@ class MemoryUses:
         return self.left
 
     async def unused(self, before, after, limit):
-        return sorted(each for each, used in self.rows.items() if used < before and each > after)[:limit]
+        return sorted(each for each, used in self.rows.items() if used < before and each > after)[
+            :limit
+        ]
 
     async def forget(self, credentials):
         self.rows = {each: used for each, used in self.rows.items() if each not in credentials}
@@ -171,7 +173,9 @@ async def test_only_revoked_credentials_are_forgotten():
         await days_pass(cluster, KEPT_DAYS + 1)
         await use(cluster, B, "ada-all")
         await asyncio.sleep(SAVE_AFTER_S + 1)
-        assert cluster[B].uses.rows.keys() == {Credential.of(secret).sha256 for secret in ("ada-read", "ada-all")}
+        assert cluster[B].uses.rows.keys() == {
+            Credential.of(secret).sha256 for secret in ("ada-read", "ada-all")
+        }
 
 
 @simulated

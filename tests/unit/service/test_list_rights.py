@@ -31,7 +31,9 @@ async def test_clients_cannot_write_the_repository_list_even_in_an_open_cluster(
             with pytest.raises(AccessRefused, match="reserved"):
                 await attempt()
         assert await client.main(WEB) == 1
-        listed = await RepositoryRoutes(client.service, cluster.config(A))._readable(EVERYBODY, "", 10)
+        listed = await RepositoryRoutes(client.service, cluster.config(A))._readable(
+            EVERYBODY, "", 10
+        )
         assert [each.name for each in listed] == [WEB]
 
 
@@ -47,10 +49,14 @@ async def test_a_hook_follows_a_transfer_only_if_access_is_kept(keep_access, sho
 
 
 @pytest.mark.parametrize(("issuer", "shared"), [(AUTHORITY_NAME, True), ("our authority", False)])
-async def test_an_invitation_includes_the_ca_key_only_if_the_cluster_created_the_ca(tmp_path, monkeypatch, issuer, shared):
+async def test_an_invitation_includes_the_ca_key_only_if_the_cluster_created_the_ca(
+    tmp_path, monkeypatch, issuer, shared
+):
     monkeypatch.setattr("node.crypto.authority.AUTHORITY_NAME", issuer)
     authority.create(tmp_path)
     authority.issue(tmp_path, ["localhost"])
     async with InProcessCluster((A,)) as cluster:
-        config = cluster.config(A).model_copy(update={"tls_certificate": tmp_path / authority.CERTIFICATE})
+        config = cluster.config(A).model_copy(
+            update={"tls_certificate": tmp_path / authority.CERTIFICATE}
+        )
         assert (authority.CA_KEY in welcome(config, ()).files) == shared

@@ -27,7 +27,9 @@ from tests.support.waiting import until
 def hide_list(cluster, node):
     """Drops the node's incoming and outgoing messages about ``gitquorum/access``."""
     cluster.network.rule = lambda sender, to, message: (
-        None if node in (sender, to) and getattr(message, "repository", "") == ACCESS_REPOSITORY.key else LATENCY_S
+        None
+        if node in (sender, to) and getattr(message, "repository", "") == ACCESS_REPOSITORY.key
+        else LATENCY_S
     )
 
 
@@ -67,7 +69,9 @@ async def test_the_first_rename_builds_the_repository_list_despite_concurrent_cr
             await asyncio.sleep(0.02 * n)
             return await Client(cluster, (B, C)[n % 2]).create(f"new/r{n}")
 
-        for outcome in await asyncio.gather(client.rename(WEB, "acme/gone"), *map(create, range(10))):
+        for outcome in await asyncio.gather(
+            client.rename(WEB, "acme/gone"), *map(create, range(10))
+        ):
             committed(outcome)
         await cluster[C].crash()
         await cluster[C].start()
@@ -148,7 +152,9 @@ async def test_a_transfer_requires_rights_for_both_owners_and_drops_the_old_gran
         old = await account(cluster, "acme")
         new = await account(cluster, "bob")
         deployer = await holder(cluster, WEB)
-        await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
+        await client.service.edits.edit(
+            OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}}
+        )
         for owner in (old, new):
             with pytest.raises(AccessRefused):
                 await owner.rename(WEB, "bob/web")
@@ -305,7 +311,9 @@ async def test_a_delayed_deletion_does_not_delete_a_recreated_repository(monkeyp
 async def test_other_nodes_finish_a_rename_if_the_renaming_node_dies():
     async with with_web() as (cluster, client):
         cluster.network.rule = lambda sender, to, message: (
-            None if sender == A and isinstance(message, Prepare) and message.repository == WEB else LATENCY_S
+            None
+            if sender == A and isinstance(message, Prepare) and message.repository == WEB
+            else LATENCY_S
         )
         renaming = asyncio.create_task(client.rename(WEB, SITE))
         other = Client(cluster, B)
@@ -315,7 +323,9 @@ async def test_other_nodes_finish_a_rename_if_the_renaming_node_dies():
         assert not (await cluster[B].replica(parse(WEB))).register.labeled
         await cluster.settle(20)
         assert not other.lists.get(WEB).pending
-        assert [entry.change.kind.value for entry in await cluster[B].journal.history(WEB, 2, 10)] == ["label"]
+        assert [
+            entry.change.kind.value for entry in await cluster[B].journal.history(WEB, 2, 10)
+        ] == ["label"]
 
 
 @simulated
@@ -325,11 +335,17 @@ async def test_a_fork_inherits_the_voters_of_its_parent():
         sets = {committed(await client.create(f"acme/r{n}")).change.voters.nodes for n in range(6)}
         assert {len(each) for each in sets} == {3}
         assert any(A not in each for each in sets)
-        assert [len(await client.service.inspector.history(parse(f"acme/r{n}"), 0, 9)) for n in range(6)] == [1] * 6
+        assert [
+            len(await client.service.inspector.history(parse(f"acme/r{n}"), 0, 9)) for n in range(6)
+        ] == [1] * 6
         voter = Client(cluster, client.lists.get("acme/r0").nodes[0])
         committed(await voter.push("acme/r0", 1))
         committed(await client.rename("acme/r0", SITE))
-        committed((await voter.service.forks.fork(parse(SITE), parse("acme/r0"), by=OPERATOR, key=None)).outcome)
+        committed(
+            (
+                await voter.service.forks.fork(parse(SITE), parse("acme/r0"), by=OPERATOR, key=None)
+            ).outcome
+        )
         fork = voter.lists.get(voter.lists.id_of("acme/r0"))
         assert fork.nodes == voter.lists.get("acme/r0").nodes
         assert fork.placed_by == "acme/r0"
@@ -340,7 +356,12 @@ async def test_a_fork_inherits_the_voters_of_its_parent():
 async def test_a_hook_keeps_reporting_events_after_its_repository_is_renamed():
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         await client.service.hooks.add(OPERATOR, "ci", TARGET, [WEB])
-        for step in (client.rename(WEB, SITE), client.delete(SITE), client.undelete(WEB), client.push(SITE, 2, 1)):
+        for step in (
+            client.rename(WEB, SITE),
+            client.delete(SITE),
+            client.undelete(WEB),
+            client.push(SITE, 2, 1),
+        ):
             committed(await step)
             await cluster.settle(3)
         fields = "repository", "id", "previous", "exists", "created", "pushes"
@@ -354,7 +375,8 @@ async def test_a_hook_keeps_reporting_events_after_its_repository_is_renamed():
 
 @simulated
 async def test_updating_the_repository_list_does_not_scan_large_tables(monkeypatch):
-    monkeypatch.setattr("node.service.access.authorizer.RECORDS_INLINE_MAX", 10_000)  # simulated time has no threads
+    # Simulated time has no threads.
+    monkeypatch.setattr("node.service.access.authorizer.RECORDS_INLINE_MAX", 10_000)
     async with with_web(access="tokens") as (cluster, client):
         listing = client.lists.get(WEB)
         (blob,) = naming.listed(client.lists, WEB, listing).values()
@@ -363,9 +385,12 @@ async def test_updating_the_repository_list_does_not_scan_large_tables(monkeypat
         await cluster.settle(3)
         walked = []
         whole = Table._flattened
-        monkeypatch.setattr(Table, "_flattened", lambda table: walked.append(table.count) or whole(table))
+        monkeypatch.setattr(
+            Table, "_flattened", lambda table: walked.append(table.count) or whole(table)
+        )
         for box in cluster.boxes.values():
-            monkeypatch.setattr(box.store, "_show", lambda *_: None)  # the fake disk rewrites all refs
+            # The fake disk rewrites all refs.
+            monkeypatch.setattr(box.store, "_show", lambda *_: None)
         committed(await client.create("acme/new"))
         committed(await client.rename(WEB, SITE))
         assert max(walked) < SMALL_MAX < len(client.lists.entries)

@@ -15,7 +15,8 @@ UNKNOWN = OutcomeKind.UNKNOWN
 
 
 async def furnish(cluster: InProcessCluster) -> TxnId:
-    """Creates two users and a repository. Returns the ID of the transaction that created the repository."""
+    """Creates two users and a repository.
+    Returns the ID of the transaction that created the repository."""
     await cluster[A].service.edits.edit(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
     created = await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await cluster.settle(1)
@@ -39,10 +40,14 @@ async def furnish(cluster: InProcessCluster) -> TxnId:
     ],
 )
 @simulated
-async def test_settling_a_transaction_requires_write_access(secret: str, base: Base, told: OutcomeKind | None) -> None:
+async def test_settling_a_transaction_requires_write_access(
+    secret: str, base: Base, told: OutcomeKind | None
+) -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await furnish(cluster)
-        record = await cluster[B].service.outcomes.at(TxnId("lost"), base, by=Credential.of(secret) if secret else Credential())
+        record = await cluster[B].service.outcomes.at(
+            TxnId("lost"), base, by=Credential.of(secret) if secret else Credential()
+        )
         assert (record and record.outcome) is told
         assert bool(cluster.network.sent[B, "Claim"]) == (told is ABORTED and base.version > 0)
 
@@ -51,7 +56,9 @@ async def test_settling_a_transaction_requires_write_access(secret: str, base: B
 async def test_the_owner_of_one_repository_cannot_see_transactions_of_another_repository() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         txn = await furnish(cluster)
-        record = await cluster[B].service.outcomes.at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all"))
+        record = await cluster[B].service.outcomes.at(
+            txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all")
+        )
         assert record.repository == "eve/own"
         assert record.outcome == ABORTED
         assert record.position is None
@@ -64,4 +71,6 @@ async def test_a_lookup_is_refused_if_access_rights_cannot_be_confirmed() -> Non
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}
         await cluster.settle(11)
         with pytest.raises(AccessRefused, match="cannot confirm access rights"):
-            await cluster[C].service.outcomes.at(TxnId("lost"), Base(NAME.key, 0), by=Credential.of("alice-all"))
+            await cluster[C].service.outcomes.at(
+                TxnId("lost"), Base(NAME.key, 0), by=Credential.of("alice-all")
+            )

@@ -27,11 +27,16 @@ RULES = {BRANCHES[0]: {"push": ["bob"]}, BRANCHES[1]: {"push": ["acme", "eve"]}}
 RECORDS = {
     "kim": user("kim"),
     "lea": user("lea"),
-    "acme": group(bob="admin", kim="write") | {"quota_bytes": 10**9, "protect": {BRANCHES[2]: {"push": ["bob"]}}},
+    "acme": group(bob="admin", kim="write")
+    | {"quota_bytes": 10**9, "protect": {BRANCHES[2]: {"push": ["bob"]}}},
     "qa": group(bob="read", lea="read") | {"team": {"organization": "acme", "name": "QA"}},
 }
 SETTINGS = {
-    "acme/web": {"grants": {"eve": "write", "qa": "read"}, "protect": RULES, "tokens": tokens("acme/web", "write")},
+    "acme/web": {
+        "grants": {"eve": "write", "qa": "read"},
+        "protect": RULES,
+        "tokens": tokens("acme/web", "write"),
+    },
     "acme/gone": {"grants": {"bob": "admin", "eve": "read"}},
     "bob/notes": {"grants": {"acme": "read"}},
     "eve/shared": {"grants": {"acme": "write", "bob": "admin", "lea": "write"}, "protect": RULES},
@@ -56,7 +61,8 @@ def _one_write_per_request(monkeypatch):
 
 
 def decisions(service):
-    """Returns what each credential may do, which branches it may not push, and what it finds in listings."""
+    """Returns what each credential may do, which branches it may not push, and what it finds in
+    listings."""
     access = service.access.state
     found = {}
     updates = [RefUpdate(ref, oid(0), oid(1)) for ref in BRANCHES]
@@ -64,9 +70,13 @@ def decisions(service):
         who = identify(access, shows(secret), NOW)
         name = access.lists.name_of(repository)
         barred = sorted(refused(access, who, repository, "refs/heads/main", updates).anyway)
-        is_listed = any(name.startswith(text) for text, _ in Reach.of(access, who.holder).parts("", ""))
+        is_listed = any(
+            name.startswith(text) for text, _ in Reach.of(access, who.holder).parts("", "")
+        )
         found[secret, repository] = right_of(access, who, repository), barred, is_listed
-    return found, {repository: list(service.quotas.limits(repository).values()) for repository in REPOSITORIES}
+    return found, {
+        repository: list(service.quotas.limits(repository).values()) for repository in REPOSITORIES
+    }
 
 
 async def finish(world, old, new):
@@ -86,46 +96,81 @@ async def test_no_step_of_a_rename_changes_a_decision(monkeypatch, inline):
         before = decisions(world.service)
         nodes = cycle(world.nodes)
         steps = 0
-        # The first rename is left unfinished while the others run, and the last one returns to a former name.
-        for old, new, most in (("bob", "rob", 2), ("acme", "corp", 30), ("rob", "bo", 30), ("corp", "acme", 30)):
+        # The first rename is left unfinished while the others run, and the last one returns to a
+        # former name.
+        for old, new, most in (
+            ("bob", "rob", 2),
+            ("acme", "corp", 30),
+            ("rob", "bo", 30),
+            ("corp", "acme", 30),
+        ):
             for _ in range(most):
                 service = world[next(nodes)].service
                 done = await service.owners.rename(old, new, by=OPERATOR)
                 steps = steps + 1
                 assert decisions(service) == before, (old, new, steps)
-                assert ((old, new) in (await service.owners.unfinished("", 10))[0]) is not done.finished
+                assert (
+                    (old, new) in (await service.owners.unfinished("", 10))[0]
+                ) is not done.finished
                 if done.finished:
                     break
         assert steps > 20
         access = service.access.state
         assert await service.owners.unfinished("", 10) == ([], None)
-        assert [access.lists.name_of(each) for each in REPOSITORIES] == [each.replace("bob", "bo") for each in REPOSITORIES]
-        assert dict(access.named("eve/shared").grants) == {"acme": "write", "bo": "admin", "lea": "write"}
-        assert access.named("acme/web").protect[BRANCHES[0]].push == access.record("acme").protect[BRANCHES[2]].push == ("bo",)
+        assert [access.lists.name_of(each) for each in REPOSITORIES] == [
+            each.replace("bob", "bo") for each in REPOSITORIES
+        ]
+        assert dict(access.named("eve/shared").grants) == {
+            "acme": "write",
+            "bo": "admin",
+            "lea": "write",
+        }
+        assert (
+            access.named("acme/web").protect[BRANCHES[0]].push
+            == access.record("acme").protect[BRANCHES[2]].push
+            == ("bo",)
+        )
         assert access.record("qa").team.organization == "acme"
         assert access.record("bob") == access.record("rob") == Removed(renamed_to="bo")
         for name in ("bob/notes", "bo/notes"):
             assert (await Client(world, by=BOB).resolve(name)).key == "bob/notes"
         committed(await Client(world, by=BOB).undelete("acme/gone"))
-        assert right_of(world[A].service.access.state, identify(access, shows("eve-all"), NOW), "acme/gone") is Right.READ
+        assert (
+            right_of(
+                world[A].service.access.state, identify(access, shows("eve-all"), NOW), "acme/gone"
+            )
+            is Right.READ
+        )
 
 
 @simulated
 async def test_a_role_is_withdrawn_by_either_name_while_the_rename_is_unfinished():
     async with company() as world:
         assert not (await world.service.owners.rename("bob", "rob", by=OPERATOR)).finished
-        await world.edit({"eve/shared": {"grants": {"rob": "read"}}, "acme": {"members": {"rob": None}}})
-        await world.edit({"qa": {"members": {"bob": None}}, "acme/api": {"grants": {"bob": "write"}}})
+        await world.edit(
+            {"eve/shared": {"grants": {"rob": "read"}}, "acme": {"members": {"rob": None}}}
+        )
+        await world.edit(
+            {"qa": {"members": {"bob": None}}, "acme/api": {"grants": {"bob": "write"}}}
+        )
         for _ in range(2):
             await world.service.access.refresh()
             access = world.service.access.state
-            rights = {each: right_of(access, identify(access, BOB, NOW), each) for each in REPOSITORIES[:4]}
+            rights = {
+                each: right_of(access, identify(access, BOB, NOW), each)
+                for each in REPOSITORIES[:4]
+            }
             assert list(rights.values()) == [Right.WRITE, Right.NONE, Right.ADMIN, Right.READ]
             await finish(world, "bob", "rob")
         await world.edit({"rob": {"disabled": True}})
         await world.service.access.refresh()
         for credential in (BOB, Credential(maker="bob"), Credential(actor="bob/all")):
-            assert "rob is disabled" in decide(world.service.access.state, credential, NOW, Right.READ, "bob/notes").reason
+            assert (
+                "rob is disabled"
+                in decide(
+                    world.service.access.state, credential, NOW, Right.READ, "bob/notes"
+                ).reason
+            )
 
 
 @simulated
@@ -173,7 +218,8 @@ async def test_a_repository_that_cannot_move_is_named_and_holds_up_nothing_else(
     async with company() as world:
         rename = world.service.owners.rename
         client = Client(world)
-        with pytest.MonkeyPatch.context() as patched:  # a creation under the new name wins a race with the rename
+        # A creation under the new name wins a race with the rename.
+        with pytest.MonkeyPatch.context() as patched:
             await world.make("corp/api")
             patched.setattr(owner_renames.OwnerRenames, "_live", lambda *_: [])
             await rename("acme", "corp", by=OPERATOR)
@@ -208,4 +254,11 @@ async def test_webhooks_report_the_pushes_before_during_and_after_a_rename():
             await finish(world, old, new)
         await push()
         await world.settle(30)
-        assert sum(event["pushes"] for event in world.receiver.events if event["repository"].endswith("/web")) == 2 * tip
+        assert (
+            sum(
+                event["pushes"]
+                for event in world.receiver.events
+                if event["repository"].endswith("/web")
+            )
+            == 2 * tip
+        )

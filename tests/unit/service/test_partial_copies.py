@@ -1,4 +1,5 @@
-"""Tests webhooks, quotas, the backup list and the bucket sweep when each repository is stored on three of six nodes."""
+"""Tests webhooks, quotas, the backup list and the bucket sweep when each repository is stored on
+three of six nodes."""
 
 import asyncio
 from dataclasses import replace
@@ -56,7 +57,9 @@ async def test_a_hook_follows_a_repository_through_renames_and_the_trash():
         await cluster.branch("ada/web", "main")
         await cluster[A].service.hooks.add(ADA, "ci", URL, ["bob/*"])
         await cluster.rename("ada/web", "bob/Site")
-        assert await cluster.told("id", *fields) == [("ada/web", "bob/Site", "ada/web", True, True, 1)]
+        assert await cluster.told("id", *fields) == [
+            ("ada/web", "bob/Site", "ada/web", True, True, 1)
+        ]
         await cluster.trash("bob/site")
         assert await cluster.told(*fields) == [("bob/Site", None, False, False, 0)]
         await cluster[A].service.names.undelete("ada/web", None, by=ADA)
@@ -82,7 +85,10 @@ async def test_a_quota_counts_all_repositories_of_an_owner_even_those_in_the_tra
             await cluster.branch(name, "main", 10_000)
         await cluster.settle(2)
         assert not set.intersection(*[set((await cluster.voters(name)).nodes) for name in names])
-        assert {(await box.service.quotas.usage("bob")).used_bytes // 10_000 for box in cluster.boxes.values()} == {4}
+        assert {
+            (await box.service.quotas.usage("bob")).used_bytes // 10_000
+            for box in cluster.boxes.values()
+        } == {4}
         await cluster.trash("bob/r0")
         await cluster.rename("bob/r1", "bob/renamed")
         assert "bob uses" in (await cluster.branch("bob/renamed", "more", 10_000)).reason
@@ -105,7 +111,9 @@ async def test_the_backup_list_is_complete_despite_concurrent_creations(monkeypa
         names = {f"bob/r{number}" for number in range(6)}
         await cluster.make(*sorted(names))
         await cluster.rename("bob/r1", "bob/r3a")
-        assert not names <= {each.repository for each in await cluster[A].journal.repositories("", 100)}
+        assert not names <= {
+            each.repository for each in await cluster[A].journal.repositories("", 100)
+        }
         found = set()
         page = None
         while page is None or len(page.summaries) == 3:
@@ -118,7 +126,8 @@ async def test_the_backup_list_is_complete_despite_concurrent_creations(monkeypa
 @pytest.mark.slow
 @simulated
 async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(monkeypatch):
-    """Just before the sweep queries a node, the file moves to a repository stored only on other nodes."""
+    """Just before the sweep queries a node, the file moves to a repository stored only on other
+    nodes."""
     file, garbage = (replace(file_of(b"logo"), upload=upload) for upload in ("tx-1", "tx-2"))
 
     async def older(prefix, before_ms):
@@ -135,7 +144,9 @@ async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(mon
             name = next(each for each in names if node not in cluster[A].runtime.nodes.place(each))
             await cluster.make(name)
             service, found = await cluster.at(name)
-            request = Request(cluster[A].runtime.env.entropy.txn_id(), "ada", A, 1, lfs=LfsUpdate(adds=(file,)))
+            request = Request(
+                cluster[A].runtime.env.entropy.txn_id(), "ada", A, 1, lfs=LfsUpdate(adds=(file,))
+            )
             assert (
                 await service.writes.submit(WriteRequest(ChangeKind.UPLOAD, found, request, always))
             ).kind is OutcomeKind.COMMITTED
@@ -153,10 +164,19 @@ async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(mon
 
         monkeypatch.setattr(in_bucket, "named", evaded)
         runtime = cluster[A].runtime
-        sweep = runtime.env, runtime.storage, runtime.cluster, SimpleNamespace(older=older), file.sha256[:2]
+        sweep = (
+            runtime.env,
+            runtime.storage,
+            runtime.cluster,
+            SimpleNamespace(older=older),
+            file.sha256[:2],
+        )
         assert await in_bucket.unneeded(*sweep) == [garbage]
         assert not any(page.named for page in answers[:8])
 
-        with monkeypatch.context() as patch, pytest.raises(ReadUnavailable, match="still restoring"):  # noqa: PT012
+        with (
+            monkeypatch.context() as patch,
+            pytest.raises(ReadUnavailable, match="still restoring"),
+        ):  # noqa: PT012
             patch.setattr("node.peers.fencing.Fence.restoring", 1)
             await in_bucket.unneeded(*sweep)

@@ -1,4 +1,5 @@
-"""Long lists of members, grants and tokens on a running cluster: parallel requests, races, renames, the trash and history."""
+"""Long lists of members, grants and tokens on a running cluster: parallel requests, races, renames,
+the trash and history."""
 
 import asyncio
 from collections import Counter
@@ -30,17 +31,22 @@ def job(name, holder=WEB, may=None):
 
 
 async def crowded(world):
-    """Gives bob/web so many grants and tokens that both are stored in parts. eve is among its admins."""
+    """Gives bob/web so many grants and tokens that both are stored in parts. eve is among its
+    admins."""
     await world.make(WEB)
     tokens = {name: {"sha256": sha256_of(name)} for name in PEOPLE}
     grants = dict.fromkeys(PEOPLE, "read") | {"eve": "admin"}
-    await world.edit({name: {"kind": "user"} for name in PEOPLE} | {WEB: {"grants": grants, "tokens": tokens}})
+    await world.edit(
+        {name: {"kind": "user"} for name in PEOPLE} | {WEB: {"grants": grants, "tokens": tokens}}
+    )
 
 
 async def may_push(world, by, name):
     access = world.service.access
     await access.refresh()
-    return (await access.decide(by, Right.WRITE, await resolved(world, name))).answer is Ruling.ALLOWED
+    return (
+        await access.decide(by, Right.WRITE, await resolved(world, name))
+    ).answer is Ruling.ALLOWED
 
 
 async def resolved(world, name):
@@ -58,7 +64,10 @@ async def test_500_parallel_requests_for_tokens_through_all_nodes_succeed_in_few
     async with HookCluster() as world:
         await world.make(WEB)
         made = await asyncio.gather(
-            *(world[(A, B, C)[n % 3]].service.edits.create_token(BOB, job(f"j{n}")) for n in range(500))
+            *(
+                world[(A, B, C)[n % 3]].service.edits.create_token(BOB, job(f"j{n}"))
+                for n in range(500)
+            )
         )
         assert {each.outcome.kind for each in made} == {OutcomeKind.COMMITTED}
         assert len({each.outcome.position for each in made}) <= 15
@@ -71,8 +80,17 @@ async def test_500_parallel_requests_for_tokens_through_all_nodes_succeed_in_few
 async def test_a_refused_or_cancelled_request_for_a_token_does_not_affect_the_others():
     async with HookCluster() as world:
         await world.make(WEB)
-        wishes = [job("gone"), job("a"), job("a"), job("bad name"), TokenRequest(WEB, "wide", "all", None, False), job("b")]
-        tasks = [asyncio.create_task(world.service.edits.create_token(BOB, each)) for each in wishes]
+        wishes = [
+            job("gone"),
+            job("a"),
+            job("a"),
+            job("bad name"),
+            TokenRequest(WEB, "wide", "all", None, False),
+            job("b"),
+        ]
+        tasks = [
+            asyncio.create_task(world.service.edits.create_token(BOB, each)) for each in wishes
+        ]
         await asyncio.sleep(0.0001)
         assert tasks[0].cancel()
         results = await asyncio.gather(*tasks[1:], return_exceptions=True)
@@ -93,7 +111,9 @@ async def test_a_flood_of_requests_for_tokens_cannot_delay_or_outlive_a_revocati
         async def flood(number):
             for again in range(1000):
                 try:
-                    made = await world[(A, B)[number % 2]].service.edits.create_token(EVE, job(f"j{number}-{again}"))
+                    made = await world[(A, B)[number % 2]].service.edits.create_token(
+                        EVE, job(f"j{number}-{again}")
+                    )
                     versions.append(made.outcome.position.version if made.outcome.position else 0)
                 except Busy:
                     answers["busy"] += 1
@@ -121,7 +141,9 @@ async def test_parts_follow_their_repository_and_are_removed_with_it(monkeypatch
         token = Credential.of("p5")
         await names.rename(await resolved(world, WEB), RepositoryName.parse("bob/shop"), by=BOB)
         await world.make(WEB)
-        assert [await may_push(world, by, name) for name in ("bob/shop", WEB) for by in (EVE, token)] == [1, 1, 0, 0]
+        assert [
+            await may_push(world, by, name) for name in ("bob/shop", WEB) for by in (EVE, token)
+        ] == [1, 1, 0, 0]
 
         shop = await resolved(world, "bob/shop")
         await names.delete(shop, by=BOB, key=None)
@@ -135,7 +157,9 @@ async def test_parts_follow_their_repository_and_are_removed_with_it(monkeypatch
         await world.edit({"bob/shop": {"tokens": None}})
         assert not await may_push(world, token, "bob/shop")
         assert await entries_left(world) == 111
-        await names.rename(await resolved(world, "bob/shop"), RepositoryName.parse("ada/shop"), by=ADA)
+        await names.rename(
+            await resolved(world, "bob/shop"), RepositoryName.parse("ada/shop"), by=ADA
+        )
         assert not await may_push(world, EVE, "ada/shop")
         assert await entries_left(world) == 0
 
@@ -153,14 +177,24 @@ async def test_the_log_shows_the_changed_entries_and_the_audit_adds_them_up():
             changes = [*changes, *page.changes]
             since = page.next
         *_, edit, drop = changes
-        assert for_logs(edit.before) == {"grants": {"p1": "read", "p2": "read"}, "total": {"grants": 111, "tokens": 110}}
-        assert for_logs(edit.after) == {"grants": {"p2": "write"}, "total": {"grants": 110, "tokens": 110}}
+        assert for_logs(edit.before) == {
+            "grants": {"p1": "read", "p2": "read"},
+            "total": {"grants": 111, "tokens": 110},
+        }
+        assert for_logs(edit.after) == {
+            "grants": {"p2": "write"},
+            "total": {"grants": 110, "tokens": 110},
+        }
         assert for_logs(drop.after) == {"total": {"grants": 110}}
         assert [concerns(edit, name) for name in ("p1", "p2", "p3")] == [True, True, False]
         rights = Rights()
         rights.apply(reversed(changes))
         given = {each["account"]: each["rights"] for each in rights.accounts()}
-        assert [given[name] for name in ("p1", "p2", "p3")] == [[], [f"write on {WEB}"], [f"read on {WEB}"]]
+        assert [given[name] for name in ("p1", "p2", "p3")] == [
+            [],
+            [f"write on {WEB}"],
+            [f"read on {WEB}"],
+        ]
         assert not [each for each in rights.tokens(0) if each["token"].startswith(WEB)]
 
 
@@ -169,6 +203,8 @@ async def test_the_log_of_an_account_shows_that_it_lost_a_grant_together_with_a_
     async with HookCluster(trash_days=7) as world:
         await crowded(world)
         since = (await world.service.edits.edit(BOB, {WEB: {"about": "Web"}})).position.version
-        await world.service.names.rename(await resolved(world, WEB), RepositoryName.parse("ada/web"), by=ADA)
+        await world.service.names.rename(
+            await resolved(world, WEB), RepositoryName.parse("ada/web"), by=ADA
+        )
         page = await world.service.access_log.page(since, 100, Consistency.LINEARIZABLE)
         assert [each.name for each in page.changes if concerns(each, "p1")] == [WEB]

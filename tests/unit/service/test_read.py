@@ -1,4 +1,5 @@
-"""Tests what happens if a replica is reloaded or set aside while a read is waiting for a slot or a version."""
+"""Tests what happens if a replica is reloaded or set aside while a read is waiting for a slot or a
+version."""
 
 import asyncio
 
@@ -17,7 +18,8 @@ COMMITTED = OutcomeKind.COMMITTED
 
 @pytest.mark.parametrize("look", [False, True])
 def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
-    """If the replica is repaired and reloaded during the wait, the read must not report the replica as set aside."""
+    """If the replica is repaired and reloaded during the wait, the read must not report the replica
+    as set aside."""
 
     @simulated
     async def reads() -> None:
@@ -25,7 +27,9 @@ def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
             if not look:
                 await cluster.create()
             await cluster.settle(3)
-            cluster.network.rule = lambda sender, to, message: 0.4 if isinstance(message, Query) else 0.001
+            cluster.network.rule = lambda sender, to, message: (
+                0.4 if isinstance(message, Query) else 0.001
+            )
             first = asyncio.create_task(_outcome(cluster, look))
             await cluster.settle(0.1)
             second = asyncio.create_task(_outcome(cluster, look))
@@ -67,7 +71,9 @@ def test_a_waiting_read_is_not_served_once_its_replica_is_set_aside(
                 replica.set_aside(SetAside(Cause.HISTORY, "a test"))  # before the reader resumes
 
             replica._applier.add = added  # type: ignore[method-assign, assignment]
-            cluster.network.rule = lambda sender, to, message: 0.04 if type(message).__name__ == "Commit" else 0.001
+            cluster.network.rule = lambda sender, to, message: (
+                0.04 if type(message).__name__ == "Commit" else 0.001
+            )
             assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
             with pytest.raises(ReadUnavailable, match="a test"):
                 await cluster.read(B, NAME, consistency, 2)

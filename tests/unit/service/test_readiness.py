@@ -1,4 +1,5 @@
-"""A node is ready only once its peers count it, and leaves its load balancers before it stops serving."""
+"""A node is ready only once its peers count it, and leaves its load balancers before it stops
+serving."""
 
 import asyncio
 
@@ -60,7 +61,9 @@ async def test_pods_that_start_together_become_ready_whatever_is_wrong_with_one_
             cluster.stale = {(C, A), (C, B)}
         elif trouble == "wiped":
             cluster[C].wipe()
-        await asyncio.gather(*(cluster[node].start() for node in ((A, B) if trouble == "dead" else (A, B, C))))
+        await asyncio.gather(
+            *(cluster[node].start() for node in ((A, B) if trouble == "dead" else (A, B, C)))
+        )
         await cluster.settle(5)
         assert cluster.is_ready(A)
         assert cluster.is_ready(B)

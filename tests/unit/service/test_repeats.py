@@ -1,4 +1,5 @@
-"""The answer to a push is true whether it is a repeat or a deliberate identical push, on any node (D1–D5)."""
+"""The answer to a push is true whether it is a repeat or a deliberate identical push, on any node
+(D1–D5)."""
 
 import asyncio
 from dataclasses import replace
@@ -19,7 +20,17 @@ from node.service.write.command import Arrival, Command
 from node.service.write.repeats import digest_of_client, key_of
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.outcomes import lose
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 from tests.support.waiting import until
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -51,12 +62,16 @@ class Cluster(InProcessCluster):
         """Sends one POST. ``before`` runs in the place of the push's checks."""
         service = self[node].service
         client = digest_of_client(by)
-        arrival = replace(Arrival(NAME, commands, client, key_of(client, commands, ()), from_git=True), **arrived)
+        arrival = replace(
+            Arrival(NAME, commands, client, key_of(client, commands, ()), from_git=True), **arrived
+        )
 
         async def push():
             if before:
                 await before()
-            return await push_to(service, arrival.name, commands, by=by, atomic=atomic, key=arrival.key)
+            return await push_to(
+                service, arrival.name, commands, by=by, atomic=atomic, key=arrival.key
+            )
 
         return await service.writes.repeats.once(arrival, push)
 
@@ -72,7 +87,11 @@ class Cluster(InProcessCluster):
 
 
 def same(repeat, first):
-    return repeat.kind is COMMITTED and (repeat.txn, repeat.position, repeat.rejections) == (first.txn, first.position, ())
+    return repeat.kind is COMMITTED and (repeat.txn, repeat.position, repeat.rejections) == (
+        first.txn,
+        first.position,
+        (),
+    )
 
 
 async def fail(error):
@@ -93,7 +112,9 @@ async def test_a_repeat_gets_the_first_answer_on_every_node(level):
 @pytest.mark.parametrize("from_git", [True, False])
 @pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_an_identical_push_whose_ref_has_moved_on_is_told_the_version_and_the_present_value(level, from_git):
+async def test_an_identical_push_whose_ref_has_moved_on_is_told_the_version_and_the_present_value(
+    level, from_git
+):
     async with Cluster(level) as cluster:
         await cluster.git_push(A, ADVANCE)
         await cluster.push(C, 3, 2)
@@ -114,7 +135,9 @@ async def test_a_partly_refused_push_is_repeated_with_its_reasons():
         assert len(first.rejections) == 2
         assert dict(repeat.rejections) == dict(first.rejections)
         await cluster[A].crash()
-        assert set(dict((await cluster.send(B, *commands)).rejections).values()) == {repeats.REFUSED_BEFORE}
+        assert set(dict((await cluster.send(B, *commands)).rejections).values()) == {
+            repeats.REFUSED_BEFORE
+        }
 
 
 @pytest.mark.parametrize("level", [3, 4])
@@ -130,7 +153,9 @@ async def test_a_push_that_is_only_stale_is_refused(level):
 @simulated
 async def test_a_new_push_asks_no_peer_and_flushes_nothing(monkeypatch):
     async with Cluster() as cluster:
-        monkeypatch.setattr(cluster[A].journal, "_read_history", lambda *_: pytest.fail("the history was flushed"))
+        monkeypatch.setattr(
+            cluster[A].journal, "_read_history", lambda *_: pytest.fail("the history was flushed")
+        )
         before = cluster.network.sent.copy()
         assert (await cluster.send(A, ADVANCE)).kind is COMMITTED
         assert {kind for _, kind in cluster.network.sent - before} == {"Prepare", "Vote", "Commit"}
@@ -167,7 +192,9 @@ async def test_a_deliberate_identical_push_is_written_again(case, monkeypatch):
 
 @pytest.mark.parametrize("case", ["dead", "restarted", "evicted"])
 @simulated
-async def test_a_moved_back_ref_is_left_alone_while_an_advertisement_may_be_forgotten(case, monkeypatch):
+async def test_a_moved_back_ref_is_left_alone_while_an_advertisement_may_be_forgotten(
+    case, monkeypatch
+):
     monkeypatch.setattr(advertisements, "CLIENTS_MAX", 1)
     async with Cluster() as cluster:
         await cluster.git_push(B, CREATE)
@@ -188,7 +215,9 @@ async def test_a_push_is_not_refused_if_its_first_copy_may_have_been_written_and
     async with Cluster() as cluster:
         await cluster.git_push(A, ADVANCE)
         await cluster.push(A, 1, 2)
-        outcome = await cluster.git_push(B, ADVANCE, before=partial(fail, PreReceiveFailed("it was pushed before")))
+        outcome = await cluster.git_push(
+            B, ADVANCE, before=partial(fail, PreReceiveFailed("it was pushed before"))
+        )
         assert outcome.kind is UNKNOWN
         assert "this copy wrote nothing (it was pushed before)" in outcome.reason
 
@@ -200,10 +229,15 @@ async def test_copies_that_run_at_the_same_time_make_one_change(level, node):
     async with Cluster(level) as cluster:
         cluster.network.rule = lambda *_: 0.01
         busy = cluster.push(A, 2, 1)  # both copies wait for this change, and then meet in one batch
-        _, *answers = await asyncio.gather(busy, cluster.send(A, CREATE), cluster.send(node, CREATE))
+        _, *answers = await asyncio.gather(
+            busy, cluster.send(A, CREATE), cluster.send(node, CREATE)
+        )
         assert answers[1].kind is COMMITTED
         history = await cluster[A].journal.history(NAME.key, 0, 10)
-        assert sum(request.key is not None for entry in history for request in entry.change.requests) == 1
+        assert (
+            sum(request.key is not None for entry in history for request in entry.change.requests)
+            == 1
+        )
 
 
 @pytest.mark.parametrize("lost", [Vote, Commit])
@@ -213,7 +247,10 @@ async def test_a_repeat_learns_the_outcome_from_a_node_that_died_in_between(lost
         await cluster.advertise(A)
         await asyncio.sleep(0.1)
         dropped = []
-        lose(cluster, lambda _, __, message: isinstance(message, lost) and not dropped.append(message))
+        lose(
+            cluster,
+            lambda _, __, message: isinstance(message, lost) and not dropped.append(message),
+        )
         txn = cluster[A].next_txn
         first = asyncio.create_task(cluster.git_push(A, ADVANCE))
         await until(lambda: dropped, 1, 0.001)
@@ -226,7 +263,9 @@ async def test_a_repeat_learns_the_outcome_from_a_node_that_died_in_between(lost
         assert await cluster.version() == 3
 
 
-@pytest.mark.parametrize("error", [Busy("too many pushes"), PreReceiveFailed("it was pushed before")])
+@pytest.mark.parametrize(
+    "error", [Busy("too many pushes"), PreReceiveFailed("it was pushed before")]
+)
 @simulated
 async def test_a_repeat_that_fails_a_check_waits_for_the_first_copy(error):
     async with Cluster() as cluster:
@@ -240,7 +279,9 @@ async def test_a_repeat_that_fails_a_check_waits_for_the_first_copy(error):
 @pytest.mark.parametrize("command", [ADVANCE, CREATE])
 @pytest.mark.parametrize("stopped", [None, C])
 @simulated
-async def test_a_push_whose_repository_is_deleted_meanwhile_is_refused_and_not_unknown(command, stopped):
+async def test_a_push_whose_repository_is_deleted_meanwhile_is_refused_and_not_unknown(
+    command, stopped
+):
     async with Cluster() as cluster:
         if stopped:
             await cluster[stopped].crash()
@@ -289,7 +330,9 @@ async def test_a_repeat_is_not_refused_while_the_first_copy_is_stuck():
     async with Cluster() as cluster:
         first = asyncio.create_task(cluster.git_push(A, ADVANCE, before=partial(asyncio.sleep, 60)))
         await asyncio.sleep(0.1)
-        assert (await cluster.send(B, ADVANCE, before=partial(fail, Busy("too many pushes")))).kind is UNKNOWN
+        assert (
+            await cluster.send(B, ADVANCE, before=partial(fail, Busy("too many pushes")))
+        ).kind is UNKNOWN
         assert (await first).kind is COMMITTED
 
 
@@ -312,13 +355,17 @@ async def test_a_silent_node_makes_only_a_transient_failure_unknown():
         await cluster[A].crash()
         await asyncio.sleep(10)
         assert (await cluster.send(B, DELETE)).kind is REJECTED
-        assert (await cluster.send(B, ADVANCE, before=partial(fail, Busy("too many pushes")))).kind is UNKNOWN
+        assert (
+            await cluster.send(B, ADVANCE, before=partial(fail, Busy("too many pushes")))
+        ).kind is UNKNOWN
         assert not await cluster[B].service.writes.missing_quorum(NAME, confirmed=False)
 
 
 @pytest.mark.parametrize("silent_s", [0, 10])
 @simulated
-async def test_a_missing_quorum_is_found_before_the_push_even_if_no_heartbeat_has_been_missed(silent_s):
+async def test_a_missing_quorum_is_found_before_the_push_even_if_no_heartbeat_has_been_missed(
+    silent_s,
+):
     async with Cluster() as cluster:
         lose(cluster, lambda sender, to, _: B in (sender, to))
         await asyncio.sleep(silent_s)
@@ -395,14 +442,22 @@ async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
         committed(await client.create("acme/other"))
 
         async def advertise(node, name):
-            register = await cluster[node].service.reads.read(await client.resolve(name), Consistency.LINEARIZABLE)
+            register = await cluster[node].service.reads.read(
+                await client.resolve(name), Consistency.LINEARIZABLE
+            )
             cluster[node].service.writes.repeats.advertised(register, ADA)
 
         await advertise(B, "acme/other")
         old = await client.resolve("acme/web")
         committed(await cluster.send(A, CREATE, name=old))
         committed(await client.rename("acme/web", "acme/site"))
-        committed(await (client.rename("acme/other", "acme/web") if way == "renamed" else client.create("acme/web")))
+        committed(
+            await (
+                client.rename("acme/other", "acme/web")
+                if way == "renamed"
+                else client.create("acme/web")
+            )
+        )
         await cluster.settle(1)
         new = await client.resolve("acme/web")
         assert new.key != old.key

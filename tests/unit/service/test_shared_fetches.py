@@ -1,4 +1,5 @@
-"""Identical fetches share a response, queued fetches get progress reports, and a slow reader delays no other reader."""
+"""Identical fetches share a response, queued fetches get progress reports, and a slow reader delays
+no other reader."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Hashable
@@ -28,7 +29,8 @@ MANY = 4 * MEMORY_BYTES // PIECE_BYTES
 
 
 class Git:
-    """A fake ``git upload-pack``. Each run yields ``pieces`` distinct chunks, one every ``takes_s`` seconds."""
+    """A fake ``git upload-pack``.
+    Each run yields ``pieces`` distinct chunks, one every ``takes_s`` seconds."""
 
     def __init__(self, pieces: int = 3, takes_s: float = 0.0, breaks_at: int | None = None) -> None:
         self.pieces = pieces
@@ -174,7 +176,9 @@ async def test_a_failed_response_is_not_reused() -> None:
 
 
 @simulated
-async def test_a_response_is_not_shared_once_its_beginning_has_been_discarded(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_response_is_not_shared_once_its_beginning_has_been_discarded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(shared_fetches, "ALONE_BYTES_MAX", 2 * MEMORY_BYTES)
     node = Node(turns=4)
     git = Git(MANY, takes_s=0.01)
@@ -186,14 +190,18 @@ async def test_a_response_is_not_shared_once_its_beginning_has_been_discarded(mo
 
 
 @simulated
-async def test_cached_responses_are_evicted_to_make_room_for_active_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_cached_responses_are_evicted_to_make_room_for_active_ones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(shared_fetches, "STORED_BYTES_MAX", 5 * MEMORY_BYTES)
     node = Node(turns=1)
     git = Git(MANY)
     for key in ("a", "b", "c"):
         for _ in range(2):
             assert await read(node.fetch(key, git)) == whole(git)
-        assert sum(len(spool.content) for spool in node.spools if not spool.closed) <= 5 * MEMORY_BYTES
+        assert (
+            sum(len(spool.content) for spool in node.spools if not spool.closed) <= 5 * MEMORY_BYTES
+        )
     await node.fetches.close()
     assert node.left == 0
 
@@ -204,7 +212,9 @@ class FullSpool(FakeSpool):
 
 
 @simulated
-async def test_a_stalled_reader_cannot_monopolize_spool_space(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stalled_reader_cannot_monopolize_spool_space(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Otherwise a few slow clients could occupy the spool indefinitely."""
     monkeypatch.setattr(shared_fetches, "STORED_BYTES_MAX", 10 * MEMORY_BYTES)
     node = Node(turns=16)
@@ -226,7 +236,9 @@ async def test_a_stalled_reader_cannot_monopolize_spool_space(monkeypatch: pytes
 
 
 @simulated
-async def test_a_full_disk_slows_responses_down_but_does_not_corrupt_them(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_disk_slows_responses_down_but_does_not_corrupt_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     git = Git(MANY)
     for node in (Node(turns=1, room=0), Node(turns=1)):
         monkeypatch.setattr(node, "spool", FullSpool)
@@ -359,7 +371,7 @@ async def test_a_clone_does_not_wait_for_all_queued_fetches_of_a_build_farm() ->
     assert len(done) == 10
 
 
-# ---------------------------------------------------------------- slow readers, where there is no room to store
+# ---------------------------------------------------- slow readers, where there is no room to store
 
 
 @simulated
@@ -424,7 +436,9 @@ async def test_a_slow_reader_keeps_its_slot_while_other_fetches_wait_only_briefl
 
 
 @simulated
-async def test_a_fast_reader_keeps_its_slot_no_matter_how_long_others_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_fast_reader_keeps_its_slot_no_matter_how_long_others_wait(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(shared_fetches, "STRICTER_S", 1.0)
     node = Node(turns=1, room=0)
     git = Git(10 * MANY)
@@ -444,7 +458,11 @@ async def test_a_reader_that_stops_reading_is_soon_treated_as_slow() -> None:
         await anext(quick_at_first)
     began_at = LoopClock().now()
     await read(node.fetch("b", Git()))
-    assert GRACE_S < LoopClock().now() - began_at < GRACE_S + PIECE_BYTES / PACE_BYTES_PER_S + 3 * POLL_S
+    assert (
+        GRACE_S
+        < LoopClock().now() - began_at
+        < GRACE_S + PIECE_BYTES / PACE_BYTES_PER_S + 3 * POLL_S
+    )
 
 
 @simulated

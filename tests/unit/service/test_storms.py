@@ -1,4 +1,5 @@
-"""Sends 200 concurrent pushes to nodes with low limits. Checks that all are answered, nothing leaks, and latency recovers."""
+"""Sends 200 concurrent pushes to nodes with low limits.
+Checks that all are answered, nothing leaks, and latency recovers."""
 
 import asyncio
 import statistics
@@ -17,7 +18,14 @@ from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from tests.support.in_process.insides import replicas, unanswered
 from tests.support.in_process.messaging import reply_to
-from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 
 LIMITS = {"writes_max": 8, "repository_writes_max": 4, "writes_waiting_max": 40, "turn_wait_s": 1.0}
 STORM = 200
@@ -29,7 +37,9 @@ def repository(number: int) -> RepositoryName:
 
 async def push(cluster: InProcessCluster, number: int, name: RepositoryName) -> Outcome | Busy:
     try:
-        return await cluster.push(A, number, 0, ref=RefName(f"refs/heads/{number}"), content=b"%d" % number, name=name)
+        return await cluster.push(
+            A, number, 0, ref=RefName(f"refs/heads/{number}"), content=b"%d" % number, name=name
+        )
     except Busy as busy:
         return busy
 
@@ -49,7 +59,9 @@ async def latency(cluster: InProcessCluster, first: int) -> float:
 @pytest.mark.parametrize("repositories", [1, 50])
 @pytest.mark.parametrize("votes_s", [0.001, 0.7], ids=["quick votes", "slow votes"])
 @simulated
-async def test_every_push_in_a_burst_is_answered_and_no_resources_leak(repositories: int, votes_s: float) -> None:
+async def test_every_push_in_a_burst_is_answered_and_no_resources_leak(
+    repositories: int, votes_s: float
+) -> None:
     async with cluster_with_repository(**LIMITS) as cluster:
         names = [NAME, *(repository(number) for number in range(1, repositories))]
         for name in names[1:]:
@@ -61,10 +73,15 @@ async def test_every_push_in_a_burst_is_answered_and_no_resources_leak(repositor
 
         cluster.network.rule = rule
         began_at = asyncio.get_running_loop().time()
-        answers = await asyncio.gather(*(push(cluster, number, names[number % repositories]) for number in range(1, STORM + 1)))
+        answers = await asyncio.gather(
+            *(push(cluster, number, names[number % repositories]) for number in range(1, STORM + 1))
+        )
         took_s = asyncio.get_running_loop().time() - began_at
         counts = Counter("busy" if isinstance(each, Busy) else each.kind.value for each in answers)
-        print(f"{repositories} repositories, votes after {votes_s} s: {dict(counts)} in {took_s:.2f} s")  # noqa: T201
+        print(
+            f"{repositories} repositories, votes after {votes_s} s: "
+            f"{dict(counts)} in {took_s:.2f} s"
+        )  # noqa: T201
         assert sum(counts.values()) == STORM
         assert counts["busy"], "the limit must have been felt"
         assert counts["committed"] >= LIMITS["repository_writes_max"]
@@ -79,7 +96,9 @@ async def test_every_push_in_a_burst_is_answered_and_no_resources_leak(repositor
         shown = {ref for name in names for ref in (await cluster.read(A, name)).refs}
         for number, answer in enumerate(answers, start=1):
             committed = isinstance(answer, Outcome) and answer.kind is OutcomeKind.COMMITTED
-            assert (f"refs/heads/{number}" in shown) == committed, "what was refused has not happened"
+            assert (f"refs/heads/{number}" in shown) == committed, (
+                "what was refused has not happened"
+            )
         assert await latency(cluster, 2000) <= before * 1.5
         replica = await cluster[A].replica()
         assert not unanswered(replica)
@@ -109,7 +128,9 @@ async def test_a_burst_of_pushes_to_one_repository_does_not_block_other_reposito
 
 @simulated
 async def test_every_read_in_a_burst_is_answered() -> None:
-    async with InProcessCluster(reads_max=8, repository_reads_max=4, reads_waiting_max=40, turn_wait_s=1.0) as cluster:
+    async with InProcessCluster(
+        reads_max=8, repository_reads_max=4, reads_waiting_max=40, turn_wait_s=1.0
+    ) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
 
@@ -122,19 +143,24 @@ async def test_every_read_in_a_burst_is_answered() -> None:
 
         counts = Counter(await asyncio.gather(*(read() for _ in range(STORM))))
         assert counts == {"served": 24, "busy": 176}
-        assert (await cluster.read(A, NAME, Consistency.LOCAL)).exists, "local reads wait for nobody"
+        assert (await cluster.read(A, NAME, Consistency.LOCAL)).exists, (
+            "local reads wait for nobody"
+        )
 
 
 @pytest.mark.slow
 @simulated
 async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
-    """If each of 75 in-doubt repositories retried twice a second, the node would send 300 messages a second."""
+    """If each of 75 in-doubt repositories retried twice a second, the node would send 300 messages
+    a second."""
     async with InProcessCluster(writes_max=1000) as cluster:
         names = [repository(number) for number in range(75)]
         for name in names:
             await cluster.create(A, name)
         await cluster.settle(3)
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Prepare) else 0.001
+        )
         pushes = [asyncio.create_task(push(cluster, 1, name)) for name in names]
         await asyncio.sleep(0.4)
         cluster.network.sent.clear()
@@ -146,9 +172,12 @@ async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
 
 @simulated
 async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> None:
-    """A repair reloads the replica. A push submitted to the closed replica would wait for ever and never release its slot."""
+    """A repair reloads the replica.
+    A push submitted to the closed replica would wait for ever and never release its slot."""
     async with cluster_with_repository(repository_writes_max=1, turn_wait_s=5.0) as cluster:
-        cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Prepare) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            0.5 if isinstance(message, Prepare) else 0.001
+        )
         first = asyncio.create_task(push(cluster, 1, NAME))
         await asyncio.sleep(0.1)
         second = asyncio.create_task(push(cluster, 2, NAME))
@@ -163,7 +192,8 @@ async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> No
 
 @simulated
 async def test_requesting_a_replica_during_a_reload_returns_the_reloaded_replica() -> None:
-    """If the new replica were loaded while the old one was still writing a commit, the new replica would miss that commit."""
+    """If the new replica were loaded while the old one was still writing a commit, the new replica
+    would miss that commit."""
     async with cluster_with_repository() as cluster:
         table = replicas(cluster[A].runtime)
         old = await cluster[A].replica()
@@ -181,7 +211,8 @@ async def test_requesting_a_replica_during_a_reload_returns_the_reloaded_replica
 
 @simulated
 async def test_a_closed_replica_refuses_requests_immediately() -> None:
-    """A rejoin closes all replicas. A caller that has just obtained a replica must not wait for ever for an answer."""
+    """A rejoin closes all replicas.
+    A caller that has just obtained a replica must not wait for ever for an answer."""
     async with cluster_with_repository() as cluster:
         replica = await cluster[A].replica()
         runtime = cluster[A].runtime
@@ -189,7 +220,9 @@ async def test_a_closed_replica_refuses_requests_immediately() -> None:
         await replica.close("this node rejoins")
         record = replica.voter.record
         now = asyncio.get_running_loop().time()
-        claim = Claim(NAME.key, replica.register.voters.digest, Ballot(record.promised.round + 1, B, 0), 1.0)
+        claim = Claim(
+            NAME.key, replica.register.voters.digest, Ballot(record.promised.round + 1, B, 0), 1.0
+        )
         submitted = Submitted(ChangeKind.UPDATE, Request(TxnId("tx-1"), "alice", A, 0), now + 2.0)
         refused = await asyncio.wait_for(reply_to(runtime, B, claim), 10)
         assert isinstance(refused, Refused)

@@ -1,4 +1,5 @@
-"""A push waits for slow nodes and gives up on silent ones. It says what it waits for, and takes no turn without its client."""
+"""A push waits for slow nodes and gives up on silent ones.
+It says what it waits for, and takes no turn without its client."""
 
 import asyncio
 
@@ -41,11 +42,15 @@ async def read_for_a_push(cluster, node):
 @simulated
 async def test_the_read_before_a_push_waits_for_a_change_that_is_slow_to_arrive():
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: 1.5 if to == B and not isinstance(message, Query) else 0.001
+        cluster.network.rule = lambda sender, to, message: (
+            1.5 if to == B and not isinstance(message, Query) else 0.001
+        )
         version = (await cluster.push(A, 1)).position.version
         began_at = cluster[B].clock.now()
         # The peers answer at once, but the download of the change takes time.
-        cluster.network.rule = lambda sender, to, message: 0.001 if isinstance(message, Query) or sender != B else 0.8
+        cluster.network.rule = lambda sender, to, message: (
+            0.001 if isinstance(message, Query) or sender != B else 0.8
+        )
         assert (await read_for_a_push(cluster, B)).position.version == version
         assert cluster[B].clock.now() - began_at > 0.3
 
@@ -53,7 +58,9 @@ async def test_the_read_before_a_push_waits_for_a_change_that_is_slow_to_arrive(
 @simulated
 async def test_the_read_before_a_push_waits_for_slow_answers_if_a_change_is_in_doubt():
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: {Commit: 0.7, Query: 0.5}.get(type(message), 0.001)
+        cluster.network.rule = lambda sender, to, message: {Commit: 0.7, Query: 0.5}.get(
+            type(message), 0.001
+        )
         version = (await cluster.push(A, 1)).position.version
         assert (await cluster[B].replica()).in_doubt
         assert (await read_for_a_push(cluster, B)).position.version == version
@@ -99,7 +106,9 @@ async def test_a_write_waits_for_a_slot_until_the_majority_is_gone():
 def start_push(cluster, branch, **fields):
     wait = ClientWait()
     commands = [Command(f"refs/heads/{branch}", oid(0), oid(1))]
-    return asyncio.create_task(push_to(cluster[A].service, NAME, commands, wait=wait, **fields)), wait
+    return asyncio.create_task(
+        push_to(cluster[A].service, NAME, commands, wait=wait, **fields)
+    ), wait
 
 
 async def branches(cluster):
@@ -200,7 +209,9 @@ async def test_a_voter_reports_a_push_as_pending_while_it_is_writing_it():
         cluster[B].journal.write_s = 5.0
         replica = await cluster[B].replica()
         request = Request(TxnId("t"), "ada", A, 0, (RefUpdate(MAIN, oid(1), oid(2)),), key="push 1")
-        await (await cluster[A].replica()).submit(Submitted(ChangeKind.UPDATE, request, cluster[A].clock.now() + 2))
+        await (await cluster[A].replica()).submit(
+            Submitted(ChangeKind.UPDATE, request, cluster[A].clock.now() + 2)
+        )
         assert not replica.in_doubt
         assert replica.report(PushQuery(NAME.key, "push 1", "client")).pending
 

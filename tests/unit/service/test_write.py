@@ -1,4 +1,5 @@
-"""Tests the outcomes of pushes, creations and deletions on complete nodes, including when a disk, peer or client fails."""
+"""Tests the outcomes of pushes, creations and deletions on complete nodes, including when a disk,
+peer or client fails."""
 
 import asyncio
 import gc
@@ -21,14 +22,26 @@ from node.protocol.model.reasons import Reason
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.insides import rows, unanswered
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, one_repository, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    oid,
+    one_repository,
+    push_to,
+    simulated,
+)
 
 COMMITTED = OutcomeKind.COMMITTED
 ABORTED = OutcomeKind.ABORTED
 UNKNOWN = OutcomeKind.UNKNOWN
 REJECTED = OutcomeKind.REJECTED
 LONGEST_S = 2.0 + 0.6 + 0.1
-"""The maximum duration of a write: the deadline, plus the time for an abort, plus a small margin."""
+"""The maximum duration of a write: the deadline, plus the time for an abort, plus a small
+margin."""
 
 
 @simulated
@@ -41,15 +54,21 @@ async def test_a_push_through_any_node_reaches_all_disks() -> None:
             assert outcome.confirmed == 3
         await cluster.settle()
         assert len(await cluster.positions()) == 1
-        assert all(len(box.store.repositories[str(NAME)].packs) == 4 for box in cluster.boxes.values())
+        assert all(
+            len(box.store.repositories[str(NAME)].packs) == 4 for box in cluster.boxes.values()
+        )
 
 
 @pytest.mark.parametrize(("refs", "committed"), [(2_500, False), (10_000, True)])
 @simulated
 async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committed: bool) -> None:
     async with one_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: 3.0 if isinstance(message, Vote) else 0.003
-        commands = [Command(ref=f"refs/tags/v{number}", old=oid(0), new=oid(1)) for number in range(refs)]
+        cluster.network.rule = lambda sender, to, message: (
+            3.0 if isinstance(message, Vote) else 0.003
+        )
+        commands = [
+            Command(ref=f"refs/tags/v{number}", old=oid(0), new=oid(1)) for number in range(refs)
+        ]
         outcome = await push_to(cluster[A].service, NAME, commands, b"pack")
         assert (outcome.kind is COMMITTED) is committed, outcome.reason
 
@@ -89,11 +108,18 @@ async def test_promises_and_votes_are_sent_only_after_they_are_durable() -> None
                     if record is None or record.record.accepted_ballot < ballot:
                         broken.append(f"{sender} sends {message}")
                 case Commit(position=position):
-                    records = [row.record for node in (A, B, C) if (row := rows(cluster[node].journal).get(NAME.key))]
-                    holders = [
-                        each for each in records if position in (each.committed, each.in_doubt and each.in_doubt.position)
+                    records = [
+                        row.record
+                        for node in (A, B, C)
+                        if (row := rows(cluster[node].journal).get(NAME.key))
                     ]
-                    if len(holders) < 2:  # a commit implies that a quorum has stored the change (J1)
+                    holders = [
+                        each
+                        for each in records
+                        if position in (each.committed, each.in_doubt and each.in_doubt.position)
+                    ]
+                    # A commit implies that a quorum has stored the change (J1).
+                    if len(holders) < 2:
                         broken.append(f"{sender} sends {message}")
             return 0.003
 
@@ -102,14 +128,18 @@ async def test_promises_and_votes_are_sent_only_after_they_are_durable() -> None
         for number in range(1, 8):
             await cluster.push((A, B, C)[number % 3], number, number - 1, content=b"%d" % number)
         assert not broken
-        kinds = Counter(kind for (_, kind), count in cluster.network.sent.items() for _ in range(count))
+        kinds = Counter(
+            kind for (_, kind), count in cluster.network.sent.items() for _ in range(count)
+        )
         assert kinds["Vote"] > 10
         assert kinds["Promise"] > 1
         assert kinds["Commit"] > 10
 
 
 @simulated
-async def test_both_state_machines_get_every_version_once_and_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_both_state_machines_get_every_version_once_and_in_order(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     from node.protocol.consensus.coordinator import Coordinator
     from node.protocol.consensus.voter import Voter
 
@@ -122,20 +152,28 @@ async def test_both_state_machines_get_every_version_once_and_in_order(monkeypat
             versions = heard.setdefault(id(self), [])
             if isinstance(event, Committed):
                 versions.append(event.register.position.version)
-            elif isinstance(event, Written) and event.record.committed.version > max(versions, default=0):
+            elif isinstance(event, Written) and event.record.committed.version > max(
+                versions, default=0
+            ):
                 wrong.append(f"{event.op} was told before the change that it stands on")
             return handle(self, event, now)
 
         monkeypatch.setattr(machine, "handle", told)
     async with one_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) and to == C else 0.002
-        pushes = (cluster.push((A, B)[n % 2], 1, ref=RefName(f"refs/heads/b{n}")) for n in range(20))
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Commit) and to == C else 0.002
+        )
+        pushes = (
+            cluster.push((A, B)[n % 2], 1, ref=RefName(f"refs/heads/b{n}")) for n in range(20)
+        )
         assert all(outcome.kind is COMMITTED for outcome in await asyncio.gather(*pushes))
         await cluster.settle()
         assert len(await cluster.positions()) == 1
         top = (await cluster[A].replica()).register.position.version
         assert not wrong
-        assert [versions for versions in heard.values() if versions] == [list(range(1, top + 1))] * 6
+        assert [versions for versions in heard.values() if versions] == [
+            list(range(1, top + 1))
+        ] * 6
 
 
 @simulated
@@ -175,9 +213,13 @@ FAILING = ("PromiseOp", "AcceptOp", "CommitOp")
 
 @pytest.mark.slow
 @pytest.mark.parametrize("op", FAILING)
-@pytest.mark.parametrize("error", [StorageError("fsync failed"), DiskRefused("disk full"), RuntimeError("a bug")])
+@pytest.mark.parametrize(
+    "error", [StorageError("fsync failed"), DiskRefused("disk full"), RuntimeError("a bug")]
+)
 @simulated
-async def test_a_client_is_answered_in_time_if_any_local_write_fails(op: str, error: Exception) -> None:
+async def test_a_client_is_answered_in_time_if_any_local_write_fails(
+    op: str, error: Exception
+) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(B)
         await cluster.push(B, 1, content=b"first")
@@ -188,7 +230,8 @@ async def test_a_client_is_answered_in_time_if_any_local_write_fails(op: str, er
         assert asyncio.get_running_loop().time() - began <= LONGEST_S
         if op == "CommitOp":
             assert outcome.kind is COMMITTED, "a quorum has accepted it (J1)"
-        elif op != "AcceptOp":  # the peers accept beside the failing node, and may finish the change (C15)
+        elif op != "AcceptOp":
+            # The peers accept beside the failing node, and may finish the change (C15).
             assert outcome.kind in (ABORTED, UNKNOWN)
         # The other nodes continue without the failed node, and agree on the outcome of the push.
         main = await cluster.main(B)
@@ -204,7 +247,9 @@ async def test_a_failing_journal_on_one_peer_does_not_delay_pushes(op: str) -> N
     async with one_repository() as cluster:
         _fail(cluster, C, op, StorageError("fsync failed"))
         for number in range(1, 5):
-            outcome = await cluster.push((A, B)[number % 2], number, number - 1, content=b"%d" % number)
+            outcome = await cluster.push(
+                (A, B)[number % 2], number, number - 1, content=b"%d" % number
+            )
             assert outcome.kind is COMMITTED
         assert await cluster.main(B) == 4
         await cluster.settle(5)
@@ -219,7 +264,9 @@ async def test_a_journal_is_used_again_after_a_transient_failure() -> None:
 
         async def pack() -> AsyncIterator[bytes]:
             cluster[A].journal.failure = StorageError("a moment")
-            asyncio.get_running_loop().call_later(0.5, lambda: setattr(cluster[A].journal, "failure", None))
+            asyncio.get_running_loop().call_later(
+                0.5, lambda: setattr(cluster[A].journal, "failure", None)
+            )
             yield b"x"
 
         await push_to(cluster[A].service, NAME, [Command(MAIN, oid(0), oid(1))], pack())
@@ -355,7 +402,9 @@ async def test_names_that_differ_only_in_case_refer_to_one_repository() -> None:
 async def test_idempotent_retries_on_different_nodes_create_only_one_repository() -> None:
     async with InProcessCluster() as cluster:
         cluster.network.rule = lambda sender, to, message: 0.01
-        outcomes = await asyncio.gather(*(cluster.create(node, key="k1") for node in (A, B, C, A, B, C)))
+        outcomes = await asyncio.gather(
+            *(cluster.create(node, key="k1") for node in (A, B, C, A, B, C))
+        )
         assert {outcome.kind for outcome in outcomes} == {COMMITTED}
         assert len({outcome.txn for outcome in outcomes}) == 1
         assert {outcome.position for outcome in outcomes} == {outcomes[0].position}
@@ -374,7 +423,10 @@ async def test_exactly_one_of_several_concurrent_pushes_to_a_ref_succeeds() -> N
         now = 0
         for number in range(1, 21):
             began = asyncio.get_running_loop().time()
-            rivals = {2 * number: cluster.push(A, 2 * number, now), 2 * number + 1: cluster.push(B, 2 * number + 1, now)}
+            rivals = {
+                2 * number: cluster.push(A, 2 * number, now),
+                2 * number + 1: cluster.push(B, 2 * number + 1, now),
+            }
             outcomes = dict(zip(rivals, await asyncio.gather(*rivals.values()), strict=True))
             assert asyncio.get_running_loop().time() - began <= LONGEST_S
             winners = [value for value, outcome in outcomes.items() if outcome.kind is COMMITTED]
@@ -389,11 +441,15 @@ async def test_exactly_one_of_several_concurrent_pushes_to_a_ref_succeeds() -> N
 @pytest.mark.slow
 @simulated
 async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
-    """Searching all refs for each new ref would block every node's event loop for over a second at 5,000 refs."""
+    """Searching all refs for each new ref would block every node's event loop for over a second at
+    5,000 refs."""
     async with one_repository() as cluster:
 
         async def cost(refs: int) -> float:
-            commands = [Command(f"refs/tags/{refs}/{number}", oid(0), oid(number)) for number in range(1, refs + 1)]
+            commands = [
+                Command(f"refs/tags/{refs}/{number}", oid(0), oid(number))
+                for number in range(1, refs + 1)
+            ]
             began = time.thread_time()
             outcome = await push_to(cluster[A].service, NAME, commands)
             assert outcome.kind is COMMITTED
@@ -412,8 +468,13 @@ async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
 @simulated
 async def test_shutdown_answers_waiting_clients_and_stops_every_task() -> None:
     async with one_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
-        waiting = [asyncio.create_task(cluster.push(A, 1, ref=RefName(f"refs/heads/b{n}"))) for n in range(3)]
+        cluster.network.rule = lambda sender, to, message: (
+            None if isinstance(message, Prepare) else 0.001
+        )
+        waiting = [
+            asyncio.create_task(cluster.push(A, 1, ref=RefName(f"refs/heads/b{n}")))
+            for n in range(3)
+        ]
         await asyncio.sleep(0.5)
         began = asyncio.get_running_loop().time()
         runtime = cluster[A].release()

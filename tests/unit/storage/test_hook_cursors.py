@@ -28,16 +28,22 @@ async def test_damaged_rows_are_ignored(tmp_path: Path) -> None:
     assert await file.checkpoint() is None
 
 
-async def test_the_cursors_of_removed_hooks_are_pruned_page_by_page(tmp_path: Path, monkeypatch) -> None:
+async def test_the_cursors_of_removed_hooks_are_pruned_page_by_page(
+    tmp_path: Path, monkeypatch
+) -> None:
     monkeypatch.setattr("node.hooks.cursors.PRUNED_MAX", 2)
     file = SqliteCursors(tmp_path)
     cursors = Cursors(file)
-    await file.save([WEB, API, *(HookCursor(f"hook:{name}@1", WEB.repository, 1, 1) for name in ("a", "x"))])
+    await file.save(
+        [WEB, API, *(HookCursor(f"hook:{name}@1", WEB.repository, 1, 1) for name in ("a", "x"))]
+    )
     assert [await cursors.prune(WEB.hook.__eq__) for _ in range(2)] == [True, False]
     assert set(await file.read(None)) == {WEB, API}
 
 
-async def test_cursors_stay_in_memory_until_a_damaged_or_missing_file_is_replaced(tmp_path: Path) -> None:
+async def test_cursors_stay_in_memory_until_a_damaged_or_missing_file_is_replaced(
+    tmp_path: Path,
+) -> None:
     data = tmp_path / "data"
     cursors = Cursors(SqliteCursors(data))
     with capture_logs() as lines:

@@ -1,4 +1,5 @@
-"""Tests the worker threads: the thread limit, shutdown, and the propagation of cancellations and errors."""
+"""Tests the worker threads: the thread limit, shutdown, and the propagation of cancellations and
+errors."""
 
 import asyncio
 import errno
@@ -19,12 +20,16 @@ def threads() -> Iterator[Threads]:
 
 
 async def test_many_jobs_share_few_threads(threads: Threads) -> None:
-    names = await asyncio.gather(*(threads.run(lambda: threading.current_thread().name) for _ in range(200)))
+    names = await asyncio.gather(
+        *(threads.run(lambda: threading.current_thread().name) for _ in range(200))
+    )
     assert len(names) == 200
     assert 1 <= len(set(names)) <= 2
 
 
-async def test_os_errors_are_translated_and_other_errors_propagate_unchanged(threads: Threads) -> None:
+async def test_os_errors_are_translated_and_other_errors_propagate_unchanged(
+    threads: Threads,
+) -> None:
     def full() -> None:
         raise OSError(errno.ENOSPC, "no space", "/a/path")
 
@@ -34,7 +39,9 @@ async def test_os_errors_are_translated_and_other_errors_propagate_unchanged(thr
         await threads.run(divmod, 1, 0)
 
 
-async def test_cancellation_is_deferred_until_uninterruptible_work_has_ended(threads: Threads) -> None:
+async def test_cancellation_is_deferred_until_uninterruptible_work_has_ended(
+    threads: Threads,
+) -> None:
     go = threading.Event()
 
     async def call() -> None:

@@ -15,17 +15,25 @@ ROOT = Path(__file__).parents[3]
 
 
 def found(folder: str, pattern: str) -> set[str]:
-    return {word for path in (ROOT / folder).rglob("*.py") for word in re.findall(pattern, path.read_text())}
+    return {
+        word
+        for path in (ROOT / folder).rglob("*.py")
+        for word in re.findall(pattern, path.read_text())
+    }
 
 
 def test_all_label_values_are_declared_in_advance() -> None:
     assert set(REFUSALS) == found("broker", r'EnvelopeRefused\(\s*"([^"]+)"') | {OUTDATED}
-    assert set(GIT_COMMANDS) == found("node/storage/git", r'(?:arguments = |git\.spawn\()\["([a-z][a-z-]+)"') | {"pre-receive"}
+    assert set(GIT_COMMANDS) == found(
+        "node/storage/git", r'(?:arguments = |git\.spawn\()\["([a-z][a-z-]+)"'
+    ) | {"pre-receive"}
     assert set(TIMED_ROUTES) == TIMED
     assert METRICS["requests_total"].labels["told"] == get_args(RequestResult)
 
 
-def test_a_node_with_two_peers_exports_at_most_800_series_and_each_further_peer_adds_at_most_30() -> None:
+def test_a_node_with_two_peers_exports_at_most_800_series_and_each_further_peer_adds_at_most_30() -> (
+    None
+):
     def series(peers: int) -> int:
         return len(Figures(bytes(Text((), [f"node-{number}" for number in range(peers)]))).samples)
 
@@ -38,7 +46,10 @@ def test_a_duration_counts_in_its_bucket_and_in_all_larger_buckets() -> None:
     for seconds in (0.001, 0.0011, 0.3, 11):
         histogram.add(seconds)
     figures = Figures(bytes(Text([Reading("write_seconds", histogram)], ())))
-    assert [figures("write_seconds_bucket", le=le) for le in ("0.001", "0.0025", "0.25", "0.5", "10.0", "+Inf")] == [
+    assert [
+        figures("write_seconds_bucket", le=le)
+        for le in ("0.001", "0.0025", "0.25", "0.5", "10.0", "+Inf")
+    ] == [
         1,
         2,
         2,

@@ -1,4 +1,5 @@
-"""Tests the export of transactions as traces: parsing by a real receiver, sampling, and dropping of traces (W4)."""
+"""Tests the export of transactions as traces: parsing by a real receiver, sampling, and dropping of
+traces (W4)."""
 
 import asyncio
 import json
@@ -31,7 +32,16 @@ VOTES = (
 )
 PHASES = {"judge": 4.0, "stage": 1.0, "queue": 1.0, "prepare": 20.0, "abort": 5.0}
 ABORTED = TransactionRecord(
-    TxnId("t"), RepoId("a/b"), "update", A, "ada", 1_000_000, OutcomeKind.ABORTED, "no quorum", votes=VOTES, phases_ms=PHASES
+    TxnId("t"),
+    RepoId("a/b"),
+    "update",
+    A,
+    "ada",
+    1_000_000,
+    OutcomeKind.ABORTED,
+    "no quorum",
+    votes=VOTES,
+    phases_ms=PHASES,
 )
 COMMITTED = replace(ABORTED, outcome=OutcomeKind.COMMITTED)
 
@@ -44,9 +54,13 @@ def jaeger(monkeypatch: pytest.MonkeyPatch) -> Iterator[Receiver]:
 
 
 @asynccontextmanager
-async def sending(url: str, share: float = 0.0, journal: MemoryJournal | None = None) -> AsyncIterator[Traces]:
+async def sending(
+    url: str, share: float = 0.0, journal: MemoryJournal | None = None
+) -> AsyncIterator[Traces]:
     config = SimpleNamespace(otlp_url=url, trace_share=share, cluster="test", me=A)
-    made = Traces(SimpleNamespace(config=config, entropy=SeededEntropy("traces")), journal or MemoryJournal(A))
+    made = Traces(
+        SimpleNamespace(config=config, entropy=SeededEntropy("traces")), journal or MemoryJournal(A)
+    )
     task = asyncio.create_task(made.run())
     try:
         yield made
@@ -61,7 +75,9 @@ def numbered(record: TransactionRecord, number: object) -> TransactionRecord:
 
 
 def test_a_transaction_record_is_exported_as_a_tree_of_timed_spans() -> None:
-    (resource,) = parsed(json.dumps(export("test", A, spans_of(ABORTED, link_of(CLIENT)))).encode()).resource_spans
+    (resource,) = parsed(
+        json.dumps(export("test", A, spans_of(ABORTED, link_of(CLIENT)))).encode()
+    ).resource_spans
     spans = resource.scope_spans[0].spans
     names = {span.span_id: span.name for span in spans}
 
@@ -69,7 +85,13 @@ def test_a_transaction_record_is_exported_as_a_tree_of_timed_spans() -> None:
         return unix_nano / 1e6 - ABORTED.submitted_at_ms
 
     seen = [
-        (s.name, names.get(s.parent_span_id), ms(s.start_time_unix_nano), ms(s.end_time_unix_nano), s.status.code)
+        (
+            s.name,
+            names.get(s.parent_span_id),
+            ms(s.start_time_unix_nano),
+            ms(s.end_time_unix_nano),
+            s.status.code,
+        )
         for s in spans
     ]
     assert seen == [
@@ -86,20 +108,35 @@ def test_a_transaction_record_is_exported_as_a_tree_of_timed_spans() -> None:
     assert {span.trace_id for span in spans} == {sha256(b"t").digest()[:16]}
     assert attributes(resource.resource)["service.name"] == "gitquorum"
     assert attributes(spans[5])["gitquorum.disk_ms"] == 1.5
-    assert [f"00-{link.trace_id.hex()}-{link.span_id.hex()}-01" for link in spans[0].links] == [CLIENT]
+    assert [f"00-{link.trace_id.hex()}-{link.span_id.hex()}-01" for link in spans[0].links] == [
+        CLIENT
+    ]
 
 
 @pytest.mark.parametrize(
     "header",
-    ["", CLIENT.upper(), CLIENT + "-more", "ff" + CLIENT[2:], f"00-{'0' * 32}{CLIENT[35:]}", f"{CLIENT[:36]}{'0' * 16}-01"],
+    [
+        "",
+        CLIENT.upper(),
+        CLIENT + "-more",
+        "ff" + CLIENT[2:],
+        f"00-{'0' * 32}{CLIENT[35:]}",
+        f"{CLIENT[:36]}{'0' * 16}-01",
+    ],
 )
 def test_an_invalid_traceparent_creates_no_link(header: str) -> None:
     assert link_of(header) is None
     assert link_of(f"01{CLIENT[2:]}-more") == link_of(CLIENT)
 
 
-async def test_all_failed_or_slow_transactions_are_sent_and_the_rest_are_sampled(jaeger: Receiver) -> None:
-    notable = [ABORTED, replace(ABORTED, outcome=OutcomeKind.UNKNOWN), replace(COMMITTED, phases_ms={"queue": 1001.0})]
+async def test_all_failed_or_slow_transactions_are_sent_and_the_rest_are_sampled(
+    jaeger: Receiver,
+) -> None:
+    notable = [
+        ABORTED,
+        replace(ABORTED, outcome=OutcomeKind.UNKNOWN),
+        replace(COMMITTED, phases_ms={"queue": 1001.0}),
+    ]
     async with sending(jaeger.url, share=0.1) as sender:
         for number in range(300):
             sender.add(numbered(COMMITTED, number))
@@ -112,16 +149,26 @@ async def test_all_failed_or_slow_transactions_are_sent_and_the_rest_are_sampled
     assert sender.dropped == 0
 
 
-async def test_a_vote_received_after_the_client_response_is_included_in_the_trace(jaeger: Receiver) -> None:
+async def test_a_vote_received_after_the_client_response_is_included_in_the_trace(
+    jaeger: Receiver,
+) -> None:
     journal = MemoryJournal(A)
     async with sending(jaeger.url, 1.0, journal) as sender:
         sender.add(COMMITTED)
-        journal.keep_transaction(replace(COMMITTED, votes=(VoterReport(C, "yes", "", 300.0, 299.0, 298.0, True),)))
+        journal.keep_transaction(
+            replace(COMMITTED, votes=(VoterReport(C, "yes", "", 300.0, 299.0, 298.0, True),))
+        )
         await until(lambda: bool(jaeger.bodies))
-    assert [attributes(span)["gitquorum.disk_ms"] for span in jaeger.spans() if span.name == "vote of node-3"] == [298]
+    assert [
+        attributes(span)["gitquorum.disk_ms"]
+        for span in jaeger.spans()
+        if span.name == "vote of node-3"
+    ] == [298]
 
 
-async def test_excess_traces_are_dropped_and_counted_while_the_receiver_hangs(jaeger: Receiver) -> None:
+async def test_excess_traces_are_dropped_and_counted_while_the_receiver_hangs(
+    jaeger: Receiver,
+) -> None:
     jaeger.answers.clear()
     async with sending(jaeger.url) as sender:
         sender.add(ABORTED)
@@ -131,7 +178,10 @@ async def test_excess_traces_are_dropped_and_counted_while_the_receiver_hangs(ja
         assert sender.dropped == 1000 - WAITING_MAX
         assert len(jaeger.bodies) == 1
         jaeger.answers.set()
-        await until(lambda: sum(body.count(b'"update"') for body in jaeger.bodies) == 1 + WAITING_MAX, every_s=0.02)
+        await until(
+            lambda: sum(body.count(b'"update"') for body in jaeger.bodies) == 1 + WAITING_MAX,
+            every_s=0.02,
+        )
 
 
 @pytest.mark.parametrize("trouble", ["status 503", "status 307", "no answer"])
@@ -148,11 +198,15 @@ async def test_undelivered_traces_are_counted_and_logged_once(
             for number in range(25):
                 sender.add(numbered(ABORTED, number))
             await until(lambda: sender.dropped == 25)
-    assert [(line["event"], line["reason"].startswith(trouble)) for line in lines] == [("traces not taken", True)]
+    assert [(line["event"], line["reason"].startswith(trouble)) for line in lines] == [
+        ("traces not taken", True)
+    ]
     assert len(jaeger.bodies) <= 3, "nothing is sent again, and no redirect is followed"
 
 
-async def test_traces_are_counted_as_dropped_if_the_receiver_is_unreachable(jaeger: Receiver) -> None:
+async def test_traces_are_counted_as_dropped_if_the_receiver_is_unreachable(
+    jaeger: Receiver,
+) -> None:
     async with sending("http://127.0.0.1:1/v1/traces") as sender:
         sender.add(ABORTED)
         await until(lambda: sender.dropped == 1)

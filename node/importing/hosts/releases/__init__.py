@@ -1,1 +1,2 @@
-"""Copies the releases of a repository on GitHub, Gitea or GitLab, with their files. ``copier.py`` leads."""
+"""Copies the releases of a repository on GitHub, Gitea or GitLab, with their files.
+``copier.py`` leads."""

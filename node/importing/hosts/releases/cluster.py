@@ -1,4 +1,5 @@
-"""Reads and writes the releases of a repository in the cluster, through its GitHub API and ``api/github/imported.py``."""
+"""Reads and writes the releases of a repository in the cluster, through its GitHub API and
+``api/github/imported.py``."""
 
 import json
 from collections.abc import Callable
@@ -58,7 +59,9 @@ class Stored(Struct, frozen=True):
     @property
     def is_untouched(self) -> bool:
         """Whether the release was imported, and has not been edited here since."""
-        return self.imported is not None and self.imported.version.partition(":")[0] == fingerprint(self.text)
+        return self.imported is not None and self.imported.version.partition(":")[0] == fingerprint(
+            self.text
+        )
 
 
 class ClusterReleases:
@@ -87,53 +90,88 @@ class ClusterReleases:
         query = f"per_page={PAGE}" * Feature.METADATA.allowed_at(self.level)
         while query:
             answer = get(self._url, f"{self._path}?{query}", SILENCE_S)
-            page = msgspec.convert(answer.require("the releases here cannot be listed"), list[Stored])
+            page = msgspec.convert(
+                answer.require("the releases here cannot be listed"), list[Stored]
+            )
             found |= {each.id: each for each in page}
             query = (next_page(answer.link) or "").partition("?")[2]
         return list(found.values())
 
     def latest_id(self) -> int | None:
         answer = get(self._url, f"{self._path}/latest")
-        return None if answer.status == 404 else answer.require("the latest release here cannot be read", dict[str, Any])["id"]
+        return (
+            None
+            if answer.status == 404
+            else answer.require("the latest release here cannot be read", dict[str, Any])["id"]
+        )
 
     def save(self, release: Release, old: Stored | None, *, make_latest: bool | None) -> Stored:
-        body = msgspec.to_builtins(release.text) | {"target_commitish": release.target, "make_latest": make_latest}
+        body = msgspec.to_builtins(release.text) | {
+            "target_commitish": release.target,
+            "make_latest": make_latest,
+        }
         if self.keeps_origins:
-            body["imported"] = _imported(release.id, release) | {"published_ms": release.published_ms}
+            body["imported"] = _imported(release.id, release) | {
+                "published_ms": release.published_ms
+            }
         saved = self._change("PATCH", f"/{old.id}", body) if old else self._change("POST", "", body)
         return msgspec.convert(saved, Stored)
 
-    def upload(self, release: Stored, file: File, path: Path, sha256: str, old: Asset | None) -> None:
+    def upload(
+        self, release: Stored, file: File, path: Path, sha256: str, old: Asset | None
+    ) -> None:
         """Adds a file. One change replaces ``old``, so a refusal loses nothing."""
-        query = {"name": file.name, "label": file.label, "digest": f"sha256:{sha256}", "replaces": old.id if old else ""}
+        query = {
+            "name": file.name,
+            "label": file.label,
+            "digest": f"sha256:{sha256}",
+            "replaces": old.id if old else "",
+        }
         if self.keeps_origins:
             query["imported"] = json.dumps(_imported(fingerprint(file.url), file))
-        kind = file.content_type if file.content_type.isascii() and file.content_type.isprintable() else ""
-        headers = {"Content-Length": str(path.stat().st_size), "Content-Type": kind[:255] or "application/octet-stream"}
+        kind = (
+            file.content_type
+            if file.content_type.isascii() and file.content_type.isprintable()
+            else ""
+        )
+        headers = {
+            "Content-Length": str(path.stat().st_size),
+            "Content-Type": kind[:255] or "application/octet-stream",
+        }
 
         def send() -> NodeAnswer:
             target = f"{self._path}/{release.id}/assets?{urlencode(query)}"
             with (
                 path.open("rb") as content,
                 closing(Connection(self._url, SILENCE_S)) as connection,
-                connection.request("POST", target, headers | authorization(self._url), content) as response,
+                connection.request(
+                    "POST", target, headers | authorization(self._url), content
+                ) as response,
             ):
                 return response.answer()
 
         try:
             stored = self._written(send)
         except NodeSilent as error:
-            raise CommandError(f"{error}; run the command again", Exit.UNKNOWN if error.sent else Exit.UNAVAILABLE) from error
+            raise CommandError(
+                f"{error}; run the command again", Exit.UNKNOWN if error.sent else Exit.UNAVAILABLE
+            ) from error
         if stored["digest"] != query["digest"]:  # nodes before 0.5.0 do not check it
             self._change("DELETE", f"/assets/{stored['id']}")
             raise CommandError("the file was damaged on its way to the node; run the command again")
 
     def delete(self, stored: Stored | Asset) -> None:
-        self._change("DELETE", f"/assets/{stored.id}" if isinstance(stored, Asset) else f"/{stored.id}")
+        self._change(
+            "DELETE", f"/assets/{stored.id}" if isinstance(stored, Asset) else f"/{stored.id}"
+        )
 
     def _change(self, method: str, path: str, body: dict[str, Any] | None = None) -> dict[str, Any]:
         again = "the same command and --update"
-        return self._written(lambda: write(self._url, method, self._path + path, body, check_with=again, timeout_s=SILENCE_S))
+        return self._written(
+            lambda: write(
+                self._url, method, self._path + path, body, check_with=again, timeout_s=SILENCE_S
+            )
+        )
 
     def _written(self, send: Callable[[], NodeAnswer]) -> dict[str, Any]:
         """Repeats a write that certainly had no effect because the nodes were busy."""
@@ -149,4 +187,9 @@ class ClusterReleases:
 
 
 def _imported(source_id: str, copied: Release | File) -> dict[str, object]:
-    return {"id": source_id, "version": copied.version or "unknown", "author": copied.author, "created_ms": copied.created_ms}
+    return {
+        "id": source_id,
+        "version": copied.version or "unknown",
+        "author": copied.author,
+        "created_ms": copied.created_ms,
+    }

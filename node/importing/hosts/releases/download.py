@@ -1,7 +1,9 @@
-"""Downloads a release's file to disk, and checks its size and checksum as far as the source states them.
+"""Downloads a release's file to disk, and checks its size and checksum as far as the source states
+them.
 
-A partial download continues with a range request, also in a later run. Hosts redirect downloads to their object storage. The
-token is sent only until the first redirect that leaves the origin of the file's URL.
+A partial download continues with a range request, also in a later run. Hosts redirect downloads to
+their object storage. The token is sent only until the first redirect that leaves the origin of the
+file's URL.
 """
 
 import hashlib
@@ -12,7 +14,15 @@ from urllib.parse import urljoin, urlsplit
 from node.client.errors import CommandError
 from node.client.progress import Progress
 from node.client.wording import megabytes
-from node.importing.hosts.api import REDIRECTS, Interrupted, Response, SourceApi, opened, origin_of, read
+from node.importing.hosts.api import (
+    REDIRECTS,
+    Interrupted,
+    Response,
+    SourceApi,
+    opened,
+    origin_of,
+    read,
+)
 from node.importing.hosts.releases.model import File, fingerprint
 
 REDIRECTS_MAX = 5
@@ -25,7 +35,9 @@ class FileLost(CommandError):
 
 
 class Download:
-    def __init__(self, api: SourceApi, file: File, folder: Path, bytes_max: int, progress: Progress) -> None:
+    def __init__(
+        self, api: SourceApi, file: File, folder: Path, bytes_max: int, progress: Progress
+    ) -> None:
         self._api = api
         self._file = file
         self._bytes_max = bytes_max
@@ -47,11 +59,15 @@ class Download:
         offset = max(have - 1, 0)  # the range must not be empty if the file is already complete
         url, answer = self._open({"Range": f"bytes={offset}-"} if offset else {})
         with answer:
-            is_rest = answer.status == 206 and answer.headers.get("Content-Range", "").startswith(f"bytes {offset}-")
+            is_rest = answer.status == 206 and answer.headers.get("Content-Range", "").startswith(
+                f"bytes {offset}-"
+            )
             if answer.status == 416 or (answer.status == 206 and not is_rest):
                 raise self._discarded("the source cannot continue the download")
             if not (is_rest or answer.status == 200):
-                return Response(url, answer.status, answer.headers, read(url, answer, ERROR_BYTES_MAX))
+                return Response(
+                    url, answer.status, answer.headers, read(url, answer, ERROR_BYTES_MAX)
+                )
             self._store(url, answer, offset if is_rest else 0)
         self._verify()
         return Response(url, answer.status, answer.headers, b"")
@@ -91,7 +107,10 @@ class Download:
     def _check_size(self, size_bytes: int) -> None:
         if size_bytes > self._bytes_max:
             self.path.unlink(missing_ok=True)
-            raise CommandError(f"it exceeds the limit of {self._bytes_max:,} bytes; raise lfs_file_bytes_max on the nodes")
+            raise CommandError(
+                f"it exceeds the limit of {self._bytes_max:,} bytes; "
+                "raise lfs_file_bytes_max on the nodes"
+            )
 
     def _discarded(self, problem: str) -> Interrupted:
         self.path.unlink(missing_ok=True)
@@ -105,5 +124,7 @@ def _redirected(url: str, location: str) -> str:
     except ValueError:
         target = urlsplit("")
     if target.scheme not in ("https", urlsplit(url).scheme) or not target.hostname:
-        raise CommandError(f"{url.partition('?')[0]} redirects to an invalid or unencrypted address")
+        raise CommandError(
+            f"{url.partition('?')[0]} redirects to an invalid or unencrypted address"
+        )
     return target.geturl()

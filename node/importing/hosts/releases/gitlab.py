@@ -1,13 +1,16 @@
 """Reads GitLab's releases. They have no drafts and no files, only links.
 
-A link counts as a file if it names an upload, a generic package or a job's artifact of the same project. The file is then
-requested through the API, because most web routes ignore tokens. No other link is fetched, even on the same server: anybody who
-may edit a release could otherwise publish whatever the token can read. Uploads that the notes refer to are files too.
+A link counts as a file if it names an upload, a generic package or a job's artifact of the same
+project. The file is then requested through the API, because most web routes ignore tokens. No other
+link is fetched, even on the same server: anybody who may edit a release could otherwise publish
+whatever the token can read. Uploads that the notes refer to are files too.
 
-Tools spell these links differently. GoReleaser puts two slashes after the host. It and glab escape the dots in a package's
-URL, also in the project's path. If GitLab runs below a path, an upload's link may lack that path or have it twice.
+Tools spell these links differently. GoReleaser puts two slashes after the host. It and glab escape
+the dots in a package's URL, also in the project's path. If GitLab runs below a path, an upload's
+link may lack that path or have it twice.
 
-References: "Project release API", "Packages API", "Job Artifacts API", "Markdown uploads API" (GitLab 17.4 and later).
+References: "Project release API", "Packages API", "Job Artifacts API", "Markdown uploads API"
+(GitLab 17.4 and later).
 """
 
 import re
@@ -22,8 +25,11 @@ from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import Host
 from node.importing.hosts.releases.model import File, Release, Text, fingerprint, ms_of
 
-_UPLOAD_IN_NOTES = re.compile(r"""(?<![^\s("'<])([^\s()"'<>]*)(/uploads/[0-9a-f]{32}/[^\s/)"'<>]*[^\s/)"'<>.,:;!?])""")
-"""A link in Markdown or HTML, or a bare URL. The first group is empty if the link is relative to the project."""
+_UPLOAD_IN_NOTES = re.compile(
+    r"""(?<![^\s("'<])([^\s()"'<>]*)(/uploads/[0-9a-f]{32}/[^\s/)"'<>]*[^\s/)"'<>.,:;!?])"""
+)
+"""A link in Markdown or HTML, or a bare URL. The first group is empty if the link is relative to
+the project."""
 
 
 class _User(Struct):
@@ -64,7 +70,9 @@ class _PackageFile(Struct):
     file_sha256: str | None = None
 
 
-def releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Response) -> Iterator[Release]:
+def releases(
+    api: SourceApi, host: Host, hosted: HostedRepository, first: Response
+) -> Iterator[Release]:
     """An upcoming release becomes a prerelease."""
     listed = list(api.items(first, _Release, "releases"))
     project = _Project(api, host, hosted)
@@ -84,7 +92,13 @@ def releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respon
             files += [file] if file and all(other.url != file.url for other in files) else []
         yield Release(
             fingerprint(each.tag_name),
-            Text(each.tag_name, each.name or "", each.description or "", draft=False, prerelease=each.upcoming_release),
+            Text(
+                each.tag_name,
+                each.name or "",
+                each.description or "",
+                draft=False,
+                prerelease=each.upcoming_release,
+            ),
             tuple(files),
             tuple(links),
             author=(each.author and each.author.username) or None,
@@ -109,7 +123,9 @@ class _Project:
 
     def upload_at(self, root: str, path: str) -> File | None:
         root = root or f"{self._web.path}/{self._hosted.path}"
-        return self.file_at(f"//{self._web.netloc}{root}{path}" if root.startswith("/") else root + path, "")
+        return self.file_at(
+            f"//{self._web.netloc}{root}{path}" if root.startswith("/") else root + path, ""
+        )
 
     def file_at(self, url: str, title: str) -> File | None:
         """Returns the file that a link names, or ``None`` if it is no file of this project."""
@@ -117,8 +133,13 @@ class _Project:
             link = urlsplit(url)
         except ValueError:
             return None
-        is_same_host = origin_of(url)[1] == origin_of(self._web.geturl())[1] or link.netloc.lower() == self._web.netloc.lower()
-        if not is_same_host or not (found := self._own.fullmatch(re.sub("/+", "/", unquote(link.path)))):
+        is_same_host = (
+            origin_of(url)[1] == origin_of(self._web.geturl())[1]
+            or link.netloc.lower() == self._web.netloc.lower()
+        )
+        if not is_same_host or not (
+            found := self._own.fullmatch(re.sub("/+", "/", unquote(link.path)))
+        ):
             return None
         if {"", ".", ".."}.intersection(parts := re.split(r"[/\\]", found[1])):
             return None
@@ -129,14 +150,27 @@ class _Project:
                 stored = self._package_files(package, version).get("/".join(path))
                 closed = self._hosted.package_registry_access_level == "private"
                 return self._file(parts, title, restricted=closed, stored=stored, changes=True)
-            case ["-", "jobs", job, "artifacts", "raw" | "file", *path] | ["jobs", job, "artifacts", *path] if job.isdecimal():
-                return self._file(["jobs", job, "artifacts", *path], title, restricted=self._is_closed(job))
-            case ["-", "jobs", job, "artifacts", "download"] if job.isdecimal() and link.query in ("", "file_type=archive"):
-                return self._file(["jobs", job, "artifacts"], title, restricted=self._is_closed(job))
+            case ["-", "jobs", job, "artifacts", "raw" | "file", *path] | [
+                "jobs",
+                job,
+                "artifacts",
+                *path,
+            ] if job.isdecimal():
+                return self._file(
+                    ["jobs", job, "artifacts", *path], title, restricted=self._is_closed(job)
+                )
+            case ["-", "jobs", job, "artifacts", "download"] if job.isdecimal() and link.query in (
+                "",
+                "file_type=archive",
+            ):
+                return self._file(
+                    ["jobs", job, "artifacts"], title, restricted=self._is_closed(job)
+                )
         return None
 
     def _is_closed(self, job: str) -> bool:
-        """A job of a public project can restrict its own artifacts (``artifacts:access``), and no field shows that."""
+        """A job of a public project can restrict its own artifacts (``artifacts:access``), and no
+        field shows that."""
         if self._hosted.builds_access_level == "private" or self._hosted.public_jobs is False:
             return True
         if job not in self._closed_jobs:
@@ -158,17 +192,31 @@ class _Project:
         url = f"{self._url}/{quote('/'.join(parts))}"
         version = fingerprint(parts, stored) if stored or not changes else ""
         size, checksum = (stored.size, stored.file_sha256) if stored else (None, None)
-        return File(name, url, version, size, checksum, title * (title != name), restricted=restricted)
+        return File(
+            name, url, version, size, checksum, title * (title != name), restricted=restricted
+        )
 
     def _package_files(self, name: str, version: str) -> dict[str, _PackageFile]:
         """Returns the newest file of each name, which is the one that a download gets."""
         if (name, version) not in self._packages:
-            query = urlencode({"package_type": "generic", "package_name": name, "package_version": version, "per_page": 100})
+            query = urlencode(
+                {
+                    "package_type": "generic",
+                    "package_name": name,
+                    "package_version": version,
+                    "per_page": 100,
+                }
+            )
             first = self._api.get(f"{self._url}/packages?{query}")
             files = list[_PackageFile]()
             for each in self._api.items(first, _Package, "packages") if first.status == 200 else ():
-                if (each.name, each.version) == (name, version):  # the filter also accepts similar names
-                    page = self._api.get(f"{self._url}/packages/{each.id}/package_files?per_page=100")
+                # The filter also accepts similar names.
+                if (each.name, each.version) == (name, version):
+                    page = self._api.get(
+                        f"{self._url}/packages/{each.id}/package_files?per_page=100"
+                    )
                     files += self._api.items(page, _PackageFile, "files")
-            self._packages[name, version] = {unquote(it.file_name): it for it in sorted(files, key=lambda it: it.id)}
+            self._packages[name, version] = {
+                unquote(it.file_name): it for it in sorted(files, key=lambda it: it.id)
+            }
         return self._packages[name, version]

@@ -9,7 +9,8 @@ import msgspec
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """The part of a release that can be edited on both sides. The fields have the names of GitHub's API."""
+    """The part of a release that can be edited on both sides.
+    The fields have the names of GitHub's API."""
 
     tag_name: str
     name: str
@@ -40,7 +41,8 @@ class Release:
     text: Text
     files: tuple[File, ...] = ()
     links: tuple[tuple[str, str], ...] = ()
-    """The names and URLs of assets that are not files of this repository. They are never fetched."""
+    """The names and URLs of assets that are not files of this repository.
+    They are never fetched."""
     target: str | None = None
     author: str | None = None
     created_ms: int | None = None
@@ -49,7 +51,8 @@ class Release:
 
     @property
     def version(self) -> str:
-        """Identifies this state. The first part covers only the text, so it also shows whether a copy has been edited."""
+        """Identifies this state.
+        The first part covers only the text, so it also shows whether a copy has been edited."""
         rest = fingerprint(self.id, self.target, self.author, self.created_ms, self.published_ms)
         return f"{fingerprint(self.text)}:{rest}:{'latest' * self.latest}"
 
@@ -59,7 +62,8 @@ class Releases:
     all: list[Release] = field(default_factory=list)
     """The oldest release comes first."""
     listed: bool = True
-    """Whether the source has listed its releases. Otherwise, the absence of a release means nothing."""
+    """Whether the source has listed its releases.
+    Otherwise, the absence of a release means nothing."""
     truncated: bool = False
     """Whether the source has older releases that it refuses to list."""
     restricted: bool = False

@@ -1,7 +1,8 @@
-"""Reads the releases of a repository, and fits them to what a release can hold here. Whatever does not fit is named in a note.
+"""Reads the releases of a repository, and fits them to what a release can hold here. Whatever does
+not fit is named in a note.
 
-GitHub and Gitea describe releases alike, and list drafts only for a token that may write. Download URLs are built from the
-user's URL, because a server may advertise any other host.
+GitHub and Gitea describe releases alike, and list drafts only for a token that may write. Download
+URLs are built from the user's URL, because a server may advertise any other host.
 """
 
 from collections.abc import Iterator
@@ -58,29 +59,51 @@ class _Release(Struct):
     assets: list[_Asset] | None = None
 
 
-def read_releases(api: SourceApi, host: Host, hosted: HostedRepository, *, skip_invalid: bool) -> Releases:
+def read_releases(
+    api: SourceApi, host: Host, hosted: HostedRepository, *, skip_invalid: bool
+) -> Releases:
     """Raises ``CommandError`` if releases may exist but cannot be listed."""
     found = Releases()
     if hosted.has_releases is False or hosted.releases_access_level == "disabled":
         if hosted.release_counter != 0:
-            found.notes.append("its releases are switched off at the source; to import any that it has, switch them on")
+            found.notes.append(
+                "its releases are switched off at the source; to import any that it has, "
+                "switch them on"
+            )
         return replace(found, listed=False)
-    first = api.get(f"{host.api_url(hosted.path)}/releases?{'limit' if host.product == GITEA else 'per_page'}=50")
+    first = api.get(
+        f"{host.api_url(hosted.path)}/releases?{'limit' if host.product == GITEA else 'per_page'}=50"
+    )
     if first.status == 404 and not (hosted.has_releases or hosted.releases_access_level):
-        return Releases(listed=False, notes=[f"no releases were copied, because the source has no list: {first.reason}"])
-    listed = gitlab.releases(api, host, hosted, first) if host.product == GITLAB else _releases(api, host, hosted, first, found)
-    unique = {each.id: each for each in listed}.values()  # a new release shifts the pages, so another one is listed twice
+        return Releases(
+            listed=False,
+            notes=[f"no releases were copied, because the source has no list: {first.reason}"],
+        )
+    listed = (
+        gitlab.releases(api, host, hosted, first)
+        if host.product == GITLAB
+        else _releases(api, host, hosted, first, found)
+    )
+    # A new release shifts the pages, so another one is listed twice.
+    unique = {each.id: each for each in listed}.values()
     for release in sorted(unique, key=lambda each: (each.created_ms or 0, len(each.id), each.id)):
         if skip_invalid and not _is_valid(release.text.tag_name):
-            found.leave("releases", f"left out: the release {release.text.tag_name}, whose tag cannot be stored")
+            found.leave(
+                "releases",
+                f"left out: the release {release.text.tag_name}, whose tag cannot be stored",
+            )
         else:
             found.all.append(_fitted(release, found))
     is_hidden = hosted.releases_access_level == "private"
-    found.restricted = any(is_hidden or any(file.restricted for file in each.files) for each in found.all)
+    found.restricted = any(
+        is_hidden or any(file.restricted for file in each.files) for each in found.all
+    )
     return found
 
 
-def _releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Response, found: Releases) -> Iterator[Release]:
+def _releases(
+    api: SourceApi, host: Host, hosted: HostedRepository, first: Response, found: Releases
+) -> Iterator[Release]:
     listed = list[_Release]()
     latest_id = None
     try:
@@ -101,7 +124,10 @@ def _releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respo
             if asset.type == "external":
                 links.append((asset.name, asset.browser_download_url))
             elif asset.state != "uploaded":
-                found.leave("release_files", f"left out: {tag}/{asset.name}, whose upload to the source did not finish")
+                found.leave(
+                    "release_files",
+                    f"left out: {tag}/{asset.name}, whose upload to the source did not finish",
+                )
             else:
                 files.append(_file(host, hosted, asset))
         yield Release(
@@ -118,7 +144,8 @@ def _releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respo
 
 
 def _file(host: Host, hosted: HostedRepository, asset: _Asset) -> File:
-    """Gitea's download URL names only the tag and the file, which several drafts or files may share. The UUID is unique."""
+    """Gitea's download URL names only the tag and the file, which several drafts or files may
+    share. The UUID is unique."""
     by_id = f"{host.api_url(hosted.path)}/releases/assets/{asset.id}"
     algorithm, _, checksum = (asset.digest or "").lower().partition(":")
     return File(
@@ -148,24 +175,38 @@ def _fitted(release: Release, found: Releases) -> Release:
         files[name] = replace(file, name=name, label=label[:NAME_LENGTH_MAX])
     links = ""
     if release.links:
-        links = "\n\n### Links\n" + "".join(f"\n- {_link(name, url)}" for name, url in release.links)
+        links = "\n\n### Links\n" + "".join(
+            f"\n- {_link(name, url)}" for name, url in release.links
+        )
         what = f"{counted(len(release.links), 'link')} of the release {text.tag_name}"
-        found.leave("linked_files", f"the notes keep {what}; no linked file was copied", len(release.links))
+        found.leave(
+            "linked_files", f"the notes keep {what}; no linked file was copied", len(release.links)
+        )
     if len(text.name) > NAME_LENGTH_MAX or len(text.body + links) > BODY_LENGTH_MAX:
-        found.notes.append(f"the title or the notes of the release {text.tag_name} are cut to the length that fits here")
-    text = replace(text, name=text.name[:NAME_LENGTH_MAX], body=(text.body + links)[:BODY_LENGTH_MAX])
+        found.notes.append(
+            f"the title or the notes of the release {text.tag_name} are cut to the "
+            "length that fits here"
+        )
+    text = replace(
+        text, name=text.name[:NAME_LENGTH_MAX], body=(text.body + links)[:BODY_LENGTH_MAX]
+    )
     return replace(release, text=text, files=tuple(files.values()))
 
 
 def _link(name: str, url: str) -> str:
     """Formats a link in Markdown. Its name stays text."""
-    escaped = "".join(f"\\{char}" if char in "\\[]<>*_`&" else char for char in " ".join(name.split()))
+    escaped = "".join(
+        f"\\{char}" if char in "\\[]<>*_`&" else char for char in " ".join(name.split())
+    )
     return f"[{escaped}](<{quote(url, safe='%/:?#[]@!$&()*+,;=')}>)"
 
 
 def _free_name(given: str, taken: dict[str, File]) -> str:
-    """Returns a valid name that no earlier file has. Gitea allows several files with the same name."""
-    name = base = asset_name(asset_name(given).encode()[-NAME_LENGTH_MAX:].decode(errors="ignore")) or "file"
+    """Returns a valid name that no earlier file has.
+    Gitea allows several files with the same name."""
+    name = base = (
+        asset_name(asset_name(given).encode()[-NAME_LENGTH_MAX:].decode(errors="ignore")) or "file"
+    )
     number = 1
     while name in taken:
         number += 1

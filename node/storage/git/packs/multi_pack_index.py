@@ -1,10 +1,12 @@
 """Maintains git's multi-pack index, so that a repository does not get slower with every push.
 
-Every push leaves a pack, and git opens the index of every pack when it looks for an object: 400 small pushes made the next push
-three times slower. ``git multi-pack-index write`` puts all object names into one file beside the packs. This file helps until
-the packs are repacked (K1), and does not modify them. For a pack that is newer than the file, git uses the pack's own index.
-The file may list a pack that is not synced yet. After a power cut, replay restores that pack or removes the file (F4).
-In a large repository the file has a bitmap (``repacker.make_bitmap``), and the two are always written together.
+Every push leaves a pack, and git opens the index of every pack when it looks for an object: 400
+small pushes made the next push three times slower. ``git multi-pack-index write`` puts all object
+names into one file beside the packs. This file helps until the packs are repacked (K1), and does
+not modify them. For a pack that is newer than the file, git uses the pack's own index. The file may
+list a pack that is not synced yet. After a power cut, replay restores that pack or removes the file
+(F4). In a large repository the file has a bitmap (``repacker.make_bitmap``), and the two are always
+written together.
 """
 
 import os
@@ -32,25 +34,40 @@ _SHA256_VERSION = b"\2"
 
 
 def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
-    """Writes the index, omitting the packs in ``left_out`` (K4). Returns git's error, or "" on success. A missing index only
-    slows the repository down, but the error may indicate an unreadable pack. Runs in a worker thread."""
+    """Writes the index, omitting the packs in ``left_out`` (K4). Returns git's error, or "" on
+    success. A missing index only slows the repository down, but the error may indicate an
+    unreadable pack. Runs in a worker thread."""
     if bitmap_of(folder):
         return ""
     environment = git.environment({}, {"GIT_DIR": str(folder)})
     files = os.listdir(folder / "objects" / "pack") if left_out else ()
-    lines = "".join(f"{file}\n" for file in files if file.endswith(".idx") and file.removesuffix(".idx") not in left_out)
-    arguments = ["multi-pack-index", "write", "--no-progress", *(["--stdin-packs"] if left_out else [])]
+    lines = "".join(
+        f"{file}\n"
+        for file in files
+        if file.endswith(".idx") and file.removesuffix(".idx") not in left_out
+    )
+    arguments = [
+        "multi-pack-index",
+        "write",
+        "--no-progress",
+        *(["--stdin-packs"] if left_out else []),
+    ]
     spawned = git.spawn(arguments, environment, folder)
     try:
         spawned.process.communicate(lines.encode())
         code, errors = spawned.wait()
     finally:
         spawned.end()
-    return f"multi-pack-index write ended with {code}: {errors.strip()[-ERROR_CHARS_MAX:]}" if code else ""
+    return (
+        f"multi-pack-index write ended with {code}: {errors.strip()[-ERROR_CHARS_MAX:]}"
+        if code
+        else ""
+    )
 
 
 def rewrite_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
-    """Rewrites an existing index from scratch, because the old file may be damaged. Runs in a worker thread."""
+    """Rewrites an existing index from scratch, because the old file may be damaged.
+    Runs in a worker thread."""
     return write_index(git, folder, left_out) if drop_index(folder) else ""
 
 
@@ -64,7 +81,8 @@ def drop_index(folder: Path) -> bool:
 
 
 def beside_index(packs: Path) -> list[Path]:
-    """Returns the multi-pack index's companion files: bitmaps, and the extra files that git wrote before version 2.36."""
+    """Returns the multi-pack index's companion files: bitmaps, and the extra files that git wrote
+    before version 2.36."""
     return list(packs.glob(f"{PART_INDEX}-*"))
 
 
@@ -82,7 +100,8 @@ def bitmap_of(folder: Path) -> Path | None:
 def has_valid_trailer(path: Path) -> bool:
     """Whether a file ends in the checksum of everything before it."""
     with path.open("rb", buffering=0) as file:
-        checksum = path.stem.removeprefix(PART_INDEX).removeprefix("-")  # a bitmap is named after the checksum of its index
+        # A bitmap is named after the checksum of its index.
+        checksum = path.stem.removeprefix(PART_INDEX).removeprefix("-")
         object_format = ObjectFormat.of(checksum) if checksum else _format_in_header(file)
         body = object_format.hasher()
         tail = b""
@@ -100,17 +119,24 @@ def _format_in_header(index: IO[bytes]) -> ObjectFormat:
 
 
 def named_in_index(folder: Path) -> set[str]:
-    """Returns the names of the packs in the index. Reads only the start of the file, where the names are stored."""
+    """Returns the names of the packs in the index.
+    Reads only the start of the file, where the names are stored."""
     try:
         with (folder / INDEX_OVER_PACKS).open("rb") as file:
             (count,) = struct.unpack(">8xL", file.read(12))
-            return {name.decode() for name in _PACK.findall(file.read(min(1024 + NAME_BYTES_MAX * count, NAMES_BYTES_MAX)))}
+            return {
+                name.decode()
+                for name in _PACK.findall(
+                    file.read(min(1024 + NAME_BYTES_MAX * count, NAMES_BYTES_MAX))
+                )
+            }
     except (FileNotFoundError, struct.error):
         return set()
 
 
 def drop_index_naming(folder: Path, pack_name: str) -> None:
-    """Removes the index if it lists this pack. The index is rebuilt after ``NEW_PACKS`` more packs."""
+    """Removes the index if it lists this pack.
+    The index is rebuilt after ``NEW_PACKS`` more packs."""
     path = folder / INDEX_OVER_PACKS
     if path.is_file() and pack_name.encode() in path.read_bytes():
         drop_index(folder)

@@ -1,14 +1,19 @@
 """Removes packs from a repository while git processes are reading it, in three steps (K4).
 
-    left out   the multi-pack index drops the pack. Otherwise git would look for the pack's objects only in that pack
-    hidden     the ``.idx`` is renamed, so git uses another pack instead. Peers can still fetch the hidden pack
-    deleted    the files are removed. This step must wait, because git opens an index first and its pack only on demand
+    left out   the multi-pack index drops the pack. Otherwise git would look for the pack's objects
+               only in that pack
+    hidden     the ``.idx`` is renamed, so git uses another pack instead. Peers can still fetch the
+               hidden pack
+    deleted    the files are removed. This step must wait, because git opens an index first and its
+               pack only on demand
 
-Each step waits for all git processes that started before the previous step. The files are the only state.
+Each step waits for all git processes that started before the previous step. The files are the only
+state.
 
-A change does not stage a pack that the repository already has, even an obsolete pack. To avoid a race, packs are chosen for
-removal atomically, on the event loop. If a change looked for a pack earlier, the pack is pinned and kept. If a change looks
-later, it sees the pack as absent and stages it. The removal then skips the pack, or the change rewrites the pack afterwards.
+A change does not stage a pack that the repository already has, even an obsolete pack. To avoid a
+race, packs are chosen for removal atomically, on the event loop. If a change looked for a pack
+earlier, the pack is pinned and kept. If a change looks later, it sees the pack as absent and stages
+it. The removal then skips the pack, or the change rewrites the pack afterwards.
 """
 
 import asyncio
@@ -38,11 +43,13 @@ POLL_S = 0.1
 """How often to check whether git processes have ended."""
 
 _SUFFIXES = (".idx", ".rev", ".bitmap", ".keep", ".promisor", ".mtimes", ".pack", HIDDEN)
-"""The suffixes of a pack's files, in order of deletion. Most of these files exist only if another program has run git here."""
+"""The suffixes of a pack's files, in order of deletion.
+Most of these files exist only if another program has run git here."""
 
 
 class DiskObsoletePacks:
-    """Implements ``ports.ObsoletePacks`` for all repositories. The caller runs one repository's steps in sequence."""
+    """Implements ``ports.ObsoletePacks`` for all repositories.
+    The caller runs one repository's steps in sequence."""
 
     def __init__(self, git: Git, repositories: Repositories, stage: DiskStage) -> None:
         self._git = git
@@ -54,16 +61,21 @@ class DiskObsoletePacks:
 
     @asynccontextmanager
     async def kept(self, name: str) -> AsyncIterator[None]:
-        """Blocks the removal of packs, because ``git fsck`` reports damage if a pack disappears while it runs."""
+        """Blocks the removal of packs, because ``git fsck`` reports damage if a pack disappears
+        while it runs."""
         async with self._locks.setdefault(name, asyncio.Lock()):
             yield
 
     async def survey(self, name: str) -> PackFiles:
-        return await self._threads.run(lambda: _survey(self._repositories.locations.need(name) / "objects" / "pack"))
+        return await self._threads.run(
+            lambda: _survey(self._repositories.locations.need(name) / "objects" / "pack")
+        )
 
     async def leave_out(self, name: str, obsolete_packs: AbstractSet[str]) -> None:
         async with self.kept(name):
-            await self._threads.finish(self._repositories.indexes.leave_out, name, frozenset(obsolete_packs))
+            await self._threads.finish(
+                self._repositories.indexes.leave_out, name, frozenset(obsolete_packs)
+            )
 
     async def wait_for_readers(self, name: str) -> None:
         earlier = self._git.reading(self._repositories.locations.path(name))
@@ -71,7 +83,11 @@ class DiskObsoletePacks:
             await asyncio.sleep(POLL_S)
 
     async def remove(
-        self, on_disk: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
+        self,
+        on_disk: Register,
+        hide: AbstractSet[str],
+        delete: AbstractSet[str],
+        needed: Callable[[], Collection[str] | None],
     ) -> tuple[int, int]:
         name = on_disk.name
         async with self.kept(name), self._turn:
@@ -101,7 +117,8 @@ class DiskObsoletePacks:
                 if pack in hide:
                     gone.add(f"{base}.idx")
                     _hide(base)
-                elif not os.path.lexists(f"{base}.idx"):  # keep the pack if a push has restored its index
+                elif not os.path.lexists(f"{base}.idx"):
+                    # Keep the pack if a push has restored its index.
                     count = count + 1
                     freed = freed + _delete(base, gone)
         fsync(folder / "objects" / "pack")
@@ -116,7 +133,11 @@ class DiskObsoletePacks:
             return
         with self._repositories.writes.removing(name) as gone:
             indexed = named_in_index(folder)
-            torn = {pack for pack in _survey(packs).shown | indexed if pack not in pack_names and _torn(packs, pack)}
+            torn = {
+                pack
+                for pack in _survey(packs).shown | indexed
+                if pack not in pack_names and _torn(packs, pack)
+            }
             if torn & indexed:
                 gone.add(f"{folder}/{INDEX_OVER_PACKS}")
                 drop_index(folder)
@@ -145,11 +166,13 @@ def _hide(base: str) -> None:
         os.unlink(base + HIDDEN)  # rename(2) does nothing if both names are links to the same file
     with suppress(FileNotFoundError):
         os.rename(f"{base}.idx", base + HIDDEN)
-        _touch(base + HIDDEN)  # the mtime records when the pack was hidden; the ctime also changes when a link is removed
+        # The mtime records when the pack was hidden; the ctime also changes when a link is removed.
+        _touch(base + HIDDEN)
 
 
 def _touch(path: str) -> None:
-    """Updates the file's mtime. If another user owns the file (e.g. after ``sudo git gc``), replaces it with a fresh copy."""
+    """Updates the file's mtime.
+    If another user owns the file (e.g. after ``sudo git gc``), replaces it with a fresh copy."""
     try:
         os.utime(path)
     except PermissionError:
@@ -168,7 +191,8 @@ def _delete(base: str, gone: set[str]) -> int:
 
 
 def _torn(packs: Path, name: str) -> bool:
-    """Whether the pack is incomplete. Only small packs are verified, since large packs are synced before they are renamed."""
+    """Whether the pack is incomplete.
+    Only small packs are verified, since large packs are synced before they are renamed."""
     files = [packs / f"{name}{suffix}" for suffix in (".pack", ".idx")]
     try:
         if sum(file.stat().st_size for file in files) <= INLINE_PACK_BYTES_MAX:

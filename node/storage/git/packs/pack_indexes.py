@@ -1,4 +1,5 @@
-"""Coordinates the writers of each repository's multi-pack index. ``multi_pack_index.py`` handles the file itself. Blocking."""
+"""Coordinates the writers of each repository's multi-pack index.
+``multi_pack_index.py`` handles the file itself. Blocking."""
 
 import threading
 from collections.abc import Iterator, Sequence
@@ -9,7 +10,13 @@ from node.ports.object_checker import INDEX_OVER_PACKS
 from node.protocol.model.change import PackRef
 from node.storage.files import fsync
 from node.storage.git.locations import Locations
-from node.storage.git.packs.multi_pack_index import beside_index, drop_index, named_in_index, rewrite_index, write_index
+from node.storage.git.packs.multi_pack_index import (
+    beside_index,
+    drop_index,
+    named_in_index,
+    rewrite_index,
+    write_index,
+)
 from node.storage.git.packs.pack_files import holds, pack_base
 from node.storage.git.process import Git
 from node.storage.git.write_tracker import LOCKS, WriteTracker, stripe
@@ -23,18 +30,23 @@ class PackIndexes:
         self._writes = writes
         self._indexing = [threading.Lock() for _ in range(LOCKS)]
         self.left_out: dict[str, frozenset[str]] = {}
-        """Packs that are about to be removed. They must not be added to the multi-pack index again (K4)."""
+        """Packs that are about to be removed.
+        They must not be added to the multi-pack index again (K4)."""
 
     def index_packs(self, git: Git, name: str, *, anew: bool = False) -> str:
-        """Writes the index with git, ignoring the old index if ``anew`` is true. Returns git's error, or an empty string."""
+        """Writes the index with git, ignoring the old index if ``anew`` is true.
+        Returns git's error, or an empty string."""
         folder = self._locations.find(name)
         if folder is None:
             return ""  # the repository has been deleted in the meantime
         with self._index_of(name, folder):
-            return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
+            return (rewrite_index if anew else write_index)(
+                git, folder, self.left_out.get(name, frozenset())
+            )
 
     def adopt_index(self, name: str, files: Sequence[Path], packs: Sequence[PackRef]) -> None:
-        """Moves a bitmap into the repository, followed by its index. Does nothing if any of ``packs`` has been removed (K5)."""
+        """Moves a bitmap into the repository, followed by its index.
+        Does nothing if any of ``packs`` has been removed (K5)."""
         folder = self._locations.need(name)
         target = folder / "objects" / "pack"
         with self._index_of(name, folder), self._writes.lock(name):
@@ -44,10 +56,12 @@ class PackIndexes:
                     older.unlink()
 
     def leave_out(self, name: str, packs: frozenset[str]) -> None:
-        """Excludes these packs from future indexes, and durably removes the current index if it lists any of them (K4).
+        """Excludes these packs from future indexes, and durably removes the current index if it
+        lists any of them (K4).
 
-        The index is rebuilt only after ``NEW_PACKS`` more packs. An immediate rebuild could leave a git lock file behind in a
-        crash, and startup does not clean a repository that is fully synced."""
+        The index is rebuilt only after ``NEW_PACKS`` more packs. An immediate rebuild could leave a
+        git lock file behind in a crash, and startup does not clean a repository that is fully
+        synced."""
         folder = self._locations.need(name)
         with self._index_of(name, folder):
             self.left_out[name] = packs
@@ -58,7 +72,8 @@ class PackIndexes:
 
     @contextmanager
     def _index_of(self, name: str, folder: Path) -> Iterator[None]:
-        """Serializes writers of the multi-pack index. Does not block other writes to the repository."""
+        """Serializes writers of the multi-pack index.
+        Does not block other writes to the repository."""
         with self._indexing[stripe(name)]:
             self._writes.stat_cache.writes(name, INDEX_OVER_PACKS)
             try:

@@ -1,14 +1,18 @@
-"""Reads packs and their indexes without git: checksums, names, types, and whether a small pack is a decompression bomb.
+"""Reads packs and their indexes without git: checksums, names, types, and whether a small pack is a
+decompression bomb.
 
-Reference: gitformat-pack(5). git validates the packs that clients send (``quarantine.py``). This module does only the checks
-that are too frequent to start a process for, or that must run *before* git gets the pack:
+Reference: gitformat-pack(5). git validates the packs that clients send (``quarantine.py``). This
+module does only the checks that are too frequent to start a process for, or that must run *before*
+git gets the pack:
 
-- ``scan`` walks the entries of a small pack and adds up their inflated sizes. A delta of 317 bytes can expand a source of
-  64 KiB to 500 MiB. git itself never creates a delta whose source is less than about half the size of its target
-  (``try_delta``), so ``EXPANSION_MAX`` is generous. ``scan`` inflates at most 1,032 times the pack's size, and keeps only the
-  parents of the commits.
-- ``verify_*`` are a voter's checks of a pack: the SHA-256 of both files, the pack's trailer, and both index trailers (O2).
-- ``Pack`` looks up whether an object is in a pack, and its type. It reads only headers, so a huge blob is never loaded.
+- ``scan`` walks the entries of a small pack and adds up their inflated sizes. A delta of 317 bytes
+  can expand a source of 64 KiB to 500 MiB. git itself never creates a delta whose source is less
+  than about half the size of its target (``try_delta``), so ``EXPANSION_MAX`` is generous. ``scan``
+  inflates at most 1,032 times the pack's size, and keeps only the parents of the commits.
+- ``verify_*`` are a voter's checks of a pack: the SHA-256 of both files, the pack's trailer, and
+  both index trailers (O2).
+- ``Pack`` looks up whether an object is in a pack, and its type. It reads only headers, so a huge
+  blob is never loaded.
 """
 
 import os
@@ -33,7 +37,8 @@ from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 EXPANSION_MAX = 16
 """The maximum ratio of a delta's target size to its source size."""
 EXPANSION_FREE_BYTES = 32 * 1024**2
-"""A delta is exempt from ``EXPANSION_MAX`` if the object that it produces is no larger than this."""
+"""A delta is exempt from ``EXPANSION_MAX`` if the object that it produces is no larger than
+this."""
 TAG_BYTES_MAX = 1024**2
 COMMITS_MAX = 64
 """``scan`` returns the parents of at most this many commits."""
@@ -48,9 +53,11 @@ _LONG = struct.Struct(">Q")
 _INDEX_MAGIC = b"\xfftOc\x00\x00\x00\x02"
 _CHUNK_BYTES = 1024**2
 _DELTA_HEADER_BYTES_MAX = 20
-"""The header limit fits two 64-bit sizes. Without a limit, decoding a very long number would take quadratic time."""
+"""The header limit fits two 64-bit sizes.
+Without a limit, decoding a very long number would take quadratic time."""
 _ENTRY_BYTES_MAX = 12 + max(each.oid_bytes for each in ObjectFormat)
-"""The maximum size of an entry's header, which contains its type, its size and the position of its delta source."""
+"""The maximum size of an entry's header, which contains its type, its size and the position of its
+delta source."""
 _PIECE_BYTES = 4096
 _NAMES_AT = 8 + 256 * 4
 """The offset of the object names in an index. They follow the magic number and the 256 counts."""
@@ -121,7 +128,8 @@ def _distance(data: bytes, at: int) -> tuple[int, int]:
 
 
 def delta_sizes(head: bytes) -> tuple[int, int]:
-    """Parses the source and target sizes from the first bytes of an inflated delta. Raises ``MalformedPack``."""
+    """Parses the source and target sizes from the first bytes of an inflated delta.
+    Raises ``MalformedPack``."""
     sizes = []
     at = 0
     head = head[:_DELTA_HEADER_BYTES_MAX]
@@ -146,11 +154,13 @@ def delta_sizes(head: bytes) -> tuple[int, int]:
 
 
 def scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> Parents | None:
-    """Walks a small, complete pack, and returns the parents of its first non-delta commits. Trust the result only after
-    git has accepted the pack. Returns ``None`` if the pack cannot be read to its end; git will report the reason.
+    """Walks a small, complete pack, and returns the parents of its first non-delta commits. Trust
+    the result only after git has accepted the pack. Returns ``None`` if the pack cannot be read to
+    its end; git will report the reason.
 
     Raises:
-        PackRefused: the pack is well-formed so far, but too large when inflated, or has trailing bytes (which git ignores).
+        PackRefused: the pack is well-formed so far, but too large when inflated, or has trailing
+            bytes (which git ignores).
     """
     try:
         end, parents = _scan(pack, object_format, inflated_bytes_max)
@@ -177,16 +187,24 @@ def _scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> 
             source, target = delta_sizes(head)
             most = max(EXPANSION_FREE_BYTES, EXPANSION_MAX * source)
             if target > most:
-                raise PackRefused(f"delta expands {source} bytes to {target} bytes, exceeding the expansion limit of {most}")
+                raise PackRefused(
+                    f"delta expands {source} bytes to {target} bytes, "
+                    f"exceeding the expansion limit of {most}"
+                )
             total += target
             _bound(total, inflated_bytes_max)
-        elif entry.kind is EntryKind.COMMIT and len(head) == entry.size and len(parents) < COMMITS_MAX:
+        elif (
+            entry.kind is EntryKind.COMMIT
+            and len(head) == entry.size
+            and len(parents) < COMMITS_MAX
+        ):
             parents |= _parents(head, object_format)
     return at, parents
 
 
 def _parents(commit: bytes, object_format: ObjectFormat) -> Parents:
-    """Parses a commit's parents. Like git, it reads only the parent lines that directly follow the tree line."""
+    """Parses a commit's parents.
+    Like git, it reads only the parent lines that directly follow the tree line."""
     oid = object_format.oid_of(b"commit", commit)
     found = _PARENTS.match(commit)
     return {oid: tuple(map(Oid, found[1].decode().split()[1::2]))} if found else {}
@@ -198,7 +216,8 @@ def _bound(total: int, most: int) -> None:
 
 
 def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
-    """Inflates the entry one chunk at a time. Returns the first chunk and the offset of the next entry."""
+    """Inflates the entry one chunk at a time.
+    Returns the first chunk and the offset of the next entry."""
     stream = zlib.decompressobj()
     rest = pack[entry.data_at :]
     head = b""
@@ -224,7 +243,13 @@ def describe(name: str, pack: Path, index: Path) -> PackRef:
 
 
 def describe_small(name: str, pack: bytes, index: bytes) -> PackRef:
-    return PackRef(name, Digest(sha256(pack).hexdigest()), len(pack), Digest(sha256(index).hexdigest()), len(index))
+    return PackRef(
+        name,
+        Digest(sha256(pack).hexdigest()),
+        len(pack),
+        Digest(sha256(index).hexdigest()),
+        len(index),
+    )
 
 
 def _sha256(path: Path) -> tuple[Digest, int]:
@@ -250,7 +275,8 @@ def verify_files(ref: PackRef, pack: Path, index: Path) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Sums:
-    """The values needed to verify a pack or index file. Both file types end with a trailer: a checksum of all earlier bytes."""
+    """The values needed to verify a pack or index file.
+    Both file types end with a trailer: a checksum of all earlier bytes."""
 
     size: int
     sha256: str
@@ -258,7 +284,8 @@ class _Sums:
     body: bytes
     """The checksum of everything before the trailer."""
     tail: bytes
-    """The end of the file, with the length of two checksums. In an index, these are the pack's checksum and the index's own."""
+    """The end of the file, with the length of two checksums.
+    In an index, these are the pack's checksum and the index's own."""
 
 
 def _sums(pieces: Iterable[bytes], object_format: ObjectFormat) -> _Sums:
@@ -310,8 +337,9 @@ def _verify(ref: PackRef, pack_pieces: Iterable[bytes], index_pieces: Iterable[b
 
 
 class Pack:
-    """A context manager for one pack and its index. It reads the files instead of mapping them, because truncating a mapped
-    file would kill this process with SIGBUS. Every method raises ``MalformedPack`` for damaged data."""
+    """A context manager for one pack and its index. It reads the files instead of mapping them,
+    because truncating a mapped file would kill this process with SIGBUS. Every method raises
+    ``MalformedPack`` for damaged data."""
 
     def __init__(self, base: str | Path, object_format: ObjectFormat) -> None:
         """``base`` is the path without ``.pack`` or ``.idx``."""
@@ -350,18 +378,23 @@ class Pack:
         """Returns the concatenated object names whose first byte is in ``range(first, end)``."""
         low = self._before[first]
         high = self._before[min(end, 256)]
-        return _exactly(self._index, _NAMES_AT + low * self._oid_bytes, (high - low) * self._oid_bytes)
+        return _exactly(
+            self._index, _NAMES_AT + low * self._oid_bytes, (high - low) * self._oid_bytes
+        )
 
     def _offset(self, number: int) -> int:
         offsets = _NAMES_AT + len(self) * (self._oid_bytes + _WORD.size)
-        offset = int(_WORD.unpack(_exactly(self._index, offsets + number * _WORD.size, _WORD.size))[0])
+        offset = int(
+            _WORD.unpack(_exactly(self._index, offsets + number * _WORD.size, _WORD.size))[0]
+        )
         if offset & 1 << 31:
             at = offsets + len(self) * _WORD.size + (offset ^ 1 << 31) * _LONG.size
             return int(_LONG.unpack(_exactly(self._index, at, _LONG.size))[0])
         return offset
 
     def kind(self, oid: Oid) -> EntryKind | None:
-        """Returns the object's type, reading only headers. Returns ``None`` if the object is not in this pack."""
+        """Returns the object's type, reading only headers.
+        Returns ``None`` if the object is not in this pack."""
         at = self.offset(oid)
         while at is not None:
             entry = self._entry(at)
@@ -371,9 +404,13 @@ class Pack:
         return None
 
     def tag_target(self, oid: Oid) -> Oid:
-        """Returns the object that this tag points to. Raises ``MalformedPack`` if the tag is damaged or far too large."""
+        """Returns the object that this tag points to.
+        Raises ``MalformedPack`` if the tag is damaged or far too large."""
         line = self._text(self.offset(oid)).partition(b"\n")[0]
-        if not line.startswith(b"object ") or len(line) != len(b"object ") + self._format.oid_digits:
+        if (
+            not line.startswith(b"object ")
+            or len(line) != len(b"object ") + self._format.oid_digits
+        ):
             raise MalformedPack("no tag")
         return Oid(line[7:].decode("ascii"))
 
@@ -402,7 +439,11 @@ class Pack:
         text = b""
         at = entry.data_at
         try:
-            while not stream.eof and len(text) <= entry.size and (piece := os.pread(self._data, _PIECE_BYTES, at)):
+            while (
+                not stream.eof
+                and len(text) <= entry.size
+                and (piece := os.pread(self._data, _PIECE_BYTES, at))
+            ):
                 text += stream.decompress(piece, entry.size + 1 - len(text))
                 at += len(piece) - len(stream.unconsumed_tail)
         except zlib.error as error:

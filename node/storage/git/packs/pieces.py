@@ -1,6 +1,8 @@
-"""Blocking git queries that are used to split a garbage collection (K3), or a transfer between two repositories, into pieces.
+"""Blocking git queries that are used to split a garbage collection (K3), or a transfer between two
+repositories, into pieces.
 
-Object names are streamed to and from git, so a node's memory does not grow with the number of objects.
+Object names are streamed to and from git, so a node's memory does not grow with the number of
+objects.
 """
 
 import struct
@@ -18,17 +20,26 @@ from node.storage.git.packs.scratch_repository import ScratchRepository
 from node.storage.git.receive.index_pack import name_alternate
 
 SAMPLES_MAX = 1024
-"""The maximum number of commits sampled as places to split a transfer. They are spread evenly over the unsent history."""
+"""The maximum number of commits sampled as places to split a transfer.
+They are spread evenly over the unsent history."""
 
 
 def unreachable_in(scratch: ScratchRepository, base: str, roots: Collection[Oid]) -> int:
-    """Returns a positive number if any object in the pack is unreachable from ``roots``, and 0 otherwise. Raises
-    ``PackRefused`` if a reachable object is missing from the scratch repository."""
+    """Returns a positive number if any object in the pack is unreachable from ``roots``, and 0
+    otherwise. Raises ``PackRefused`` if a reachable object is missing from the scratch
+    repository."""
 
     def count(tips: Iterable[str]) -> int:
-        return int(scratch.read(["rev-list", "--objects", "--count", "--stdin"], lambda output: output.read(), tips) or 0)
+        return int(
+            scratch.read(
+                ["rev-list", "--objects", "--count", "--stdin"], lambda output: output.read(), tips
+            )
+            or 0
+        )
 
-    names = (name.hex() for first in range(256) for (name,) in _names(base, first, scratch.object_format))
+    names = (
+        name.hex() for first in range(256) for (name,) in _names(base, first, scratch.object_format)
+    )
     return count(chain(roots, names)) - count(roots)
 
 
@@ -48,9 +59,15 @@ def _names(base: str, first: int, object_format: ObjectFormat) -> Iterator[tuple
 
 
 def next_piece(
-    scratch: ScratchRepository, source: Path, target: Path, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
+    scratch: ScratchRepository,
+    source: Path,
+    target: Path,
+    tips: Collection[Oid],
+    known: Collection[Oid],
+    bytes_max: int,
 ) -> NextPiece:
-    """Implements ``Repacker.next_piece``. Assumes that a repository has every object that is reachable from its commits."""
+    """Implements ``Repacker.next_piece``.
+    Assumes that a repository has every object that is reachable from its commits."""
     scratch.borrow(source)
     alternates = scratch.folder / "info" / "alternates"
     held = set[Oid]()
@@ -62,16 +79,22 @@ def next_piece(
         return chain(wanted, (f"^{oid}" for oid in chain(known, held)))
 
     def size(*wanted: Oid) -> int:
-        return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], revisions(wanted)))
+        return int(
+            scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], revisions(wanted))
+        )
 
     while True:
         alternates.write_bytes(of_source + of_target)
         left_bytes = size(*tips)
         if left_bytes <= bytes_max:
             return NextPiece(None, held, left_bytes)
-        commits = scratch.read(["rev-list", "--topo-order", "--reverse", "--stdin"], _sampled, revisions(tips))
+        commits = scratch.read(
+            ["rev-list", "--topo-order", "--reverse", "--stdin"], _sampled, revisions(tips)
+        )
         alternates.write_bytes(of_target)
-        lines = scratch.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], commits).splitlines()
+        lines = scratch.git(
+            ["cat-file", "--buffer", "--batch-check=%(objectname)"], commits
+        ).splitlines()
         present = {Oid(line) for line in lines if " " not in line}
         if not present:
             break
@@ -79,7 +102,9 @@ def next_piece(
     alternates.write_bytes(of_source + of_target)
     if len(commits) < 2:
         return NextPiece(None, held, left_bytes)
-    return NextPiece(commits[max(bisect_right(commits, bytes_max, key=size) - 1, 0)], held, left_bytes)
+    return NextPiece(
+        commits[max(bisect_right(commits, bytes_max, key=size) - 1, 0)], held, left_bytes
+    )
 
 
 def _sampled(output: IO[bytes]) -> list[Oid]:

@@ -1,8 +1,8 @@
-"""Repacks packs or collects their garbage with git in a scratch repository (``scratch_repository.py``), and verifies the result
-(K2, K3).
+"""Repacks packs or collects their garbage with git in a scratch repository
+(``scratch_repository.py``), and verifies the result (K2, K3).
 
-The scratch repository links only the chosen packs, so git cannot add other objects. Verification depends only on checksums, so
-its result is the same on every node and at any time.
+The scratch repository links only the chosen packs, so git cannot add other objects. Verification
+depends only on checksums, so its result is the same on every node and at any time.
 """
 
 import asyncio
@@ -25,7 +25,12 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.storage.files import fsync
 from node.storage.git.packs import pieces
-from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, has_valid_trailer, named_in_index
+from node.storage.git.packs.multi_pack_index import (
+    beside_index,
+    bitmap_of,
+    has_valid_trailer,
+    named_in_index,
+)
 from node.storage.git.packs.pack_files import pack_base
 from node.storage.git.packs.packfile import MalformedPack, Pack, describe, verify_files
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
@@ -46,9 +51,12 @@ NAMES_AT_ONCE = 20_000
 
 
 class DiskRepacker:
-    """Implements ``ports.Repacker``. It works in the ``quarantine`` folder, which is emptied at the next start."""
+    """Implements ``ports.Repacker``.
+    It works in the ``quarantine`` folder, which is emptied at the next start."""
 
-    def __init__(self, quarantine: Path, git: Git, repositories: Repositories, stage: DiskStage) -> None:
+    def __init__(
+        self, quarantine: Path, git: Git, repositories: Repositories, stage: DiskStage
+    ) -> None:
         self._quarantine = quarantine
         self._git = git
         self._repositories = repositories
@@ -56,53 +64,84 @@ class DiskRepacker:
         self._turn = asyncio.Lock()
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
-        return await self._make(name, packs, "--stdin-packs", [f"{pack.name}.pack" for pack in packs])
+        return await self._make(
+            name, packs, "--stdin-packs", [f"{pack.name}.pack" for pack in packs]
+        )
 
     async def collect(
-        self, name: str, packs: Sequence[PackRef], roots: Collection[Oid], without: Collection[PackRef] = ()
+        self,
+        name: str,
+        packs: Sequence[PackRef],
+        roots: Collection[Oid],
+        without: Collection[PackRef] = (),
     ) -> PackRef:
         return await self._make(name, packs, "--revs", roots, without)
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
         await self._check(
-            joined, lambda scratch, base: _difference(scratch, base, _bases(self._repositories.locations.need(name), replaced))
+            joined,
+            lambda scratch, base: _difference(
+                scratch, base, _bases(self._repositories.locations.need(name), replaced)
+            ),
         )
 
     async def check_collected(self, retained: PackRef, roots: Collection[Oid]) -> None:
         await self._check(retained, lambda scratch, base: _surplus(scratch, base, roots))
 
-    async def check_piece(self, name: str, piece: PackRef, beside: Sequence[PackRef], roots: Collection[Oid]) -> None:
+    async def check_piece(
+        self, name: str, piece: PackRef, beside: Sequence[PackRef], roots: Collection[Oid]
+    ) -> None:
         def flaw(scratch: ScratchRepository, base: str) -> str:
             for other in _bases(self._repositories.locations.need(name), beside):
                 scratch.add_pack(Path(other))
-            return "has objects that no ref reaches" if pieces.unreachable_in(scratch, base, roots) else ""
+            return (
+                "has objects that no ref reaches"
+                if pieces.unreachable_in(scratch, base, roots)
+                else ""
+            )
 
         await self._check(piece, flaw)
 
-    async def is_reusable(self, name: str, pack: PackRef, stored: Sequence[PackRef], roots: Collection[Oid]) -> bool:
+    async def is_reusable(
+        self, name: str, pack: PackRef, stored: Sequence[PackRef], roots: Collection[Oid]
+    ) -> bool:
         def examine(scratch: ScratchRepository) -> bool:
             repository = self._repositories.locations.need(name)
             base, *others = _bases(repository, (pack, *stored))
             scratch.borrow(repository)
             try:
-                return not pieces.overlaps(base, others, pack.object_format) and not pieces.unreachable_in(scratch, base, roots)
+                return not pieces.overlaps(
+                    base, others, pack.object_format
+                ) and not pieces.unreachable_in(scratch, base, roots)
             except MalformedPack as error:
                 raise PackRefused(f"cannot read {pack.name}: {error}") from error
 
         return await self._in_turn(pack.object_format, examine)
 
     async def next_piece(
-        self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
+        self,
+        source: str,
+        target: str,
+        tips: Collection[Oid],
+        known: Collection[Oid],
+        bytes_max: int,
     ) -> NextPiece:
         def find(scratch: ScratchRepository) -> NextPiece:
             need = self._repositories.locations.need
             return pieces.next_piece(scratch, need(source), need(target), tips, known, bytes_max)
 
-        return await in_scratch(self._git, self._quarantine, ObjectFormat.of(next(iter(tips))), REPORT_NICE, find)
+        return await in_scratch(
+            self._git, self._quarantine, ObjectFormat.of(next(iter(tips))), REPORT_NICE, find
+        )
 
-    async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
+    async def pointed_to(
+        self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]
+    ) -> set[Digest]:
         def search(scratch: ScratchRepository) -> set[Digest]:
-            bases = {pack: Path(pack_base(self._repositories.locations.need(name), pack)) for pack in packs}
+            bases = {
+                pack: Path(pack_base(self._repositories.locations.need(name), pack))
+                for pack in packs
+            }
             for pack, base in (bases | {pack: self._stage.base(pack) for pack in staged}).items():
                 scratch.add_pack(base)
                 verify_files(pack, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES))
@@ -119,7 +158,15 @@ class DiskRepacker:
             for pack in packs:
                 base = pack_base(self._repositories.locations.need(name), pack)
                 tiny = pack.size_bytes <= small_pack.BYTES_MAX
-                if tiny and (found := pointers.in_tiny(Path(f"{base}.pack").read_bytes(), pack.object_format)) is not None:
+                if (
+                    tiny
+                    and (
+                        found := pointers.in_tiny(
+                            Path(f"{base}.pack").read_bytes(), pack.object_format
+                        )
+                    )
+                    is not None
+                ):
                     named.update(found.values())
                 else:
                     larger.append(Path(base))
@@ -131,7 +178,9 @@ class DiskRepacker:
 
         await self._git.threads.run(read_tiny)
         if larger:
-            await in_scratch(self._git, self._quarantine, packs[0].object_format, REPORT_NICE, search)
+            await in_scratch(
+                self._git, self._quarantine, packs[0].object_format, REPORT_NICE, search
+            )
         return named
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
@@ -146,12 +195,16 @@ class DiskRepacker:
             for pack in packs:
                 scratch.add_pack(Path(pack_base(self._repositories.locations.need(name), pack)))
             found = pointers.in_scratch_packs(scratch)
-            size_bytes = int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots))
+            size_bytes = int(
+                scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots)
+            )
             return Reach(size_bytes, pointers.reachable(scratch, found, roots), set(found.values()))
 
         if not packs:
             return Reach()
-        return await in_scratch(self._git, self._quarantine, packs[0].object_format, REPORT_NICE, walk)
+        return await in_scratch(
+            self._git, self._quarantine, packs[0].object_format, REPORT_NICE, walk
+        )
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
         def named() -> set[str]:
@@ -164,19 +217,30 @@ class DiskRepacker:
         def make(scratch: ScratchRepository) -> None:
             folder = self._repositories.locations.need(register.name)
             packs = register.needs(0).packs
-            _bases(folder, packs)  # verify the pack indexes first: the bitmap would inherit a damaged index's errors
-            files = make_bitmap(scratch, folder, packs, {ref.oid for ref in register.refs.resident.values()})
+            # Verify the pack indexes first: the bitmap would inherit a damaged index's errors.
+            _bases(folder, packs)
+            files = make_bitmap(
+                scratch, folder, packs, {ref.oid for ref in register.refs.resident.values()}
+            )
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
         await in_scratch(self._git, self._quarantine, register.object_format, NICE, make)
 
-    async def _in_turn(self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]) -> T:
-        """Runs one job at a time, at the lowest priority, so that pushes do not wait for maintenance (K8)."""
+    async def _in_turn(
+        self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]
+    ) -> T:
+        """Runs one job at a time, at the lowest priority, so that pushes do not wait for
+        maintenance (K8)."""
         async with self._turn:
             return await in_scratch(self._git, self._quarantine, object_format, NICE, work)
 
     async def _make(
-        self, name: str, packs: Sequence[PackRef], mode: str, lines: Iterable[str], without: Collection[PackRef] = ()
+        self,
+        name: str,
+        packs: Sequence[PackRef],
+        mode: str,
+        lines: Iterable[str],
+        without: Collection[PackRef] = (),
     ) -> PackRef:
         staged: list[PackRef] = []
 
@@ -191,7 +255,15 @@ class DiskRepacker:
                 else:
                     verify_files(pack, *(linked / f"{pack.name}{suffix}" for suffix in _SUFFIXES))
             new = "pack-" + scratch.git(
-                ["pack-objects", mode, "--honor-pack-keep", "--delta-base-offset", "--quiet", "pack"], lines
+                [
+                    "pack-objects",
+                    mode,
+                    "--honor-pack-keep",
+                    "--delta-base-offset",
+                    "--quiet",
+                    "pack",
+                ],
+                lines,
             )
             try:
                 made = describe(new, scratch.folder / f"{new}.pack", scratch.folder / f"{new}.idx")
@@ -210,11 +282,14 @@ class DiskRepacker:
         return made
 
     async def _check(self, staged: PackRef, flaw: Callable[[ScratchRepository, str], str]) -> None:
-        """Verifies that the local git builds an identical index for the pack. Then calls ``flaw`` to look for other defects."""
+        """Verifies that the local git builds an identical index for the pack.
+        Then calls ``flaw`` to look for other defects."""
         inline = self._stage.small.get(staged.sha256)
 
         def check(scratch: ScratchRepository) -> None:
-            pack, index = (scratch.folder / "pack" / f"{staged.name}{suffix}" for suffix in _SUFFIXES)
+            pack, index = (
+                scratch.folder / "pack" / f"{staged.name}{suffix}" for suffix in _SUFFIXES
+            )
             if inline is None:
                 os.link(f"{self._stage.base(staged)}.pack", pack)
             else:
@@ -236,7 +311,8 @@ class DiskRepacker:
 
 
 def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
-    """Returns each pack's path without the file suffix. Raises ``PackRefused`` if an index has the wrong checksum."""
+    """Returns each pack's path without the file suffix.
+    Raises ``PackRefused`` if an index has the wrong checksum."""
     bases = [pack_base(repository, each) for each in packs]
     for each, base in zip(packs, bases, strict=True):
         with open(f"{base}.idx", "rb") as file:
@@ -246,14 +322,18 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
 
 
 def _surplus(scratch: ScratchRepository, retained: str, roots: Collection[Oid]) -> str:
-    """Reports unreachable objects, which may have dangling links. git sees only this pack, so a missing object is an error."""
-    reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
+    """Reports unreachable objects, which may have dangling links. git sees only this pack, so a
+    missing object is an error."""
+    reached = (
+        int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
+    )
     with Pack(retained, scratch.object_format) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"
 
 
 def _difference(scratch: ScratchRepository, joined: str, replaced: Sequence[str]) -> str:
-    """Reports an object that the repack lost or added. An added object may have dangling links, yet a push could rely on it."""
+    """Reports an object that the repack lost or added.
+    An added object may have dangling links, yet a push could rely on it."""
     layout = f"{scratch.object_format.oid_bytes}s"
     with Pack(joined, scratch.object_format) as new:
         step = max(1, 256 * NAMES_AT_ONCE // max(len(new), 1))
@@ -270,17 +350,22 @@ def _difference(scratch: ScratchRepository, joined: str, replaced: Sequence[str]
     return ""
 
 
-def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]) -> list[Path]:
-    """Writes, syncs and returns the multi-pack index and its reachability bitmap (K5), index last. Blocking.
+def make_bitmap(
+    scratch: ScratchRepository, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]
+) -> list[Path]:
+    """Writes, syncs and returns the multi-pack index and its reachability bitmap (K5), index last.
+    Blocking.
 
-    The packs must contain every object reachable from ``tips``. The bitmap is named after the index's checksum, so git never
-    pairs it with another index. Only ``upload-pack`` reads it, and the client verifies the objects that it receives.
+    The packs must contain every object reachable from ``tips``. The bitmap is named after the
+    index's checksum, so git never pairs it with another index. Only ``upload-pack`` reads it, and
+    the client verifies the objects that it receives.
     """
     source = repository / "objects" / "pack"
     linked = scratch.folder / "pack"
     names = {pack.name for pack in packs}
     _link(source, linked, names)
-    with suppress(FileNotFoundError):  # git reuses the previous bitmap, and need not walk that history again
+    # git reuses the previous bitmap, and need not walk that history again.
+    with suppress(FileNotFoundError):
         old = bitmap_of(repository)
         if old and has_valid_trailer(old) and has_valid_trailer(repository / INDEX_OVER_PACKS):
             _link(source, linked, named_in_index(repository) - names)
@@ -288,7 +373,13 @@ def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[Pa
                 os.link(file, linked / file.name)
     (scratch.folder / "tips").write_text("".join(f"{oid}\n" for oid in tips))
     largest = max(packs, key=lambda pack: pack.index_size_bytes)
-    options = ["--bitmap", "--stdin-packs", "--refs-snapshot=tips", f"--preferred-pack={largest.name}.pack", "--no-progress"]
+    options = [
+        "--bitmap",
+        "--stdin-packs",
+        "--refs-snapshot=tips",
+        f"--preferred-pack={largest.name}.pack",
+        "--no-progress",
+    ]
     scratch.git(["multi-pack-index", "write", *options], (f"{name}.idx" for name in names))
     made = [*beside_index(linked), linked / PART_INDEX]
     if not any(file.suffix == ".bitmap" for file in made):

@@ -1,4 +1,5 @@
-"""A scratch repository is a private folder in which git builds or checks one pack. No real repository is changed."""
+"""A scratch repository is a private folder in which git builds or checks one pack.
+No real repository is changed."""
 
 import os
 import secrets
@@ -17,14 +18,25 @@ from node.storage.git.receive.index_pack import name_alternate, remove
 
 T = TypeVar("T")
 
-_SETTINGS = {"pack.threads": "1", "core.fsync": "none", "pack.indexVersion": "2", "pack.writeReverseIndex": "false"}
+_SETTINGS = {
+    "pack.threads": "1",
+    "core.fsync": "none",
+    "pack.indexVersion": "2",
+    "pack.writeReverseIndex": "false",
+}
 
 
 async def in_scratch(
-    git: Git, quarantine: Path, object_format: ObjectFormat, nice: int, work: Callable[["ScratchRepository"], T]
+    git: Git,
+    quarantine: Path,
+    object_format: ObjectFormat,
+    nice: int,
+    work: Callable[["ScratchRepository"], T],
 ) -> T:
     """Runs ``work`` in a thread. Cancelling the call terminates git."""
-    scratch = ScratchRepository(git, quarantine / f".bench-{secrets.token_hex(8)}", object_format, nice)
+    scratch = ScratchRepository(
+        git, quarantine / f".bench-{secrets.token_hex(8)}", object_format, nice
+    )
     job = git.threads.finish(scratch.do, work)
     job.hurry = scratch.interrupt
     return await job
@@ -76,15 +88,27 @@ class ScratchRepository:
         return self.output(arguments, lines).decode("ascii", "replace").strip()
 
     def output(self, arguments: Sequence[str], lines: Iterable[str]) -> bytes:
-        return self._run(arguments, lambda process: process.communicate("".join(f"{line}\n" for line in lines).encode())[0])
+        return self._run(
+            arguments,
+            lambda process: process.communicate("".join(f"{line}\n" for line in lines).encode())[0],
+        )
 
-    def read(self, arguments: Sequence[str], reader: Callable[[IO[bytes]], T], lines: Iterable[str] | None = None) -> T:
-        """Streams ``lines`` to git, then streams git's output to ``reader``. Use this for data that is too large for memory.
-        The git command must read all of its input before it writes."""
+    def read(
+        self,
+        arguments: Sequence[str],
+        reader: Callable[[IO[bytes]], T],
+        lines: Iterable[str] | None = None,
+    ) -> T:
+        """Streams ``lines`` to git, then streams git's output to ``reader``. Use this for data that
+        is too large for memory. The git command must read all of its input before it writes."""
 
         def talk(process: "Popen[bytes]") -> T:
             if lines is not None:
-                with suppress(BrokenPipeError), BufferedWriter(cast(RawIOBase, process.stdin)) as given:  # git reports why
+                # git reports why.
+                with (
+                    suppress(BrokenPipeError),
+                    BufferedWriter(cast(RawIOBase, process.stdin)) as given,
+                ):
                     given.writelines(f"{line}\n".encode() for line in lines)
             with BufferedReader(cast(RawIOBase, process.stdout)) as output:
                 return reader(output)
@@ -92,7 +116,8 @@ class ScratchRepository:
         return self._run(arguments, talk)
 
     def _stored_bytes(self) -> int:
-        """Returns the total pack size, which extends git's CPU limit. Returns 0 unless the job has low priority."""
+        """Returns the total pack size, which extends git's CPU limit.
+        Returns 0 unless the job has low priority."""
         if not self._nice:
             return 0
         return pack_bytes_in(self._repository / "objects" if self._repository else self.folder)
@@ -100,14 +125,19 @@ class ScratchRepository:
     def _run(self, arguments: Sequence[str], talk: Callable[["Popen[bytes]"], T]) -> T:
         git = self._git
         environment = git.environment(
-            _SETTINGS, {"GIT_DIR": git.empty_git_dir(self.object_format), "GIT_OBJECT_DIRECTORY": str(self.folder)}
+            _SETTINGS,
+            {
+                "GIT_DIR": git.empty_git_dir(self.object_format),
+                "GIT_OBJECT_DIRECTORY": str(self.folder),
+            },
         )
         self._spawned = spawned = git.spawn(
             arguments, environment, self.folder, nice=self._nice, stored_bytes=self._stored_bytes()
         )
         spawned.reads_in(self._repository or self.folder)
         if self._nice:
-            spawned.began_at = None  # the run time of a low-priority process is meaningless, so do not record it
+            # The run time of a low-priority process is meaningless, so do not record it.
+            spawned.began_at = None
         try:
             git.memory.add(spawned)
             if self._interrupted:

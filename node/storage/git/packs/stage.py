@@ -1,20 +1,24 @@
-"""The stage stores the packs of unapplied changes by checksum. Small packs are kept in memory, and large packs in files.
+"""The stage stores the packs of unapplied changes by checksum. Small packs are kept in memory, and
+large packs in files.
 
-A small pack (O1) stays in memory from the prepare until it is in the journal. After that, the copy in memory is only a cache of
-the journal's copy. Messages refer to a large pack by checksum; its files are ``.stage/{sha256}.pack`` and ``.idx``. The files
-are complete, verified and fsynced before they get these names. ``.part`` files are partial downloads, which can be resumed.
-An abandoned ``.part`` file is removed after ``UNPROPOSED_S``.
+A small pack (O1) stays in memory from the prepare until it is in the journal. After that, the copy
+in memory is only a cache of the journal's copy. Messages refer to a large pack by checksum; its
+files are ``.stage/{sha256}.pack`` and ``.idx``. The files are complete, verified and fsynced before
+they get these names. ``.part`` files are partial downloads, which can be resumed. An abandoned
+``.part`` file is removed after ``UNPROPOSED_S``.
 
-A small pack that is not tiny is stored like a large pack in two cases. The first is that half of the memory is in use, so that
-such packs never cause a push to be refused. The second is that the pack is already staged in files. A change may have been
-accepted with those files and without a copy in the journal, so it must not be applied from memory, which is not durable (F3).
+A small pack that is not tiny is stored like a large pack in two cases. The first is that half of
+the memory is in use, so that such packs never cause a push to be refused. The second is that the
+pack is already staged in files. A change may have been accepted with those files and without a copy
+in the journal, so it must not be applied from memory, which is not durable (F3).
 
-Two changes may use the same pack (a retry under a new id, or the same push to two repositories). So a change that looks for its
-packs (``missing``) becomes a holder of each, until it is applied or discarded. A pack without holders is condemned: it is
-removed after ``CONDEMNED_S``, so that a change which is proposed again still finds it. A large pack that no change has claimed
-yet is kept longer (``UNCLAIMED_S``), because its push may still be in progress on any node. Nodes are not told when a push is
-refused or its client disconnects, so every node removes the pack after this time. Files left by a crash are removed at
-startup, unless the journal references them.
+Two changes may use the same pack (a retry under a new id, or the same push to two repositories). So
+a change that looks for its packs (``missing``) becomes a holder of each, until it is applied or
+discarded. A pack without holders is condemned: it is removed after ``CONDEMNED_S``, so that a
+change which is proposed again still finds it. A large pack that no change has claimed yet is kept
+longer (``UNCLAIMED_S``), because its push may still be in progress on any node. Nodes are not told
+when a push is refused or its client disconnects, so every node removes the pack after this time.
+Files left by a crash are removed at startup, unless the journal references them.
 
 Only the event loop uses the dictionaries, and only worker threads access the files.
 """
@@ -45,19 +49,21 @@ from node.storage.threads import Threads, wait_shielded
 
 MEMORY_BYTES_MAX = 64 * 1024**2
 HASHED_HERE_BYTES_MAX = 64 * 1024
-"""The maximum size hashed on the event loop (G3). Hashing this many bytes takes about as long as a handoff to a thread."""
+"""The maximum size hashed on the event loop (G3).
+Hashing this many bytes takes about as long as a handoff to a thread."""
 PENDING_S = 120.0
-"""A pending small pack may be evicted after this time. By then, either the journal has the pack or no change needs it."""
+"""A pending small pack may be evicted after this time.
+By then, either the journal has the pack or no change needs it."""
 
 CONDEMNED_S = 60.0
 REAP_S = 1.0
 """Packs that become due for removal within this interval are removed together."""
 UNCLAIMED_S = 2 * 3600.0
-"""How long a pack that no change holds is kept after it was last requested. A peer may take half this time to download a pack
-(see ``node.replica.transfer.distribute``)."""
+"""How long a pack that no change holds is kept after it was last requested. A peer may take half
+this time to download a pack (see ``node.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
-"""How long to keep partial downloads, and packs that no client awaits. They must expire soon after a garbage collection
-(K3)."""
+"""How long to keep partial downloads, and packs that no client awaits. They must expire soon after
+a garbage collection (K3)."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -79,7 +85,8 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Leaving:
-    """Packs that are being removed from a repository. They count as absent even while their files exist (K4)."""
+    """Packs that are being removed from a repository.
+    They count as absent even while their files exist (K4)."""
 
     repository: str
     names: frozenset[str]
@@ -90,7 +97,9 @@ class Leaving:
 class SmallPacks:
     """A bounded in-memory store of small packs. A pending pack is never evicted to make room."""
 
-    def __init__(self, bytes_max: int = MEMORY_BYTES_MAX, now: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, bytes_max: int = MEMORY_BYTES_MAX, now: Callable[[], float] = time.monotonic
+    ) -> None:
         self._bytes_max = bytes_max
         self._now = now
         self._held: OrderedDict[Digest, Held] = OrderedDict()
@@ -102,7 +111,10 @@ class SmallPacks:
             self._drop(inline.sha256)
             held = Held(inline, self._now())
             if not self._make_room(held.size):
-                raise Busy(f"too many small packs are waiting to be committed (at most {self._bytes_max} bytes)")
+                raise Busy(
+                    "too many small packs are waiting to be committed (at most "
+                    f"{self._bytes_max} bytes)"
+                )
             self._held[inline.sha256] = held
             self._bytes += held.size
 
@@ -111,13 +123,15 @@ class SmallPacks:
         return held.inline if held else None
 
     def release(self, sha256: Digest) -> None:
-        """Marks the pack as no longer needed. It is evicted when memory runs short or ``drop_released`` is called. Older packs
-        are evicted first, because the pack of a change that was just aborted is likely to be proposed again."""
+        """Marks the pack as no longer needed. It is evicted when memory runs short or
+        ``drop_released`` is called. Older packs are evicted first, because the pack of a change
+        that was just aborted is likely to be proposed again."""
         if sha256 in self._held:
             self._held[sha256].released = True
 
     def retain(self, sha256: Digest) -> None:
-        """Makes the pack pending again, so that it is not evicted before its change has been written to the journal (O4)."""
+        """Makes the pack pending again, so that it is not evicted before its change has been
+        written to the journal (O4)."""
         if held := self._held.get(sha256):
             held.released, held.since = False, self._now()
 
@@ -127,13 +141,17 @@ class SmallPacks:
             self._drop(sha256)
 
     def make_ample_room(self, size: int) -> bool:
-        """Evicts unneeded packs. Returns whether half of the memory would remain free for tiny packs after adding ``size``."""
+        """Evicts unneeded packs. Returns whether half of the memory would remain free for tiny
+        packs after adding ``size``."""
         return self._make_room(size + self._bytes_max // 2)
 
     def _make_room(self, size: int) -> bool:
         expired = self._now() - PENDING_S
         while self._bytes + size > self._bytes_max:
-            droppable = next((key for key, held in self._held.items() if held.released or held.since < expired), None)
+            droppable = next(
+                (key for key, held in self._held.items() if held.released or held.since < expired),
+                None,
+            )
             if droppable is None:
                 return False
             self._drop(droppable)
@@ -150,7 +168,13 @@ class SmallPacks:
 class DiskStage:
     """Stores small and large packs, and tracks which changes need them."""
 
-    def __init__(self, folder: Path, threads: Threads, spare_bytes: Callable[[], int], small: SmallPacks | None = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        threads: Threads,
+        spare_bytes: Callable[[], int],
+        small: SmallPacks | None = None,
+    ) -> None:
         self.folder = folder
         self.small = small or SmallPacks()
         self._threads = threads
@@ -163,7 +187,8 @@ class DiskStage:
         self._condemned: dict[Digest, float] = {}
         """The time at which each pack will be removed, unless it is needed again before then."""
         self._dying: set[Digest] = set()
-        """Packs that are being removed now. They count as absent even if their files still exist."""
+        """Packs that are being removed now.
+        They count as absent even if their files still exist."""
         self._reaper: asyncio.TimerHandle | None = None
 
     # ------------------------------------------------------------ which change needs which pack
@@ -173,45 +198,67 @@ class DiskStage:
         position = change.position
         for pack in packs:
             self._holders.setdefault(pack.sha256, set()).add(position.digest)
-            self._held[pack.sha256, position.digest] = change.repository, position.version, pack.name
+            self._held[pack.sha256, position.digest] = (
+                change.repository,
+                position.version,
+                pack.name,
+            )
             self._condemned.pop(pack.sha256, None)
             self.small.retain(pack.sha256)
             if self.leaving is not None:
                 self.leaving.spared.add(pack.name)
 
     def held_names(self, repository: RepoId, on_disk: int) -> set[str]:
-        """Returns the packs held by changes newer than version ``on_disk`` (K4). The holds of older changes may be stale."""
-        return {name for key, version, name in self._held.values() if key == repository and version > on_disk}
+        """Returns the packs held by changes newer than version ``on_disk`` (K4).
+        The holds of older changes may be stale."""
+        return {
+            name
+            for key, version, name in self._held.values()
+            if key == repository and version > on_disk
+        }
 
     def release_absent(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
-        """Releases the change's hold on packs that never arrived, and schedules the removal of any partial download."""
+        """Releases the change's hold on packs that never arrived, and schedules the removal of any
+        partial download."""
         for pack in packs:
             self._remove_holder(pack.sha256, change.position.digest)
             self.keep(pack.sha256, UNPROPOSED_S)
 
     def keep(self, sha256: Digest, wait_s: float | None = None) -> None:
-        """Keeps the pack for a limited time by scheduling its removal. Does nothing if a change holds the pack."""
+        """Keeps the pack for a limited time by scheduling its removal.
+        Does nothing if a change holds the pack."""
         if not self._holders.get(sha256):
             self._condemned[sha256] = time.monotonic() + (wait_s or UNCLAIMED_S)
             self._schedule()
 
     def postpone_removal(self, sha256: Digest) -> None:
-        """Postpones a pack's removal while a peer downloads it, because the push that sent the pack may still be running."""
+        """Postpones a pack's removal while a peer downloads it, because the push that sent the pack
+        may still be running."""
         if (at := self._condemned.get(sha256)) is not None:
             self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
 
     def keep_always(self, sha256s: Iterable[str]) -> None:
-        """Keeps these packs until the next start. The journal references them, but it is unknown which changes need them."""
+        """Keeps these packs until the next start.
+        The journal references them, but it is unknown which changes need them."""
         for sha256 in sha256s:
             self._holders.setdefault(Digest(sha256), set()).add("journal")
 
     def release(self, *changes: Change | Needs) -> None:
         """Releases the packs of changes that have been applied or can never be applied."""
-        self._release([(pack.sha256, change.position.digest) for change in changes for pack in change.packs])
+        self._release(
+            [(pack.sha256, change.position.digest) for change in changes for pack in change.packs]
+        )
 
     def release_up_to(self, repository: RepoId, version: int) -> None:
-        """Releases the packs of all changes up to ``version``. Those changes are now written to the repository."""
-        self._release([hold for hold, (key, at, _) in self._held.items() if key == repository and at <= version])
+        """Releases the packs of all changes up to ``version``.
+        Those changes are now written to the repository."""
+        self._release(
+            [
+                hold
+                for hold, (key, at, _) in self._held.items()
+                if key == repository and at <= version
+            ]
+        )
 
     def _release(self, holds: Iterable[tuple[Digest, str]]) -> None:
         at = time.monotonic() + CONDEMNED_S
@@ -233,7 +280,11 @@ class DiskStage:
     def _due(self) -> list[Digest]:
         """Returns the packs that are due for removal, and marks them as absent."""
         now = time.monotonic()
-        due = [sha256 for sha256, at in self._condemned.items() if at < now and sha256 not in self._downloads]
+        due = [
+            sha256
+            for sha256, at in self._condemned.items()
+            if at < now and sha256 not in self._downloads
+        ]
         for sha256 in due:
             del self._condemned[sha256]
             self.small.drop_released(sha256)
@@ -241,9 +292,12 @@ class DiskStage:
         return due
 
     def _schedule(self) -> None:
-        """Sets the timer that removes expired packs. The delay is capped, so that packs scheduled later are removed on time."""
+        """Sets the timer that removes expired packs.
+        The delay is capped, so that packs scheduled later are removed on time."""
         if self._condemned and self._reaper is None:
-            delay_s = max(min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S)
+            delay_s = max(
+                min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S
+            )
             self._reaper = asyncio.get_running_loop().call_later(delay_s, self._reap)
 
     def _reap(self) -> None:
@@ -268,9 +322,12 @@ class DiskStage:
 
     # ------------------------------------------------------------ small packs
 
-    async def add_small(self, packs: list[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
-        """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room for a tiny pack, and ``StorageError`` if
-        writing a pack to files fails. For the ``own`` argument, see ``ObjectStore.stage_inline``."""
+    async def add_small(
+        self, packs: list[tuple[PackRef, InlinePack]], *, own: bool = False
+    ) -> None:
+        """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room for a tiny
+        pack, and ``StorageError`` if writing a pack to files fails. For the ``own`` argument, see
+        ``ObjectStore.stage_inline``."""
         if self.add_tiny(packs):
             return
         in_files = {pack.sha256 for pack, _ in packs if pack.sha256 in self._downloads}
@@ -284,13 +341,15 @@ class DiskStage:
                 await self.download(pack, partial(_read_inline, inline))
 
     def _verify_and_find(self, packs: list[tuple[PackRef, InlinePack]], own: bool) -> set[Digest]:
-        """Verifies the packs unless ``own`` is true. Returns the checksums of the packs already on disk. Runs in a thread."""
+        """Verifies the packs unless ``own`` is true.
+        Returns the checksums of the packs already on disk. Runs in a thread."""
         if not own:
             _verify_all(packs)
         return {pack.sha256 for pack, _ in packs if self.has(pack)}
 
     def add_tiny(self, packs: list[tuple[PackRef, InlinePack]]) -> bool:
-        """Like ``add_small``, but runs on the event loop. Returns false if the packs are too large to hash there (G3)."""
+        """Like ``add_small``, but runs on the event loop.
+        Returns false if the packs are too large to hash there (G3)."""
         size = 0
         for _, inline in packs:
             size += len(inline.pack) + len(inline.index)
@@ -329,7 +388,8 @@ class DiskStage:
             fsync(self.folder)
 
     async def link(self, base: str, pack: PackRef) -> bool:
-        """Hard-links a pack's files into the stage. Returns false on failure, e.g. if a file is damaged or has 65,000 links."""
+        """Hard-links a pack's files into the stage.
+        Returns false on failure, e.g. if a file is damaged or has 65,000 links."""
         if pack.sha256 in self._dying or pack.sha256 in self._downloads:
             return False
         if self._condemned.get(pack.sha256, 0) < time.monotonic() + UNPROPOSED_S:
@@ -339,7 +399,10 @@ class DiskStage:
     def _link(self, base: str, pack: PackRef) -> bool:
         if self.has(pack):
             return True
-        parts = [self.folder / f"{pack.sha256}.{secrets.token_hex(8)}{suffix}" for suffix in (".pack", ".idx")]
+        parts = [
+            self.folder / f"{pack.sha256}.{secrets.token_hex(8)}{suffix}"
+            for suffix in (".pack", ".idx")
+        ]
         try:
             try:
                 for part in parts:
@@ -355,7 +418,8 @@ class DiskStage:
         return True
 
     async def download(self, pack: PackRef, read: Read) -> None:
-        """Downloads the missing bytes. Callers for the same pack share one download, which stops when no caller is left."""
+        """Downloads the missing bytes.
+        Callers for the same pack share one download, which stops when no caller is left."""
         while pack.sha256 in self._dying:  # noqa: ASYNC110  (as long as one unlink)
             await asyncio.sleep(0.01)
         if await self._threads.run(self.has, pack):
@@ -390,7 +454,9 @@ class DiskStage:
         finally:
             self.keep(pack.sha256, UNPROPOSED_S)
 
-    async def _resume(self, part: Path, size: int, read: Callable[[int], AsyncIterator[bytes]]) -> None:
+    async def _resume(
+        self, part: Path, size: int, read: Callable[[int], AsyncIterator[bytes]]
+    ) -> None:
         offset = await self._threads.run(_usable, part, size)
         if offset == size:
             return
@@ -412,7 +478,8 @@ class DiskStage:
             raise PackRefused(f"received only {offset} of {size} bytes")
 
     async def _append(self, part: Path, held: bytearray) -> int:
-        """Appends the received bytes to the partial file, so that the next attempt can resume after them."""
+        """Appends the received bytes to the partial file, so that the next attempt can resume after
+        them."""
         piece = bytes(held)
         held.clear()
         await self._threads.finish(_append, part, piece)
@@ -434,8 +501,9 @@ class DiskStage:
 
     @contextlib.contextmanager
     def _or_nothing(self, pack: PackRef) -> Iterator[None]:
-        """Deletes the pack's files after an ``OSError``, so that the pack is transferred again. Resuming would be unsafe:
-        after a failed fsync, the next fsync succeeds even if the data was lost."""
+        """Deletes the pack's files after an ``OSError``, so that the pack is transferred again.
+        Resuming would be unsafe: after a failed fsync, the next fsync succeeds even if the data was
+        lost."""
         try:
             yield
         except OSError:
@@ -444,7 +512,8 @@ class DiskStage:
             raise
 
     async def close(self) -> None:
-        """Stops the downloads. Their partial files are kept for the next start if the journal still references them."""
+        """Stops the downloads.
+        Their partial files are kept for the next start if the journal still references them."""
         tasks = [task for task, _ in self._downloads.values()]
         for task in tasks:
             task.cancel()
@@ -465,7 +534,8 @@ async def _read_inline(inline: InlinePack, index: bool, offset: int) -> AsyncIte
 
 def _usable(part: Path, size: int) -> int:
     """Returns the length of a partial download. Deletes the file if it is too long."""
-    part.parent.mkdir(exist_ok=True)  # the stage may have been deleted together with the repository's files
+    # The stage may have been deleted together with the repository's files.
+    part.parent.mkdir(exist_ok=True)
     try:
         there = part.stat().st_size
     except FileNotFoundError:
@@ -477,7 +547,9 @@ def _usable(part: Path, size: int) -> int:
 
 
 def _append(part: Path, piece: bytes) -> None:
-    descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644)
+    descriptor = os.open(
+        part, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644
+    )
     try:
         write_all(descriptor, piece)
         size = os.fstat(descriptor).st_size

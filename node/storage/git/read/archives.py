@@ -1,7 +1,8 @@
-"""Keeps the bytes of ``git archive`` independent of the node, because build tools pin their checksum.
+"""Keeps the bytes of ``git archive`` independent of the node, because build tools pin their
+checksum.
 
-``process.py`` already fixes the time zone and the locale, and hides the machine's configuration and attributes.
-``docs/use/web-ui.md`` lists what can still change an archive.
+``process.py`` already fixes the time zone and the locale, and hides the machine's configuration and
+attributes. ``docs/use/web-ui.md`` lists what can still change an archive.
 """
 
 import secrets
@@ -25,9 +26,11 @@ from node.storage.git.refs import RefFiles, Touched
 BUILT_IN_GZIP_SINCE = (2, 38)
 
 _SETTINGS = {
-    # By default, the length grows with the number of objects on disk, including those of obsolete packs.
+    # By default, the length grows with the number of objects on disk, including those of obsolete
+    # packs.
     "core.abbrev": "7",
-    # Git streams larger files, which changes their zip headers and skips the conversion of line endings.
+    # Git streams larger files, which changes their zip headers and skips the conversion of line
+    # endings.
     "core.bigFileThreshold": "16m",
     "tar.umask": "002",
     # The placeholders for signatures would otherwise depend on whether GnuPG is installed.
@@ -47,10 +50,11 @@ def archive_settings(git: Git) -> dict[str, str]:
 
 @asynccontextmanager
 async def without_hidden_refs(git: Git, register: Register | None) -> AsyncIterator[Path | None]:
-    """Yields a temporary git directory with only the visible refs, or ``None`` if the repository's own will do.
+    """Yields a temporary git directory with only the visible refs, or ``None`` if the repository's
+    own will do.
 
-    ``$Format:%d$`` lists every ref that points to the commit, and git has no setting that omits some. Only an outpost has
-    hidden refs that point to its users' commits.
+    ``$Format:%d$`` lists every ref that points to the commit, and git has no setting that omits
+    some. Only an outpost has hidden refs that point to its users' commits.
     """
     if register is None or not await git.threads.run(_tracks_home, register):
         yield None
@@ -69,7 +73,9 @@ def _tracks_home(register: Register) -> bool:
 
 
 def _write_visible_refs(folder: Path, register: Register) -> None:
-    visible = {ref: value for ref, value in register.refs.items() if not ref.startswith(HIDDEN_PREFIX)}
+    visible = {
+        ref: value for ref, value in register.refs.items() if not ref.startswith(HIDDEN_PREFIX)
+    }
     folder.mkdir()
     layout.complete(folder, register.object_format)
     files = RefFiles(folder, Touched())

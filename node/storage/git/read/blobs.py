@@ -10,12 +10,19 @@ from node.storage.git.packs.packfile import MalformedPack, Pack
 from node.storage.git.process import Git
 
 
-def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") -> Mapping[Oid, bytes]:
-    """Reads the blobs into memory, skipping any that are missing or do not match their IDs. Runs in a worker thread.
+def read_blobs(
+    git: Git, folder: Path, oids: Collection[Oid], newest: str = ""
+) -> Mapping[Oid, bytes]:
+    """Reads the blobs into memory, skipping any that are missing or do not match their IDs. Runs in
+    a worker thread.
 
-    Avoids starting git if all blobs are in the newest pack. Speed matters, because a slow read delays access revocations."""
+    Avoids starting git if all blobs are in the newest pack. Speed matters, because a slow read
+    delays access revocations."""
     if newest:
-        with suppress(MalformedPack, OSError), Pack(newest, ObjectFormat.of(newest.rpartition("pack-")[2])) as pack:
+        with (
+            suppress(MalformedPack, OSError),
+            Pack(newest, ObjectFormat.of(newest.rpartition("pack-")[2])) as pack,
+        ):
             found = {oid: pack.content(oid) for oid in oids}
             if all(_is(oid, content) for oid, content in found.items()):
                 return found
@@ -27,7 +34,9 @@ def _is(oid: str, content: bytes) -> bool:
 
 
 def _by_git(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-    spawned = git.spawn(["cat-file", "--batch"], git.environment({}, {"GIT_DIR": str(folder)}), folder)
+    spawned = git.spawn(
+        ["cat-file", "--batch"], git.environment({}, {"GIT_DIR": str(folder)}), folder
+    )
     try:
         output, _ = spawned.process.communicate("".join(f"{oid}\n" for oid in oids).encode())
     finally:

@@ -1,6 +1,7 @@
 """Compresses standard input to the same bytes as the gzip that is built into git 2.38 and later.
 
-An older git runs this file as a script, in place of the machine's gzip, and may pass a level such as ``-9``.
+An older git runs this file as a script, in place of the machine's gzip, and may pass a level such
+as ``-9``.
 """
 
 import sys

@@ -15,12 +15,15 @@ BLOBS_AT_ONCE = 10_000
 
 
 def in_tiny(pack: bytes, object_format: ObjectFormat) -> dict[Oid, Digest] | None:
-    """Finds the pointers without starting git. Returns ``None`` if the pack is too large for that."""
+    """Finds the pointers without starting git.
+    Returns ``None`` if the pack is too large for that."""
     try:
         objects = SmallPack(pack, object_format).objects
     except MalformedPack:
         return None
-    blobs = ((name, found.content) for name, found in objects.items() if found.kind is EntryKind.BLOB)
+    blobs = (
+        (name, found.content) for name, found in objects.items() if found.kind is EntryKind.BLOB
+    )
     return {Oid(name.hex()): file for name, content in blobs if (file := file_named_by(content))}
 
 
@@ -32,18 +35,28 @@ def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
     for first in range(0, len(small), BLOBS_AT_ONCE):
         oids = small[first : first + BLOBS_AT_ONCE]
         output = scratch.output(["cat-file", "--buffer", "--batch=%(objectsize)"], oids)
-        found |= {oid: file for oid, blob in zip(oids, _contents(output), strict=True) if (file := file_named_by(blob))}
+        found |= {
+            oid: file
+            for oid, blob in zip(oids, _contents(output), strict=True)
+            if (file := file_named_by(blob))
+        }
     return found
 
 
-def reachable(scratch: ScratchRepository, pointers: Mapping[Oid, Digest], roots: Collection[Oid]) -> set[Digest]:
+def reachable(
+    scratch: ScratchRepository, pointers: Mapping[Oid, Digest], roots: Collection[Oid]
+) -> set[Digest]:
     """Returns the files of those ``pointers`` that are reachable from ``roots``."""
 
     def select(listing: IO[bytes]) -> set[Digest]:
         oids = (Oid(line.decode().strip()) for line in listing)
         return {pointers[oid] for oid in oids if oid in pointers}
 
-    return scratch.read(["rev-list", "--objects", "--no-object-names", "--stdin"], select, roots) if pointers else set()
+    return (
+        scratch.read(["rev-list", "--objects", "--no-object-names", "--stdin"], select, roots)
+        if pointers
+        else set()
+    )
 
 
 def _small_blobs(listing: IO[bytes]) -> list[Oid]:

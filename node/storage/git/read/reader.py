@@ -33,16 +33,29 @@ class DiskReader:
         self._stage = stage
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
-        held = [inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None]
+        held = [
+            inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None
+        ]
         here = {inline.sha256 for inline in held}
         others = [pack for pack in packs if pack.sha256 not in here]
-        return (*held, *(await self._threads.run(self._repositories.locations.read_packs, name, others) if others else ()))
+        return (
+            *held,
+            *(
+                await self._threads.run(self._repositories.locations.read_packs, name, others)
+                if others
+                else ()
+            ),
+        )
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         newest = self._repositories.newest_pack.get(name, "")
-        return await self._threads.run(lambda: read_blobs(self._git, self._repositories.locations.need(name), oids, newest))
+        return await self._threads.run(
+            lambda: read_blobs(self._git, self._repositories.locations.need(name), oids, newest)
+        )
 
-    async def open_pack(self, name: str, pack: PackRef, index: bool, offset: int) -> AsyncIterator[bytes] | None:
+    async def open_pack(
+        self, name: str, pack: PackRef, index: bool, offset: int
+    ) -> AsyncIterator[bytes] | None:
         held = self._stage.small.get(pack.sha256)
         if held is not None:
             return _memory((held.index if index else held.pack)[offset:])
@@ -57,30 +70,47 @@ class DiskReader:
             self._stage.postpone_removal(pack.sha256)
         return None if file is None else _Reading(file, self._threads)
 
-    def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-        return upload_pack(self._git, partial(self._repositories.locations.need, name), safe_protocol(protocol), request)
+    def upload_pack(
+        self, name: str, *, protocol: str, request: bytes
+    ) -> AsyncGenerator[bytes, None]:
+        return upload_pack(
+            self._git,
+            partial(self._repositories.locations.need, name),
+            safe_protocol(protocol),
+            request,
+        )
 
-    def export(self, name: str, wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
+    def export(
+        self, name: str, wanted: Export | RemoteArchive | Log
+    ) -> AsyncGenerator[bytes, None]:
         return export(self._git, partial(self._repositories.locations.need, name), wanted)
 
     def pack_between(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
     ) -> AsyncGenerator[bytes, None]:
-        return pack_between(self._git, self._repositories.locations.need, source, target, tips, known)
+        return pack_between(
+            self._git, self._repositories.locations.need, source, target, tips, known
+        )
 
     async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
-        one, other = await self._threads.run(lambda: [self._repositories.locations.need(name) for name in (first, second)])
+        one, other = await self._threads.run(
+            lambda: [self._repositories.locations.need(name) for name in (first, second)]
+        )
         return bool(await descends(self._git, one, str(other / "objects"), ancestor, commit))
 
     async def size_bytes(self, name: str) -> int:
         return await self._threads.run(self._repositories.locations.size_bytes, name)
 
     def _open(self, name: str, pack: PackRef, index: bool, offset: int) -> IO[bytes] | None:
-        folder = self._repositories.locations.find(name) if name else None  # no name until this node creates the repository
+        # No name until this node creates the repository.
+        folder = self._repositories.locations.find(name) if name else None
         suffix, size = (".idx", pack.index_size_bytes) if index else (".pack", pack.size_bytes)
         paths = [f"{self._stage.base(pack)}{suffix}"]
         if folder is not None:
-            paths += [pack_base(folder, pack) + each for each in ((suffix, HIDDEN) if index else (suffix,))]
+            paths += [
+                pack_base(folder, pack) + each
+                for each in ((suffix, HIDDEN) if index else (suffix,))
+            ]
         for path in paths:
             try:
                 file = Path(path).open("rb", buffering=0)  # noqa: SIM115 - its reader closes it
@@ -108,7 +138,9 @@ class _Reading:
         return self
 
     async def __anext__(self) -> bytes:
-        chunk = b"" if self._file.closed else await self._threads.finish(self._file.read, READ_BYTES)
+        chunk = (
+            b"" if self._file.closed else await self._threads.finish(self._file.read, READ_BYTES)
+        )
         if not chunk:
             self._file.close()
             raise StopAsyncIteration

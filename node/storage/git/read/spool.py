@@ -1,6 +1,8 @@
-"""Buffers bytes for several independent readers in an unnamed file, which leaves nothing behind after a crash.
+"""Buffers bytes for several independent readers in an unnamed file, which leaves nothing behind
+after a crash.
 
-The bytes are usually still in the page cache, and the event loop can send them directly. Otherwise a thread reads them.
+The bytes are usually still in the page cache, and the event loop can send them directly. Otherwise
+a thread reads them.
 """
 
 import os
@@ -31,7 +33,8 @@ class DiskSpool:
         write_all(self._file.fileno(), content)
 
     async def read(self, at: int, size: int) -> bytes | Stored:
-        """Reads bytes. If a thread does the read, cancellation waits for it, so that the file is not closed too early."""
+        """Reads bytes. If a thread does the read, cancellation waits for it, so that the file is
+        not closed too early."""
         assert self._file is not None, "nothing was appended"
         if is_cached(self._file.fileno(), at, size):
             return Stored(self._file, at, size)

@@ -1,10 +1,12 @@
-"""Streams the output of ``git upload-pack --stateless-rpc`` for one fetch request, with back-pressure. Also streams downloads.
+"""Streams the output of ``git upload-pack --stateless-rpc`` for one fetch request, with
+back-pressure. Also streams downloads.
 
-The request is written while the answer is read, so neither can block the other. The process starts with the first read. It
-and its child are terminated when the iterator is closed or exhausted.
+The request is written while the answer is read, so neither can block the other. The process starts
+with the first read. It and its child are terminated when the iterator is closed or exhausted.
 
-The beginning of the answer is held back, because git usually hits any damage early, and the failure can then be hidden from the
-client. After that, every piece is forwarded as it arrives, including git's keep-alives.
+The beginning of the answer is held back, because git usually hits any damage early, and the failure
+can then be hidden from the client. After that, every piece is forwarded as it arrives, including
+git's keep-alives.
 """
 
 import asyncio
@@ -23,12 +25,15 @@ from node.storage.git.read.archives import archive_settings, without_hidden_refs
 from node.storage.git.receive.index_pack import objects_of
 
 HELD_BYTES = 1024**2
-"""How much output is buffered before sending. Most responses fit, so they arrive whole or not at all. This adds a few ms."""
+"""How much output is buffered before sending.
+Most responses fit, so they arrive whole or not at all. This adds a few ms."""
 HELD_S, HELD_QUIET_S = 1.0, 10.0
-"""How long the first output is buffered. ``HELD_QUIET_S`` applies if the client has disabled git's progress messages."""
+"""How long the first output is buffered.
+``HELD_QUIET_S`` applies if the client has disabled git's progress messages."""
 
 NICE = 10
-"""Fetches run at a lower priority than the node. At equal priority, 16 fetches would leave the node 1/17 of the CPU."""
+"""Fetches run at a lower priority than the node.
+At equal priority, 16 fetches would leave the node 1/17 of the CPU."""
 
 PROTOCOL_LENGTH_MAX = 256
 _PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
@@ -37,38 +42,52 @@ _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
 """Matches the start of a packet in which git reports a fatal error."""
 
 DIED = 128
-_OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
-"""Matches git errors that the client did not cause. A client cannot fake one: no git message starts with request text."""
+_OURS = re.compile(
+    r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)"
+)
+"""Matches git errors that the client did not cause.
+A client cannot fake one: no git message starts with request text."""
 
 SETTINGS = {
     "pack.threads": "2",
     "pack.useBitmaps": "true",
-    "pack.allowPackReuse": "false",  # with reuse, git may send a delta but omit its base if the base is unreachable
+    # With reuse, git may send a delta but omit its base if the base is unreachable.
+    "pack.allowPackReuse": "false",
     "uploadpack.allowSidebandAll": "true",
     "uploadpackfilter.sparse:oid.allow": "false",
 }
-"""Sparse filters are disabled: any reader could use such a filter to make pack-objects fail, which would look like damage."""
+"""Sparse filters are disabled: any reader could use such a filter to make pack-objects fail, which
+would look like damage."""
 
 ONE_COMMIT_SETTINGS = {"pack.window": "0"}
-"""Disables the delta search for ``clone --depth 1`` of one branch. In the Flask, Starlette and git repositories, that search
-took two fifths of the CPU time, and made the pack only 0 to 4% smaller."""
+"""Disables the delta search for ``clone --depth 1`` of one branch. In the Flask, Starlette and git
+repositories, that search took two fifths of the CPU time, and made the pack only 0 to 4%
+smaller."""
 _WANT = re.compile(f"want ({OID_PATTERN})".encode())
 _DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
 
 
 def safe_protocol(text: str) -> str:
-    """Returns the client's ``Git-Protocol`` header, or an empty string if it is invalid. It becomes an environment variable."""
+    """Returns the client's ``Git-Protocol`` header, or an empty string if it is invalid.
+    It becomes an environment variable."""
     return text if len(text) <= PROTOCOL_LENGTH_MAX and _PROTOCOL.fullmatch(text) else ""
 
 
-def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-    """Calls ``find`` in a thread to locate the folder. Raises ``FetchFailed``, ``ShortOfMemory``, or what ``find`` raises."""
+def upload_pack(
+    git: Git, find: Callable[[], Path], protocol: str, request: bytes
+) -> AsyncGenerator[bytes, None]:
+    """Calls ``find`` in a thread to locate the folder.
+    Raises ``FetchFailed``, ``ShortOfMemory``, or what ``find`` raises."""
 
     def spawn() -> Spawned:
         folder = find()
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
         arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
-        one_commit = _DEPTH_1.search(request) and b"have " not in request and len(set(_WANT.findall(request))) == 1
+        one_commit = (
+            _DEPTH_1.search(request)
+            and b"have " not in request
+            and len(set(_WANT.findall(request))) == 1
+        )
         settings = SETTINGS | (ONE_COMMIT_SETTINGS if one_commit else {})
         spawned = git.spawn(arguments, git.environment(settings, extra), folder, nice=NICE)
         git.memory.add(spawned)
@@ -77,7 +96,9 @@ def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: byte
     return _streamed(git, spawn, request, HELD_QUIET_S if b"no-progress" in request else HELD_S)
 
 
-async def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
+async def export(
+    git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log
+) -> AsyncGenerator[bytes, None]:
     """Streams an archive, log, blob or patch. Raises the same errors as ``upload_pack``."""
     request = b""
     settings: dict[str, str] = {}
@@ -86,11 +107,22 @@ async def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArch
         request = wanted.request
         settings = archive_settings(git)
     elif isinstance(wanted, Log):
-        paths = ["--name-status", "--no-renames", "--diff-merges=first-parent"] if wanted.paths else []
+        paths = (
+            ["--name-status", "--no-renames", "--diff-merges=first-parent"] if wanted.paths else []
+        )
         revisions = [wanted.tip] if wanted.known == ZERO_OID else [wanted.tip, f"^{wanted.known}"]
         revisions = [*revisions, *wanted.more_tips]
         order = ["--topo-order"] if wanted.count > 1 else []
-        arguments = ["log", "-z", f"-{wanted.count}", f"--format={wanted.format}", *order, *paths, *revisions, "--"]
+        arguments = [
+            "log",
+            "-z",
+            f"-{wanted.count}",
+            f"--format={wanted.format}",
+            *order,
+            *paths,
+            *revisions,
+            "--",
+        ]
     elif wanted.form == "blob":
         arguments = ["cat-file", "blob", wanted.oid]
     elif wanted.form == "time":
@@ -120,7 +152,12 @@ async def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArch
 
 
 async def pack_between(
-    git: Git, find: Callable[[str], Path], source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
+    git: Git,
+    find: Callable[[str], Path],
+    source: str,
+    target: str,
+    tips: Collection[Oid],
+    known: Collection[Oid],
 ) -> AsyncGenerator[bytes, None]:
     """Implements ``ports.ObjectReader.pack_between``."""
 
@@ -130,17 +167,27 @@ async def pack_between(
         extra = {"GIT_DIR": git_dir, **objects_of(find(target), str(folder / "objects"))}
         arguments = ["pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"]
         environment = git.environment({"pack.threads": "1"}, extra)
-        spawned = git.spawn(arguments, environment, folder, nice=NICE, stored_bytes=pack_bytes_in(folder / "objects"))
+        spawned = git.spawn(
+            arguments,
+            environment,
+            folder,
+            nice=NICE,
+            stored_bytes=pack_bytes_in(folder / "objects"),
+        )
         git.memory.add(spawned)
         return spawned
 
-    request = await git.threads.run(lambda: "".join((*(f"{oid}\n" for oid in tips), *(f"^{oid}\n" for oid in known))).encode())
+    request = await git.threads.run(
+        lambda: "".join((*(f"{oid}\n" for oid in tips), *(f"^{oid}\n" for oid in known))).encode()
+    )
     async with aclosing(_streamed(git, spawn, request, HELD_S)) as pieces:
         async for piece in pieces:
             yield piece
 
 
-async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held_s: float) -> AsyncGenerator[bytes, None]:
+async def _streamed(
+    git: Git, spawn: Callable[[], Spawned], request: bytes, held_s: float
+) -> AsyncGenerator[bytes, None]:
     async with await git.start(spawn) as process:
         feeding = asyncio.create_task(_feed(process, request), name="upload-pack request")
         try:
@@ -163,7 +210,8 @@ async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held
 
 
 def _failure(code: int, errors: str, held: bytes) -> FetchFailed:
-    """Decides whether the client or the node caused a failure (W1). upload-pack exits with ``DIED`` on an invalid request."""
+    """Decides whether the client or the node caused a failure (W1). upload-pack exits with ``DIED``
+    on an invalid request."""
     said = error_line(errors) or f"git upload-pack failed ({code})"
     answer = held if _says_why(held) else b""
     return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchFailed)(said, answer)
@@ -174,8 +222,11 @@ def _pieces(held: bytes) -> Iterator[bytes]:
 
 
 def _says_why(answer: bytes) -> bool:
-    """Returns whether the last packet is an error message. Without one, the client only sees a truncated response."""
-    return any(int(found[1], 16) == len(answer) - found.start() for found in _REASON.finditer(answer))
+    """Returns whether the last packet is an error message.
+    Without one, the client only sees a truncated response."""
+    return any(
+        int(found[1], 16) == len(answer) - found.start() for found in _REASON.finditer(answer)
+    )
 
 
 async def _beginning(process: GitProcess, held_s: float) -> tuple[bytes, bool]:

@@ -1,4 +1,5 @@
-"""Detects whether a push rewinds a branch, by searching the new commit's history for the old commit."""
+"""Detects whether a push rewinds a branch, by searching the new commit's history for the old
+commit."""
 
 from pathlib import Path
 
@@ -10,7 +11,8 @@ from node.storage.git.receive.index_pack import objects_of
 
 
 def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
-    """Whether the pushed commits alone prove a fast-forward. They usually do; otherwise the caller must use ``descends``."""
+    """Whether the pushed commits alone prove a fast-forward.
+    They usually do; otherwise the caller must use ``descends``."""
     seen = {new}
     left = [new]
     while left:
@@ -22,12 +24,19 @@ def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
     return False
 
 
-async def descends(git: Git, repository: Path, quarantine: str | None, old: Oid, new: Oid) -> bool | None:
-    """Runs git to check whether ``new`` descends from ``old``. Returns ``None`` if git fails, e.g. if a commit is missing."""
+async def descends(
+    git: Git, repository: Path, quarantine: str | None, old: Oid, new: Oid
+) -> bool | None:
+    """Runs git to check whether ``new`` descends from ``old``.
+    Returns ``None`` if git fails, e.g. if a commit is missing."""
 
     def spawn() -> Spawned:
         environment = git.environment(
-            {}, {"GIT_DIR": git.empty_git_dir(ObjectFormat.of(new)), **objects_of(repository, quarantine)}
+            {},
+            {
+                "GIT_DIR": git.empty_git_dir(ObjectFormat.of(new)),
+                **objects_of(repository, quarantine),
+            },
         )
         return git.spawn(["merge-base", "--is-ancestor", old, new], environment, git.home)
 

@@ -1,8 +1,8 @@
 """Ensures that a push does not depend on objects that a garbage collection will remove (K3).
 
-``index-pack`` only checks that the objects referenced by a pack exist in the repository. That is not enough during a garbage
-collection, which may remove any unreachable object. So git repacks the push, and adds the unreachable objects that the push
-needs.
+``index-pack`` only checks that the objects referenced by a pack exist in the repository. That is
+not enough during a garbage collection, which may remove any unreachable object. So git repacks the
+push, and adds the unreachable objects that the push needs.
 """
 
 import os
@@ -27,14 +27,23 @@ def completed(
     folder: str,
     scratch: ScratchRepository,
 ) -> Indexed | None:
-    """Repacks the push into a new folder. ``source`` is either the pushed pack or its path without a suffix. Blocking."""
+    """Repacks the push into a new folder.
+    ``source`` is either the pushed pack or its path without a suffix. Blocking."""
     if source is not None:
         scratch.add_pack(source)
     scratch.borrow(repository)
     os.makedirs(f"{folder}/pack")
     lines = chain(tips, {f"^{ref.oid}" for ref in refs.values()})
     name = scratch.git(
-        ["pack-objects", "--revs", "--non-empty", "--delta-base-offset", "--quiet", f"{folder}/pack/pack"], lines
+        [
+            "pack-objects",
+            "--revs",
+            "--non-empty",
+            "--delta-base-offset",
+            "--quiet",
+            f"{folder}/pack/pack",
+        ],
+        lines,
     )
     if not name:
         remove(folder)

@@ -1,7 +1,8 @@
 """Runs the operator's program to validate a push, with the interface of git's ``pre-receive`` hook.
 
-For each update, the program reads a line with the old id, the new id and the ref. It finds the pushed objects through its
-environment. Its output is sent to the client. A non-zero exit code refuses the push.
+For each update, the program reads a line with the old id, the new id and the ref. It finds the
+pushed objects through its environment. Its output is sent to the client. A non-zero exit code
+refuses the push.
 """
 
 import asyncio
@@ -20,7 +21,8 @@ HOOK_OUTPUT_BYTES_MAX = 64 * 1024
 """How much of the hook's output is sent to the client."""
 
 _SHELL = '"$0" 2>&1; exit $?'
-"""The shell merges stderr into stdout and waits for the program, so the output ends when the program does."""
+"""The shell merges stderr into stdout and waits for the program, so the output ends when the
+program does."""
 
 
 async def run_pre_receive(
@@ -32,14 +34,24 @@ async def run_pre_receive(
     environment: Mapping[str, str],
     say: Callable[[str], None],
 ) -> str:
-    """Returns why the hook refused the push, or an empty string. Passes its output to ``say``. Raises ``PreReceiveFailed``."""
+    """Returns why the hook refused the push, or an empty string. Passes its output to ``say``.
+    Raises ``PreReceiveFailed``."""
 
     def spawn() -> Spawned:
         objects = objects_of(repository, quarantine)
         git_dir = str(repository)
-        if updates and ObjectFormat.in_config((repository / "config").read_bytes()) is not updates[0].object_format:
-            git_dir = git.empty_git_dir(updates[0].object_format)  # the repository's first push will change its object format
-        where = {"GIT_DIR": git_dir, "GIT_QUARANTINE_PATH": objects["GIT_OBJECT_DIRECTORY"], **objects}
+        if (
+            updates
+            and ObjectFormat.in_config((repository / "config").read_bytes())
+            is not updates[0].object_format
+        ):
+            # The repository's first push will change its object format.
+            git_dir = git.empty_git_dir(updates[0].object_format)
+        where = {
+            "GIT_DIR": git_dir,
+            "GIT_QUARANTINE_PATH": objects["GIT_OBJECT_DIRECTORY"],
+            **objects,
+        }
         whole = git.environment({}, {**where, **environment})
         return git.spawn(["-c", _SHELL, str(program)], whole, repository, binary="/bin/sh")
 
@@ -58,7 +70,8 @@ async def run_pre_receive(
 
 
 async def _answer(process: GitProcess, lines: bytes) -> bytes:
-    """Writes ``lines`` to the hook's stdin, and returns the hook's output. The hook may ignore its input."""
+    """Writes ``lines`` to the hook's stdin, and returns the hook's output.
+    The hook may ignore its input."""
     feeding = asyncio.create_task(_feed(process, lines), name="pre-receive hook's input")
     said = b""
     try:

@@ -1,12 +1,14 @@
-"""Runs ``git index-pack`` in a quarantine to validate a client's pack. All functions do blocking I/O, and run in threads.
+"""Runs ``git index-pack`` in a quarantine to validate a client's pack. All functions do blocking
+I/O, and run in threads.
 
-Each process has its own quarantine folder as its object directory, with the repository's objects as alternates. It runs in a
-separate git directory (``.git-home``), so that only the repository's objects can influence it.
+Each process has its own quarantine folder as its object directory, with the repository's objects as
+alternates. It runs in a separate git directory (``.git-home``), so that only the repository's
+objects can influence it.
 
-``--strict`` does three things (git 2.39, ``builtin/index-pack.c``). It runs fsck on every object, with the severities below. It
-checks that every object referenced from the pack is in the pack or in the repository, and has the right type
-(``did not receive expected object``). It also detects SHA-1 collisions. docs/internals/design.md explains why this amounts to a
-full connectivity check here.
+``--strict`` does three things (git 2.39, ``builtin/index-pack.c``). It runs fsck on every object,
+with the severities below. It checks that every object referenced from the pack is in the pack or in
+the repository, and has the right type (``did not receive expected object``). It also detects SHA-1
+collisions. docs/internals/design.md explains why this amounts to a full connectivity check here.
 
 The client receives git's own ``error:`` and ``fatal:`` lines, with local paths removed.
 """
@@ -41,8 +43,9 @@ IGNORED = (
     "multipleAuthors",
     "zeroPaddedFilemode",
 )
-"""The ignored fsck checks, which cover authors, dates and the format of file modes. All other checks keep git's severity; see
-docs/use/git.md for the full table. git fails on an unknown check name, but git 2.31 supports all of these."""
+"""The ignored fsck checks, which cover authors, dates and the format of file modes. All other
+checks keep git's severity; see docs/use/git.md for the full table. git fails on an unknown check
+name, but git 2.31 supports all of these."""
 
 _STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)
 
@@ -51,10 +54,12 @@ POLL_MS = 100
 """How often a thread that waits for git checks for a timeout or an interruption."""
 
 WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
-"""The hint shown when git runs out of memory. git needs twice a file's size to resolve a delta, but streams a whole file."""
+"""The hint shown when git runs out of memory. git needs twice a file's size to resolve a delta, but
+streams a whole file."""
 
 _STAND_IN = "base"
-"""The placeholder repository that a prestarted process uses as its alternate. ``point`` links the real packs into it."""
+"""The placeholder repository that a prestarted process uses as its alternate.
+``point`` links the real packs into it."""
 
 _RESULT = re.compile(f"^pack\t({OID_PATTERN})$".encode(), re.MULTILINE)
 
@@ -62,7 +67,10 @@ _HOME_FOLDERS = [f"{each.value}/{name}" for each in ObjectFormat for name in ("r
 _HOME_FILES = {
     f"{each.value}/{name}": content
     for each in ObjectFormat
-    for name, content in (("HEAD", b"ref: refs/heads/none\n"), ("config", each.config_section + b"\tbare = true\n"))
+    for name, content in (
+        ("HEAD", b"ref: refs/heads/none\n"),
+        ("config", each.config_section + b"\tbare = true\n"),
+    )
 }
 
 HOME_PARTS = (*_HOME_FOLDERS, *_HOME_FILES)
@@ -84,7 +92,8 @@ class Indexed:
     """The object directory that holds the pack."""
     ref: PackRef
     inline: InlinePack | None
-    """The pack's content, or ``None`` if the pack is too large to send inline at any cluster level."""
+    """The pack's content, or ``None`` if the pack is too large to send inline at any cluster
+    level."""
     parents: Parents = field(default_factory=dict)
     """The parents of the commits that were parsed during validation."""
 
@@ -94,11 +103,19 @@ class OutOfMemory(PackRefused):
 
 
 class IndexPack:
-    """One ``git index-pack`` process and its output folder. The process validates exactly one pack for one repository (G1)."""
+    """One ``git index-pack`` process and its output folder.
+    The process validates exactly one pack for one repository (G1)."""
 
-    def __init__(self, git: Git, folder: str, object_format: ObjectFormat, threads: int = 1, source_bytes: int = 0) -> None:
-        """More ``threads`` need more memory: each thread holds a delta, its base and the resulting file.
-        ``ObjectStore.receive`` explains ``source_bytes``."""
+    def __init__(
+        self,
+        git: Git,
+        folder: str,
+        object_format: ObjectFormat,
+        threads: int = 1,
+        source_bytes: int = 0,
+    ) -> None:
+        """More ``threads`` need more memory: each thread holds a delta, its base and the resulting
+        file. ``ObjectStore.receive`` explains ``source_bytes``."""
         self.folder = folder
         self.object_format = object_format
         self._threads = threads
@@ -117,7 +134,9 @@ class IndexPack:
     def ready(self) -> bool:
         """Whether the process is running and its folder still exists."""
         return (
-            self._spawned is not None and self._spawned.process.poll() is None and os.path.isdir(f"{self.folder}/{_STAND_IN}")
+            self._spawned is not None
+            and self._spawned.process.poll() is None
+            and os.path.isdir(f"{self.folder}/{_STAND_IN}")
         )
 
     def start(self, repository: Path | None) -> Spawned:
@@ -130,11 +149,13 @@ class IndexPack:
         else:
             os.makedirs(f"{self.folder}/{_STAND_IN}/objects")
             name_alternate(self.folder, Path(self.folder, _STAND_IN))
-        size_max = 0 if self._source_bytes else git.limits.pack_bytes_max  # for git, 0 means no limit
+        # For git, 0 means no limit.
+        size_max = 0 if self._source_bytes else git.limits.pack_bytes_max
         limits = f"--max-input-size={size_max}", f"--threads={self._threads}"
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, *limits]
         environment = git.environment(
-            _SETTINGS, {"GIT_DIR": git.empty_git_dir(self.object_format), "GIT_OBJECT_DIRECTORY": self.folder}
+            _SETTINGS,
+            {"GIT_DIR": git.empty_git_dir(self.object_format), "GIT_OBJECT_DIRECTORY": self.folder},
         )
         self._spawned = git.spawn(arguments, environment, git.home, stored_bytes=self._source_bytes)
         self._spawned.reads_in(repository or Path(self.folder))
@@ -145,7 +166,8 @@ class IndexPack:
         return self._spawned
 
     def point(self, repository: Path) -> None:
-        """Assigns a repository to a prestarted process. Must be called before the first byte is sent."""
+        """Assigns a repository to a prestarted process.
+        Must be called before the first byte is sent."""
         assert self._spawned is not None
         os.symlink(f"{repository}/objects/pack", f"{self.folder}/{_STAND_IN}/objects/pack")
         self._spawned.reads_in(repository)
@@ -153,7 +175,8 @@ class IndexPack:
         self._git.memory.add(self._spawned)
 
     def index(self, pack: bytes) -> Indexed:
-        """Feeds git a whole pack and returns its ``verdict``. Avoids ``Popen.communicate``, which sleeps until git exits."""
+        """Feeds git a whole pack and returns its ``verdict``.
+        Avoids ``Popen.communicate``, which sleeps until git exits."""
         assert self._spawned is not None
         stdin = self._spawned.process.stdin
         stdout = self._spawned.process.stdout
@@ -185,7 +208,8 @@ class IndexPack:
         return PackRefused(f"index-pack took more than {self.timeout_s:.0f} s")
 
     def verdict(self, output: bytes) -> Indexed:
-        """Reaps git once its output has ended. Raises ``PackRefused``, ``DiskRefused`` or ``ShortOfMemory``."""
+        """Reaps git once its output has ended.
+        Raises ``PackRefused``, ``DiskRefused`` or ``ShortOfMemory``."""
         assert self._spawned is not None
         code, errors = self._spawned.wait()
         found = _RESULT.search(output)
@@ -197,9 +221,14 @@ class IndexPack:
             raise DiskRefused("git's output has disappeared from this node's disk") from error
 
     def received(self, size_bytes: int) -> IO[bytes] | None:
-        """Opens the temporary pack of a failed run, if it has at least ``size_bytes``. The handle outlives ``discard``."""
+        """Opens the temporary pack of a failed run, if it has at least ``size_bytes``.
+        The handle outlives ``discard``."""
         found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
-        return None if found is None or found.stat().st_size < size_bytes else found.open("rb", buffering=0)
+        return (
+            None
+            if found is None or found.stat().st_size < size_bytes
+            else found.open("rb", buffering=0)
+        )
 
     def discard(self) -> None:
         """Ends the process, and removes the folder."""
@@ -216,17 +245,22 @@ class IndexPack:
         if words.startswith("pack exceeds maximum allowed size"):
             return PackTooLarge(words)
         if code < 0:
-            limit = f"index-pack was stopped by signal {-code}: more than {self._cpu_s_max} s of CPU time?"
+            limit = (
+                f"index-pack was stopped by signal {-code}: "
+                f"more than {self._cpu_s_max} s of CPU time?"
+            )
             return PackRefused(f"{words}; {limit}" if words else limit)
         return PackRefused(words or f"index-pack failed ({code})")
 
 
 def written(folder: str, name: str) -> Indexed:
-    """Describes the pack that git wrote to this object directory. Raises ``ValueError`` or ``MalformedPack`` if it is gone."""
+    """Describes the pack that git wrote to this object directory.
+    Raises ``ValueError`` or ``MalformedPack`` if it is gone."""
     base = f"{folder}/pack/{name}"
     pack = f"{base}.pack"
     index = f"{base}.idx"
-    Pack(base, ObjectFormat.of(name.removeprefix("pack-"))).close()  # raises if the pack has no index
+    # Raises if the pack has no index.
+    Pack(base, ObjectFormat.of(name.removeprefix("pack-"))).close()
     if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
         return Indexed(folder, describe(name, Path(pack), Path(index)), None)
     with open(pack, "rb", buffering=0) as first, open(index, "rb", buffering=0) as second:
@@ -236,7 +270,8 @@ def written(folder: str, name: str) -> Indexed:
 
 
 def _unwritten(pipe: int, data: bytes) -> bytes:
-    """Writes once and returns the remaining bytes. Returns ``b""`` if git has stopped reading; ``verdict`` reports why."""
+    """Writes once and returns the remaining bytes.
+    Returns ``b""`` if git has stopped reading; ``verdict`` reports why."""
     try:
         return data[os.write(pipe, data) :]
     except BrokenPipeError:
@@ -244,7 +279,8 @@ def _unwritten(pipe: int, data: bytes) -> bytes:
 
 
 def make_home(home: Path) -> None:
-    """Creates the HOME directory for git processes, with an empty git directory for each object format."""
+    """Creates the HOME directory for git processes, with an empty git directory for each object
+    format."""
     home.mkdir(exist_ok=True)
     for name in _HOME_FOLDERS:
         (home / name).parent.mkdir(exist_ok=True)
@@ -255,7 +291,8 @@ def make_home(home: Path) -> None:
 
 
 def name_alternate(folder: str, repository: Path) -> None:
-    """Makes the objects of ``repository``, if it exists, visible to a git process whose object directory is ``folder``."""
+    """Makes the objects of ``repository``, if it exists, visible to a git process whose object
+    directory is ``folder``."""
     objects = f"{repository}/objects"
     if os.path.isdir(objects):
         with open(f"{folder}/info/alternates", "wb") as file:
@@ -263,7 +300,8 @@ def name_alternate(folder: str, repository: Path) -> None:
 
 
 def objects_of(repository: Path, quarantine: str | None) -> dict[str, str]:
-    """Returns the environment variables that let git see the repository's objects and any objects in ``quarantine``."""
+    """Returns the environment variables that let git see the repository's objects and any objects
+    in ``quarantine``."""
     objects = repository / "objects"
     if quarantine is None:
         return {"GIT_OBJECT_DIRECTORY": str(objects)}

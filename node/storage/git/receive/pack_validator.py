@@ -1,8 +1,10 @@
-"""Validates a small pack with a prestarted ``git index-pack``, using a single call to a worker thread.
+"""Validates a small pack with a prestarted ``git index-pack``, using a single call to a worker
+thread.
 
-git opens no pack until it has read the header of its input. So a process can start in advance, and receive the repository's
-packs when a push arrives (G1). This saves about two thirds of the time. The list of alternates must not change, because
-git 2.56 reads it at startup. A node keeps only a few prestarted processes, and an idle node keeps none.
+git opens no pack until it has read the header of its input. So a process can start in advance, and
+receive the repository's packs when a push arrives (G1). This saves about two thirds of the time.
+The list of alternates must not change, because git 2.56 reads it at startup. A node keeps only a
+few prestarted processes, and an idle node keeps none.
 """
 
 import asyncio
@@ -22,7 +24,8 @@ from node.storage.git.process import Git
 from node.storage.git.receive.index_pack import Indexed, IndexPack, name_alternate
 
 PREPARE_AFTER_S = 0.02
-"""The delay before the next process is prestarted, so that the response reaches the client first."""
+"""The delay before the next process is prestarted, so that the response reaches the client
+first."""
 
 _LACKS = re.compile("did not receive expected object|unresolved delta")
 
@@ -30,7 +33,8 @@ log = structlog.get_logger()
 
 
 class PackValidator:
-    """Validates the small packs of one node, each in a folder below ``quarantine``. Call ``close`` to stop it."""
+    """Validates the small packs of one node, each in a folder below ``quarantine``.
+    Call ``close`` to stop it."""
 
     def __init__(self, quarantine: Path, git: Git) -> None:
         self._quarantine = quarantine
@@ -42,25 +46,34 @@ class PackValidator:
         self._tasks = Tasks()
         self._closed = False
 
-    async def validate(self, pack: bytes, repository: Path, object_format: ObjectFormat, txn: TxnId) -> Indexed:
-        """Validates the pack. Raises the errors of ``verdict``. On success, the caller must remove the result's folder."""
+    async def validate(
+        self, pack: bytes, repository: Path, object_format: ObjectFormat, txn: TxnId
+    ) -> Indexed:
+        """Validates the pack. Raises the errors of ``verdict``.
+        On success, the caller must remove the result's folder."""
         indexed = None
-        waiting = next((each for each in reversed(self._warm) if each.object_format is object_format), None)
+        waiting = next(
+            (each for each in reversed(self._warm) if each.object_format is object_format), None
+        )
         if waiting is not None:  # use the newest process, so that surplus processes expire
             self._warm.pop(waiting).cancel()
             indexed = await self._by(waiting, pack, repository)
-        indexed = indexed or await self._by(IndexPack(self._git, f"{self._quarantine}/{txn}", object_format), pack, repository)
+        indexed = indexed or await self._by(
+            IndexPack(self._git, f"{self._quarantine}/{txn}", object_format), pack, repository
+        )
         assert indexed is not None
         return indexed
 
     def replenish(self, object_format: ObjectFormat) -> None:
-        """Prestarts a process for the next push. Call this between pushes, so that the spawn does not delay a vote."""
+        """Prestarts a process for the next push.
+        Call this between pushes, so that the spawn does not delay a vote."""
         if not self._closed and len(self._warm) + self._coming < self._git.limits.warm_max:
             self._coming += 1
             self._tasks.spawn(self._warm_up(object_format))
 
     async def close(self) -> None:
-        """Discards the prestarted processes. They are gone once the worker threads have finished."""
+        """Discards the prestarted processes.
+        They are gone once the worker threads have finished."""
         self._closed = True
         await self._tasks.finished()
         for waiting in list(self._warm):
@@ -79,7 +92,8 @@ class PackValidator:
         return indexed
 
     def _job(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
-        """Validates the pack in a thread. Returns ``None`` if a prestarted process was unreliable; the caller retries (G2)."""
+        """Validates the pack in a thread.
+        Returns ``None`` if a prestarted process was unreliable; the caller retries (G2)."""
         parents = scan(pack, process.object_format, self._git.limits.inflated_bytes_max)
         waited = process.started
         if waited and not process.ready:
@@ -95,20 +109,26 @@ class PackValidator:
                 return None
             raise
         if waited:
-            name_alternate(process.folder, repository)  # drop the placeholder, or later processes would open each pack twice
+            # Drop the placeholder, or later processes would open each pack twice.
+            name_alternate(process.folder, repository)
         if parents is None:
             raise PackRefused("pack cannot be read")
         return replace(indexed, parents=parents)
 
     async def _warm_up(self, object_format: ObjectFormat) -> None:
-        process = IndexPack(self._git, f"{self._quarantine}/.warm-{os.urandom(8).hex()}", object_format)
+        process = IndexPack(
+            self._git, f"{self._quarantine}/.warm-{os.urandom(8).hex()}", object_format
+        )
         try:
             await asyncio.sleep(PREPARE_AFTER_S)
             if not self._closed:
                 await self._git.threads.finish(process.start, None)
                 idle_s = self._git.limits.warm_idle_s
-                self._warm[process] = asyncio.get_running_loop().call_later(idle_s, self._expire, process)
-        except DiskRefused as error:  # the next push starts its own process, and reports the error to its client
+                self._warm[process] = asyncio.get_running_loop().call_later(
+                    idle_s, self._expire, process
+                )
+        except DiskRefused as error:
+            # The next push starts its own process, and reports the error to its client.
             log.debug("no git waits for the next push", reason=str(error))
         finally:
             self._coming -= 1
@@ -116,6 +136,7 @@ class PackValidator:
                 self._git.threads.submit(process.discard)
 
     def _expire(self, process: IndexPack) -> None:
-        """Discards a prestarted process. Files that cannot be removed now are removed at the next start."""
+        """Discards a prestarted process.
+        Files that cannot be removed now are removed at the next start."""
         self._warm.pop(process).cancel()
         self._git.threads.submit(process.discard)

@@ -1,10 +1,13 @@
-"""Receives one push: git validates the pack in an isolated folder, and the pack is then promoted or discarded.
+"""Receives one push: git validates the pack in an isolated folder, and the pack is then promoted or
+discarded.
 
-A small upload is received whole (``pack_validator.py``). A large upload is streamed to git with back-pressure, limited by size
-and free space. Each kind has ``pushes_max`` slots. While other pushes are waiting, a large upload must arrive fast enough.
+A small upload is received whole (``pack_validator.py``). A large upload is streamed to git with
+back-pressure, limited by size and free space. Each kind has ``pushes_max`` slots. While other
+pushes are waiting, a large upload must arrive fast enough.
 
-git completes a thin pack, which can make it many times larger. If the result is within the inline limit (O1), it is kept in
-memory, to be included in messages and in the journal. Otherwise ``promote`` makes it durable in the stage.
+git completes a thin pack, which can make it many times larger. If the result is within the inline
+limit (O1), it is kept in memory, to be included in messages and in the journal. Otherwise
+``promote`` makes it durable in the stage.
 """
 
 import asyncio
@@ -35,19 +38,27 @@ from node.storage.git.read import lfs_pointers as pointers
 from node.storage.git.receive.ancestry import descends, leads_to
 from node.storage.git.receive.completion import completed
 from node.storage.git.receive.hook import run_pre_receive
-from node.storage.git.receive.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, OutOfMemory, remove
+from node.storage.git.receive.index_pack import (
+    OUTPUT_BYTES_MAX,
+    Indexed,
+    IndexPack,
+    OutOfMemory,
+    remove,
+)
 from node.storage.git.receive.pack_validator import PackValidator
 from node.storage.git.receive.ref_targets import ObjectLookup
 from node.storage.git.refs import storable
 from node.storage.threads import Threads
 
 TURN_WAIT_S = 45.0
-"""How long a push waits for a slot. A push that holds one and stalls loses it, so a long wait means only that the others are
-slow. A client that is still uploading gets no keepalives, and proxies time out after 60 idle seconds."""
+"""How long a push waits for a slot. A push that holds one and stalls loses it, so a long wait means
+only that the others are slow. A client that is still uploading gets no keepalives, and proxies time
+out after 60 idle seconds."""
 
 PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
-"""After this grace period, a large upload must reach ``PACE_BYTES_PER_S`` whenever other pushes are waiting."""
+"""After this grace period, a large upload must reach ``PACE_BYTES_PER_S`` whenever other pushes are
+waiting."""
 
 INDEX_THREADS = min(os.cpu_count() or 1, 4)
 """The number of threads that resolve the deltas of a large pack."""
@@ -59,7 +70,9 @@ DISK_CHECK_BYTES = 16 * 1024**2
 class IntakeTurns:
     """The slots and resources shared by all incoming pushes."""
 
-    def __init__(self, quarantine: Path, git: Git, stage: DiskStage, spare_bytes: Callable[[], int]) -> None:
+    def __init__(
+        self, quarantine: Path, git: Git, stage: DiskStage, spare_bytes: Callable[[], int]
+    ) -> None:
         self.quarantine = quarantine
         self.git = git
         self.validator = PackValidator(quarantine, git)
@@ -76,7 +89,9 @@ class IntakeTurns:
     @property
     def load(self) -> Load:
         """The combined load of small and large packs."""
-        return Load(self._running, sum(self._waiting.values()), 2 * self.limits.pushes_max, self._refused)
+        return Load(
+            self._running, sum(self._waiting.values()), 2 * self.limits.pushes_max, self._refused
+        )
 
     @property
     def crowded(self) -> bool:
@@ -85,7 +100,8 @@ class IntakeTurns:
 
     @asynccontextmanager
     async def turn(self, *, small: bool) -> AsyncIterator[None]:
-        """Holds a slot, or raises ``Busy``. Small packs have their own slots, so they never wait for a slow upload."""
+        """Holds a slot, or raises ``Busy``.
+        Small packs have their own slots, so they never wait for a slow upload."""
         turns = self._small if small else self._large
         self._waiting[small] += 1
         try:
@@ -93,7 +109,9 @@ class IntakeTurns:
                 await turns.acquire()
         except TimeoutError as error:
             self._refused += 1
-            raise Busy(f"server busy: {self.limits.pushes_max} packs are being indexed; try again later") from error
+            raise Busy(
+                f"server busy: {self.limits.pushes_max} packs are being indexed; try again later"
+            ) from error
         finally:
             self._waiting[small] -= 1
         self._running += 1
@@ -124,7 +142,8 @@ class Intake:
         self.object_format = object_format
         self.write_out = write_out
         self.small = False
-        """Whether the pack was buffered instead of streamed. Only a buffered pack can use a prestarted process."""
+        """Whether the pack was buffered instead of streamed.
+        Only a buffered pack can use a prestarted process."""
         self._fed_bytes = 0
         """The size of a large pack, once all of it has been fed to git."""
         self._txn = txn
@@ -134,9 +153,13 @@ class Intake:
     def check_size(self, size_bytes: int) -> None:
         """Raises ``PackRefused`` if a client's pack is too large."""
         if not self._source_bytes and size_bytes > self.shared.limits.pack_bytes_max:
-            raise PackTooLarge(f"pack exceeds maximum allowed size ({self.shared.limits.pack_bytes_max} bytes)")
+            raise PackTooLarge(
+                f"pack exceeds maximum allowed size ({self.shared.limits.pack_bytes_max} bytes)"
+            )
 
-    async def receive(self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool) -> "ReceivedObjects":
+    async def receive(
+        self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool
+    ) -> "ReceivedObjects":
         """Implements ``ports.ObjectStore.receive``."""
         if not urgent and self.shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
@@ -150,7 +173,9 @@ class Intake:
             async with self.shared.turn(small=rest is None):
                 if rest is None:
                     self.small = True
-                    return await self.shared.validator.validate(head, self.repository, self.object_format, self._txn)
+                    return await self.shared.validator.validate(
+                        head, self.repository, self.object_format, self._txn
+                    )
                 return await self._streamed(head, rest)
         except PackRefused as refused:
             lacks = self._shallow and "did not receive expected object" in str(refused)
@@ -159,28 +184,40 @@ class Intake:
             raise
 
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
-        """Indexes a large pack. If git runs out of memory while using several threads, retries with a single thread."""
+        """Indexes a large pack.
+        If git runs out of memory while using several threads, retries with a single thread."""
         threads = self.shared.threads
         folder = f"{self.shared.quarantine}/{self._txn}"
-        index_pack = IndexPack(self.shared.git, folder, self.object_format, INDEX_THREADS, self._source_bytes)
+        index_pack = IndexPack(
+            self.shared.git, folder, self.object_format, INDEX_THREADS, self._source_bytes
+        )
         try:
             try:
                 return await self._index(index_pack, head, rest)
             except (OutOfMemory, ShortOfMemory):
-                # exclude the trailing checksum: git writes it only after appending the bases of a thin pack
+                # exclude the trailing checksum: git writes it only after appending the bases of a
+                # thin pack
                 size_bytes = self._fed_bytes - self.object_format.oid_bytes
                 again = INDEX_THREADS > 1 and size_bytes > 0
-                if not (again and (received := await threads.finish(index_pack.received, size_bytes))):
+                if not (
+                    again and (received := await threads.finish(index_pack.received, size_bytes))
+                ):
                     raise
             with received:
                 await threads.finish(index_pack.discard)
-                index_pack = IndexPack(self.shared.git, f"{folder}-again", self.object_format, 1, self._source_bytes)
-                return await self._index(index_pack, b"", _sealed(received, size_bytes, self.object_format, threads))
+                index_pack = IndexPack(
+                    self.shared.git, f"{folder}-again", self.object_format, 1, self._source_bytes
+                )
+                return await self._index(
+                    index_pack, b"", _sealed(received, size_bytes, self.object_format, threads)
+                )
         except BaseException:
             await threads.finish(index_pack.discard)
             raise
 
-    async def _index(self, index_pack: IndexPack, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
+    async def _index(
+        self, index_pack: IndexPack, head: bytes, rest: AsyncIterator[bytes]
+    ) -> Indexed:
         async with await self.shared.git.start(index_pack.start, self.repository) as process:
             await self._feed(process, head, rest)
             output = await _output(process, index_pack)
@@ -188,7 +225,8 @@ class Intake:
             return await self.shared.threads.finish(index_pack.verdict, output)
 
     async def _feed(self, process: GitProcess, head: bytes, rest: AsyncIterator[bytes]) -> None:
-        """Streams the pack to git. git stops reading only after an error, in which case the rest of the pack is ignored."""
+        """Streams the pack to git. git stops reading only after an error, in which case the rest of
+        the pack is ignored."""
         fed = len(head)
         looked = 0
         began_at = time.monotonic()
@@ -198,7 +236,9 @@ class Intake:
             self.check_size(fed)
             spent_s = time.monotonic() - began_at
             if self.shared.crowded and spent_s > PACE_GRACE_S and fed < spent_s * PACE_BYTES_PER_S:
-                raise PackRefused("the upload was too slow while other pushes were waiting; try again later")
+                raise PackRefused(
+                    "the upload was too slow while other pushes were waiting; try again later"
+                )
             if fed - looked > DISK_CHECK_BYTES:
                 looked = fed
                 if self.shared.spare_bytes() <= 0:
@@ -230,19 +270,32 @@ class ReceivedObjects:
         self._folder = indexed.folder if indexed else None
         self._parents = indexed.parents if indexed else {}
         self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
-        inline = indexed.inline if indexed and size_of(indexed.ref) <= self._intake.inline_bytes_max else None
+        inline = (
+            indexed.inline
+            if indexed and size_of(indexed.ref) <= self._intake.inline_bytes_max
+            else None
+        )
         self.inline: tuple[InlinePack, ...] = (inline,) if inline else ()
 
-    async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
-        if all(update.new in self._parents and update.peeled is None and storable(update.ref) for update in updates):
+    async def examine(
+        self, updates: Sequence[RefUpdate]
+    ) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
+        if all(
+            update.new in self._parents and update.peeled is None and storable(update.ref)
+            for update in updates
+        ):
             return tuple(updates), {}  # any ref may point at a commit
         await self._intake.write_out()
         return await self._shared.threads.run(self._examine, updates)
 
-    def _examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
+    def _examine(
+        self, updates: Sequence[RefUpdate]
+    ) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         own = [Path(self._folder, "pack")] if self._folder else []
         staged = [self._shared.stage.base(pack) for pack in self.packs] if self._staged else []
-        with ObjectLookup(self._format, [*own, self._repository / "objects" / "pack"], staged) as objects:
+        with ObjectLookup(
+            self._format, [*own, self._repository / "objects" / "pack"], staged
+        ) as objects:
             return objects.examine(updates)
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
@@ -253,17 +306,27 @@ class ReceivedObjects:
             return await descends(self._shared.git, self._repository, self._folder, old, new)
 
     async def run_pre_receive(
-        self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
+        self,
+        program: Path,
+        updates: Sequence[RefUpdate],
+        environment: Mapping[str, str],
+        say: Callable[[str], None],
     ) -> str:
         await self._intake.write_out()
-        return await run_pre_receive(self._shared.git, program, self._repository, self._folder, updates, environment, say)
+        return await run_pre_receive(
+            self._shared.git, program, self._repository, self._folder, updates, environment, say
+        )
 
     @property
     def _source(self) -> InlinePack | Path | None:
         """The pack, or its path without a suffix."""
         if self.inline or not self.packs:
             return next(iter(self.inline), None)
-        return Path(self._folder, "pack", self.packs[0].name) if self._folder else self._shared.stage.base(self.packs[0])
+        return (
+            Path(self._folder, "pack", self.packs[0].name)
+            if self._folder
+            else self._shared.stage.base(self.packs[0])
+        )
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
         shared = self._shared
@@ -271,7 +334,8 @@ class ReceivedObjects:
         if source is None:
             return {}
         if (
-            isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack, self._format)) is not None
+            isinstance(source, InlinePack)
+            and (found := pointers.in_tiny(source.pack, self._format)) is not None
         ):  # the work is bounded (G3)
             return found
         if not with_git:
@@ -286,7 +350,9 @@ class ReceivedObjects:
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
         def find() -> set[Oid]:
-            with ObjectLookup(self._format, [], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
+            with ObjectLookup(
+                self._format, [], [Path(pack_base(self._repository, pack)) for pack in packs]
+            ) as objects:
                 return {oid for oid in oids if objects.kind(oid)}
 
         await self._intake.write_out()
@@ -302,7 +368,11 @@ class ReceivedObjects:
         try:
             async with shared.turn(small=not isinstance(source, Path)):
                 work = partial(completed, source, self._repository, tips, refs, folder)
-                indexed = await in_scratch(shared.git, shared.quarantine, self._format, 0, work) if tips else None
+                indexed = (
+                    await in_scratch(shared.git, shared.quarantine, self._format, 0, work)
+                    if tips
+                    else None
+                )
         finally:
             if before is not None:
                 shared.threads.submit(remove, before)
@@ -312,7 +382,11 @@ class ReceivedObjects:
             self._intake.check_size(indexed.ref.size_bytes)
 
     async def promote(self) -> None:
-        large = [pack for pack in self.packs if pack.sha256 not in {inline.sha256 for inline in self.inline}]
+        large = [
+            pack
+            for pack in self.packs
+            if pack.sha256 not in {inline.sha256 for inline in self.inline}
+        ]
         if large and not self._staged and self._folder is not None:
             await self._shared.threads.finish(self._adopt, large)
             for pack in large:
@@ -335,9 +409,13 @@ class ReceivedObjects:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        value: BaseException | None,
+        trace: TracebackType | None,
     ) -> None:
-        """Removes the quarantine in the background. Files that cannot be removed now are removed at the next start."""
+        """Removes the quarantine in the background.
+        Files that cannot be removed now are removed at the next start."""
         folder = self._folder
         self._folder = None
         if folder is not None:
@@ -362,7 +440,9 @@ async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
     return output
 
 
-async def _sealed(received: IO[bytes], size_bytes: int, object_format: ObjectFormat, threads: Threads) -> AsyncIterator[bytes]:
+async def _sealed(
+    received: IO[bytes], size_bytes: int, object_format: ObjectFormat, threads: Threads
+) -> AsyncIterator[bytes]:
     """Yields the received pack again, followed by its checksum."""
     checksum = object_format.hasher()
     while piece := await threads.finish(received.read, min(READ_BYTES, size_bytes)):

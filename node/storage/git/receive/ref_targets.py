@@ -1,7 +1,9 @@
-"""Checks a push's new ref values as git does: the objects must exist, branches must point to commits, and tags must peel.
+"""Checks a push's new ref values as git does: the objects must exist, branches must point to
+commits, and tags must peel.
 
-This runs after the pack is accepted, and reads only indexes and entry headers (``packfile.Pack``), so it starts no process and
-loads no large object. All objects are in packs, because everything enters through ``index-pack`` and is never unpacked.
+This runs after the pack is accepted, and reads only indexes and entry headers (``packfile.Pack``),
+so it starts no process and loads no large object. All objects are in packs, because everything
+enters through ``index-pack`` and is never unpacked.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,23 +21,30 @@ TAG_DEPTH_MAX = 32
 
 
 class ObjectLookup:
-    """Looks up objects in pack folders, in the given order. Opens packs as needed, and closes them all at the end."""
+    """Looks up objects in pack folders, in the given order.
+    Opens packs as needed, and closes them all at the end."""
 
-    def __init__(self, object_format: ObjectFormat, folders: Sequence[Path], bases: Sequence[Path] = ()) -> None:
+    def __init__(
+        self, object_format: ObjectFormat, folders: Sequence[Path], bases: Sequence[Path] = ()
+    ) -> None:
         self._format = object_format
         self._unopened = _bases(folders, bases)
         self._packs: list[Pack] = []
 
     def kind(self, oid: Oid) -> EntryKind | None:
-        """Returns the object's type. ``None`` means a missing object or a damaged pack, and the caller must find out which."""
+        """Returns the object's type.
+        ``None`` means a missing object or a damaged pack, and the caller must find out which."""
         try:
             found = self._find(oid)
             return found.kind(oid) if found else None
         except MalformedPack:
             return None
 
-    def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
-        """Returns the updates that git would accept, with ``peeled`` filled in, and the reason for each refused ref."""
+    def examine(
+        self, updates: Sequence[RefUpdate]
+    ) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
+        """Returns the updates that git would accept, with ``peeled`` filled in, and the reason for
+        each refused ref."""
         good: list[RefUpdate] = []
         refused: dict[RefName, str] = {}
         for update in updates:
@@ -56,7 +65,10 @@ class ObjectLookup:
         if kind is None:
             raise _Refused(Reason.OBJECTS_MISSING.sentence())
         if update.ref.startswith("refs/heads/") and kind is not EntryKind.COMMIT:
-            raise _Refused(f"cannot update ref: trying to write non-commit object {update.new} to branch '{update.ref}'")
+            raise _Refused(
+                f"cannot update ref: trying to write non-commit object {update.new} to "
+                f"branch '{update.ref}'"
+            )
         return self._peel(update.new) if kind is EntryKind.TAG else None
 
     def _peel(self, oid: Oid) -> Oid:
@@ -100,7 +112,8 @@ class ObjectLookup:
 
 
 class _Refused(Exception):
-    """Carries the reason why a ref cannot be updated. ``examine`` catches it and returns the reason."""
+    """Carries the reason why a ref cannot be updated.
+    ``examine`` catches it and returns the reason."""
 
 
 def _bases(folders: Sequence[Path], bases: Sequence[Path]) -> Iterator[Path]:

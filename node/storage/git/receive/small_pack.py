@@ -1,6 +1,7 @@
 """Reads the objects of a very small pack in memory (gitformat-pack(5)), after git has accepted it.
 
-Its work is bounded, because it runs on the event loop (G3). If this module cannot read a pack, the caller falls back to git.
+Its work is bounded, because it runs on the event loop (G3). If this module cannot read a pack, the
+caller falls back to git.
 """
 
 import zlib
@@ -8,7 +9,13 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from node.protocol.model.object_format import ObjectFormat
-from node.storage.git.packs.packfile import EntryKind, MalformedPack, PackEntry, delta_sizes, entry_at
+from node.storage.git.packs.packfile import (
+    EntryKind,
+    MalformedPack,
+    PackEntry,
+    delta_sizes,
+    entry_at,
+)
 
 OBJECTS_MAX = 64
 BYTES_MAX = 128 * 1024
@@ -16,7 +23,12 @@ BYTES_MAX = 128 * 1024
 INSTRUCTIONS_MAX = 1024
 """The limit on the total number of delta instructions."""
 
-_WORDS = {EntryKind.COMMIT: b"commit", EntryKind.TREE: b"tree", EntryKind.BLOB: b"blob", EntryKind.TAG: b"tag"}
+_WORDS = {
+    EntryKind.COMMIT: b"commit",
+    EntryKind.TREE: b"tree",
+    EntryKind.BLOB: b"blob",
+    EntryKind.TAG: b"tag",
+}
 _BEGINNING = b"PACK\0\0\0\2"
 
 
@@ -29,7 +41,8 @@ class SmallPack:
     """A parsed pack. ``objects`` maps binary object names to objects.
 
     Raises:
-        MalformedPack: the data is not a pack, is too large, contains an object twice, or has a delta before its source.
+        MalformedPack: the data is not a pack, is too large, contains an object twice, or has a
+            delta before its source.
     """
 
     def __init__(self, pack: bytes, object_format: ObjectFormat) -> None:
@@ -102,7 +115,8 @@ class SmallPack:
 
 
 def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
-    """Applies a delta like ``patch-delta.c``. Size fields may have three bytes at most. ``steps`` limits the instructions."""
+    """Applies a delta like ``patch-delta.c``. Size fields may have three bytes at most.
+    ``steps`` limits the instructions."""
     source_size, size = delta_sizes(delta)
     at = 0
     for _ in range(2):

@@ -16,7 +16,9 @@ from node.storage.git.repositories import Repositories
 class DiskChecker:
     """Implements ``ports.IntegrityChecker``."""
 
-    def __init__(self, git: Git, repositories: Repositories, obsolete_packs: DiskObsoletePacks) -> None:
+    def __init__(
+        self, git: Git, repositories: Repositories, obsolete_packs: DiskObsoletePacks
+    ) -> None:
         self._git = git
         self._threads = git.threads
         self._locations = repositories.locations
@@ -52,7 +54,9 @@ class DiskChecker:
 
     async def verify_objects(self, name: str) -> Finding | None:
         async with self._obsolete_packs.kept(name):
-            return await self._threads.finish(verify.verify_objects, self._git, self._locations, name)
+            return await self._threads.finish(
+                verify.verify_objects, self._git, self._locations, name
+            )
 
     async def _hashed(self, path: Path, spend: Spend) -> str:
         try:
@@ -63,7 +67,8 @@ class DiskChecker:
             while count := await self._threads.finish(hashing.step):
                 await spend(count)
         except (DiskFailed, WrongKind):
-            return ""  # an unreadable file counts as damaged, just like a file with the wrong content
+            # An unreadable file counts as damaged, just like a file with the wrong content.
+            return ""
         finally:
             hashing.close()
         return hashing.hexdigest()

@@ -1,4 +1,5 @@
-"""Removes or sets aside files and folders that the journal does not reference. All file I/O runs in threads."""
+"""Removes or sets aside files and folders that the journal does not reference.
+All file I/O runs in threads."""
 
 import time
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
@@ -22,7 +23,8 @@ class DiskCleanup:
     def __init__(self, threads: Threads, repositories: Repositories, stage: DiskStage) -> None:
         self._threads = threads
         self._data_dir = repositories.locations.data_dir
-        self._opened_at_ns = time.time_ns() - 10**8  # file system timestamps are coarser than this clock
+        # File system timestamps are coarser than this clock.
+        self._opened_at_ns = time.time_ns() - 10**8
         self._repositories = repositories
         self._stage = stage
 
@@ -30,10 +32,14 @@ class DiskCleanup:
         if packs_in_use is None:
             packs_in_use = await self._threads.run(staged, self._data_dir)
         self._stage.keep_always(packs_in_use)
-        return await self._threads.finish(remove_leftovers, self._data_dir, self._repositories, packs_in_use)
+        return await self._threads.finish(
+            remove_leftovers, self._data_dir, self._repositories, packs_in_use
+        )
 
     async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
-        return await self._threads.finish(tidy, self._repositories, name, None if at_start else self._opened_at_ns)
+        return await self._threads.finish(
+            tidy, self._repositories, name, None if at_start else self._opened_at_ns
+        )
 
     async def folders(self) -> AsyncGenerator[str, None]:
         with closing(on_disk(self._data_dir)) as names:
@@ -54,4 +60,6 @@ class DiskCleanup:
         return await self._threads.finish(rescue.keep_aside, self._repositories, name)
 
     async def keep_copy(self, name: str, pack_names: Collection[str], label: str) -> str:
-        return await self._threads.finish(rescue.keep_copy, self._repositories, name, pack_names, label)
+        return await self._threads.finish(
+            rescue.keep_copy, self._repositories, name, pack_names, label
+        )

@@ -1,8 +1,10 @@
-"""Removes the files that a crash left behind. ``remove_leftovers`` runs first at startup, under the data directory's lock.
+"""Removes the files that a crash left behind. ``remove_leftovers`` runs first at startup, under the
+data directory's lock.
 
-Everything that the journal references is kept (O4). In repositories, only files whose names mark them as unfinished are
-removed: ``*.lock`` (created by git and this program; not a valid ref name) and ``tmp_*``. The caller chooses the repositories:
-startup cleans the repositories that were being written, and a scrub cleans every repository.
+Everything that the journal references is kept (O4). In repositories, only files whose names mark
+them as unfinished are removed: ``*.lock`` (created by git and this program; not a valid ref name)
+and ``tmp_*``. The caller chooses the repositories: startup cleans the repositories that were being
+written, and a scrub cleans every repository.
 """
 
 import os
@@ -18,11 +20,15 @@ from node.storage.git.receive.index_pack import remove
 from node.storage.git.repositories import Repositories
 
 
-def remove_leftovers(data_dir: Path, repositories: Repositories, packs_in_use: set[str]) -> Mapping[str, int]:
-    """Cleans the quarantine, stage and trash folders. Returns how many entries were removed from each."""
+def remove_leftovers(
+    data_dir: Path, repositories: Repositories, packs_in_use: set[str]
+) -> Mapping[str, int]:
+    """Cleans the quarantine, stage and trash folders.
+    Returns how many entries were removed from each."""
     quarantines = _children(data_dir / QUARANTINE)
     for folder in quarantines:
-        shutil.rmtree(folder, ignore_errors=True)  # a git process that outlived a killed node may still be writing there
+        # A git process that outlived a killed node may still be writing there.
+        shutil.rmtree(folder, ignore_errors=True)
         remove(folder)
     stages = _stages(data_dir / STAGE, packs_in_use)
     return {"quarantines": len(quarantines), "stages": stages, "trash": repositories.empty_trash()}
@@ -56,7 +62,8 @@ def _stages(folder: Path, packs_in_use: set[str]) -> int:
 
 
 def on_disk(data_dir: Path) -> Generator[str, None, None]:
-    """Yields the names of the repositories on disk. Other entries in the data directory do not belong to this program."""
+    """Yields the names of the repositories on disk.
+    Other entries in the data directory do not belong to this program."""
     for owner in _children(data_dir):
         if owner.name.startswith(".") or owner.is_symlink() or not owner.is_dir():
             continue
@@ -64,7 +71,9 @@ def on_disk(data_dir: Path) -> Generator[str, None, None]:
             for entry in entries:
                 if entry.name.endswith(".git") and entry.is_dir(follow_symlinks=False):
                     with suppress(BadRepositoryName):
-                        yield str(RepositoryName.parse(f"{owner.name}/{entry.name.removesuffix('.git')}"))
+                        yield str(
+                            RepositoryName.parse(f"{owner.name}/{entry.name.removesuffix('.git')}")
+                        )
 
 
 def _unfinished(folder: Path) -> Iterator[Path]:
@@ -72,7 +81,9 @@ def _unfinished(folder: Path) -> Iterator[Path]:
     for here, _, files in os.walk(folder / "refs"):
         yield from (Path(here, name) for name in files if name.endswith(".lock"))
     objects = _files(folder / "objects", depth=2)
-    yield from (path for path in objects if path.name.startswith("tmp_") or path.name.endswith(".lock"))
+    yield from (
+        path for path in objects if path.name.startswith("tmp_") or path.name.endswith(".lock")
+    )
 
 
 def _files(folder: Path, depth: int) -> Iterator[Path]:

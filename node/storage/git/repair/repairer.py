@@ -17,7 +17,9 @@ from node.storage.git.repositories import Repositories
 class DiskRepairer:
     """Implements ``ports.Repairer``."""
 
-    def __init__(self, git: Git, repositories: Repositories, stage: DiskStage, cleanup: DiskCleanup) -> None:
+    def __init__(
+        self, git: Git, repositories: Repositories, stage: DiskStage, cleanup: DiskCleanup
+    ) -> None:
         self._git = git
         self._threads = git.threads
         self._repositories = repositories
@@ -28,21 +30,31 @@ class DiskRepairer:
         try:
             await self._threads.finish(self._repositories.rewrite, register)
         except DiskFailed as error:
-            raise StorageError(f"it cannot be written: {error}") from error  # not a disk failure, since no fsync has run yet
+            # Not a disk failure, since no fsync has run yet.
+            raise StorageError(f"it cannot be written: {error}") from error
         if register.exists:
             await self._threads.finish(self._repositories.writes.sync, register.name)
 
     async def repair_index(self, name: str) -> None:
         with suppress(StorageError):  # a missing index only makes the repository slower
-            await self._cleanup.tidy(name, at_start=False)  # git fails on a lock file left by a crash
-            await self._threads.finish(partial(self._repositories.indexes.index_packs, self._git, name, anew=True))
+            # git fails on a lock file left by a crash.
+            await self._cleanup.tidy(name, at_start=False)
+            await self._threads.finish(
+                partial(self._repositories.indexes.index_packs, self._git, name, anew=True)
+            )
 
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        await self._threads.finish(self._repositories.restore_small, name, packs, self._stage.folder)
+        await self._threads.finish(
+            self._repositories.restore_small, name, packs, self._stage.folder
+        )
 
-    async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
-        self._stage.keep(pack.sha256)  # the pack may be about to expire, and must not be removed during the repair
-        await self._threads.finish(self._stage.forget, pack)  # the staged file may be a hard link to the damaged file
+    async def restage(
+        self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]
+    ) -> None:
+        # The pack may be about to expire, and must not be removed during the repair.
+        self._stage.keep(pack.sha256)
+        # The staged file may be a hard link to the damaged file.
+        await self._threads.finish(self._stage.forget, pack)
         await self._stage.download(pack, read)
 
     async def restore_pack(self, name: str, pack: PackRef) -> None:

@@ -1,4 +1,5 @@
-"""Moves or copies a repository into ``.rescued``, where it is out of service and kept for an operator. Blocking."""
+"""Moves or copies a repository into ``.rescued``, where it is out of service and kept for an
+operator. Blocking."""
 
 import os
 import secrets
@@ -18,14 +19,20 @@ from node.storage.git.repositories import Repositories
 
 
 def rescue(repositories: Repositories, register: Register, label: str) -> str:
-    """Takes the repository out of service, with its refs renamed to ``refs/rescued/{label}/…``. Returns its new path."""
+    """Takes the repository out of service, with its refs renamed to ``refs/rescued/{label}/…``.
+    Returns its new path."""
     with repositories.writes.writing(register.name):
         found = repositories.locations.find(register.name) if register.name else None
         if found is None:
             return ""
-        target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
+        target = (
+            repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
+        )
         target.parent.mkdir(exist_ok=True)
-        refs = {RefName(f"refs/rescued/{label}/{ref.removeprefix('refs/')}"): ref_ for ref, ref_ in register.refs.items()}
+        refs = {
+            RefName(f"refs/rescued/{label}/{ref.removeprefix('refs/')}"): ref_
+            for ref, ref_ in register.refs.items()
+        }
         touched = Touched()
         RefFiles(found, touched).replace(refs)
         _put_aside(found, target)
@@ -34,23 +41,35 @@ def rescue(repositories: Repositories, register: Register, label: str) -> str:
 
 
 def keep_aside(repositories: Repositories, name: str) -> str:
-    """Moves a repository into ``.rescued`` and returns the new path. Leaves the refs alone, as the true refs are unknown."""
+    """Moves a repository into ``.rescued`` and returns the new path.
+    Leaves the refs alone, as the true refs are unknown."""
     with repositories.writes.writing(name):
         found = repositories.locations.need(name)
-        target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{time.time_ns() // 1_000_000}"
+        target = (
+            repositories.locations.data_dir
+            / RESCUED
+            / f"{found.parent.name}--{found.name}-{time.time_ns() // 1_000_000}"
+        )
         target.parent.mkdir(exist_ok=True)
         _put_aside(found, target)
         repositories.trash(name)  # the folder is gone; this clears its cached state
         return str(target)
 
 
-def keep_copy(repositories: Repositories, name: str, pack_names: Collection[str], label: str) -> str:
-    """Saves a hard-linked copy of the repository in ``.rescued``, and returns the copy's path. Returns an empty string instead
-    if all packs are in ``pack_names``, or if a copy with this label exists."""
+def keep_copy(
+    repositories: Repositories, name: str, pack_names: Collection[str], label: str
+) -> str:
+    """Saves a hard-linked copy of the repository in ``.rescued``, and returns the copy's path.
+    Returns an empty string instead if all packs are in ``pack_names``, or if a copy with this label
+    exists."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
-        target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
-        if target.exists() or all(pack.stem in pack_names for pack in found.glob("objects/pack/pack-*.pack")):
+        target = (
+            repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
+        )
+        if target.exists() or all(
+            pack.stem in pack_names for pack in found.glob("objects/pack/pack-*.pack")
+        ):
             return ""
         target.parent.mkdir(exist_ok=True)
         made = repositories.locations.data_dir / QUARANTINE / f".copy-{secrets.token_hex(8)}"
@@ -60,7 +79,8 @@ def keep_copy(repositories: Repositories, name: str, pack_names: Collection[str]
 
 
 def _link(source: str, target: str) -> None:
-    """Hard-links a file. Converts any ``OSError`` itself, because ``copytree`` would discard the errno and the file name."""
+    """Hard-links a file. Converts any ``OSError`` itself, because ``copytree`` would discard the
+    errno and the file name."""
     try:
         os.link(source, target)
     except OSError as error:
@@ -68,7 +88,8 @@ def _link(source: str, target: str) -> None:
 
 
 def _put_aside(folder: Path, target: Path) -> None:
-    """Syncs the folder, then moves it. The sync is needed because the journal will not replay changes into a moved folder."""
+    """Syncs the folder, then moves it.
+    The sync is needed because the journal will not replay changes into a moved folder."""
     for here, _, files in os.walk(folder, topdown=False):
         for name in files:
             path = Path(here, name)

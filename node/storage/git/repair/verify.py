@@ -1,10 +1,13 @@
-"""Compares a repository on disk with the journal, for the scrub. It always reads the files, never a process's cached state.
+"""Compares a repository on disk with the journal, for the scrub. It always reads the files, never a
+process's cached state.
 
-This program writes refs, ``packed-refs``, HEAD and the configuration itself (``refs.py``), so they are compared strictly: a
-line that it would not have written is damage, even if git accepts it. A loose ref overrides its entry in ``packed-refs``, so
-that entry may hold any object name: a flipped bit there is harmless, and is not detected. Packs and their indexes are compared
-with the checksums in their change. This is stronger than git's own check, since git does not know the original content. git
-checks the rest: that all objects reachable from the refs exist, and that the multi-pack index is valid.
+This program writes refs, ``packed-refs``, HEAD and the configuration itself (``refs.py``), so they
+are compared strictly: a line that it would not have written is damage, even if git accepts it. A
+loose ref overrides its entry in ``packed-refs``, so that entry may hold any object name: a flipped
+bit there is harmless, and is not detected. Packs and their indexes are compared with the checksums
+in their change. This is stronger than git's own check, since git does not know the original
+content. git checks the rest: that all objects reachable from the refs exist, and that the
+multi-pack index is valid.
 """
 
 import os
@@ -36,7 +39,8 @@ from node.storage.git.stat_cache import FOREIGN
 READ_BYTES = 1024 * 1024
 SHOWN_MAX = 3
 FATAL = 128
-"""git's exit code after a fatal error. A lower code means that fsck finished and reported its findings."""
+"""git's exit code after a fatal error.
+A lower code means that fsck finished and reported its findings."""
 PACKED_HEADER = b"# pack-refs with: peeled fully-peeled sorted "
 _OID = re.compile(OID_PATTERN.encode())
 _ANY = b"\tallowAnySHA1InWant = false\n"
@@ -46,13 +50,18 @@ _OLD_CONFIG = config_of(ObjectFormat.SHA1).replace(_ANY + _REACHABLE, _REACHABLE
 
 
 def verify_refs(locations: Locations, register: Register) -> list[Finding]:
-    """Compares the refs on disk with the register. Blocking. A concurrent change can cause false findings."""
+    """Compares the refs on disk with the register. Blocking.
+    A concurrent change can cause false findings."""
     try:
         folder = locations.find(register.name) if register.name else None
     except StorageError as error:
         return [Finding("repository", str(error))]
     if not register.exists:
-        return [Finding("repository", "it was deleted, but its folder still exists")] if folder is not None else []
+        return (
+            [Finding("repository", "it was deleted, but its folder still exists")]
+            if folder is not None
+            else []
+        )
     if folder is None:
         return [Finding("repository", "it is missing")]
     if not usable(folder):
@@ -98,31 +107,37 @@ def _content(path: Path) -> bytes | None:
 
 
 def _readable(path: Path) -> bool:
-    """Whether ``path`` is a file that its owner may read. Uses the mode bits, so the check also works for root."""
+    """Whether ``path`` is a file that its owner may read.
+    Uses the mode bits, so the check also works for root."""
     mode = path.lstat().st_mode
     return stat.S_ISREG(mode) and bool(mode & stat.S_IRUSR)
 
 
 def _refs(folder: Path, register: Register) -> Iterator[Finding]:
-    loose: dict[RefName, Oid | None] = dict(_loose(folder))  # read first, because parsing packed-refs can take seconds
+    # Read first, because parsing packed-refs can take seconds.
+    loose: dict[RefName, Oid | None] = dict(_loose(folder))
     packed = _packed(folder, register.object_format)
     if packed is None:
         yield Finding("refs", "packed-refs is corrupt")
         packed = {}
     refs = register.refs.resident
-    wrong = [ref for ref, oid in loose.items() if oid is None or ref not in refs or refs[ref].oid != oid]
+    wrong = [
+        ref for ref, oid in loose.items() if oid is None or ref not in refs or refs[ref].oid != oid
+    ]
     wrong += [ref for ref, value in packed.items() if ref not in loose and refs.get(ref) != value]
     wrong += [ref for ref in packed if ref not in refs and ref in loose]
     wrong += [ref for ref in refs if ref not in loose and ref not in packed]
     named = sorted({ref for ref in wrong if in_files(register.refs, ref)})
     if named:  # the next write removes journal-only refs
         more = f" and {len(named) - SHOWN_MAX} more" if len(named) > SHOWN_MAX else ""
-        shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()  # a damaged name may not be UTF-8
+        # A damaged name may not be UTF-8.
+        shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()
         yield Finding("refs", f"the journal disagrees about {shown}{more}")
 
 
 def _packed(folder: Path, object_format: ObjectFormat) -> dict[RefName, Ref] | None:
-    """Parses ``packed-refs``. Returns ``None`` if the file is not in this program's exact format."""
+    """Parses ``packed-refs``.
+    Returns ``None`` if the file is not in this program's exact format."""
     content = _content(folder / "packed-refs")
     if content is None:
         return None if os.path.lexists(folder / "packed-refs") else {}
@@ -134,7 +149,12 @@ def _packed(folder: Path, object_format: ObjectFormat) -> dict[RefName, Ref] | N
     found: dict[RefName, Ref] = {}
     last: RefName | None = None
     for line in lines:
-        if line.startswith(b"^") and last is not None and _OID.fullmatch(line[1:]) and found[last].peeled is None:
+        if (
+            line.startswith(b"^")
+            and last is not None
+            and _OID.fullmatch(line[1:])
+            and found[last].peeled is None
+        ):
             found[last] = Ref(found[last].oid, Oid(line[1:].decode()))
             continue
         oid, space, name = line.partition(b" ")
@@ -156,17 +176,22 @@ def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
                 continue  # a temporary file, which was left by a crash or is still being written
             content = _content(path) or b""
             whole = content.endswith(b"\n") and _OID.fullmatch(content[:-1])
-            yield RefName(str(path.relative_to(folder))), Oid(content[:-1].decode()) if whole else None
+            yield (
+                RefName(str(path.relative_to(folder))),
+                Oid(content[:-1].decode()) if whole else None,
+            )
 
 
 def _raise_environmental(error: OSError) -> None:
-    """Re-raises permission and resource errors. Ignores an error caused by a folder's wrong mode, which a repair can fix."""
+    """Re-raises permission and resource errors.
+    Ignores an error caused by a folder's wrong mode, which a repair can fix."""
     if is_environmental(error) and usable(Path(error.filename)):
         raise error
 
 
 def pack_files(locations: Locations, name: str, pack: PackRef) -> list[tuple[Path, str, str]]:
-    """Returns (path, description, sha256) for the pack and its index, if both exist and have their full size. Blocking."""
+    """Returns (path, description, sha256) for the pack and its index, if both exist and have their
+    full size. Blocking."""
     folder = locations.find(name)
     base = folder / "objects" / "pack" / pack.name if folder else None
     if base is None or not holds(base, pack):
@@ -181,7 +206,9 @@ def verify_presence(locations: Locations, name: str, packs: Sequence[PackRef]) -
     """Returns the packs that are missing or have the wrong size. Blocking."""
     folder = locations.find(name)
     absent = (pack for pack in packs if folder is None or not holds(pack_base(folder, pack), pack))
-    return [Finding("pack", f"{pack.name} is absent or has the wrong size", pack) for pack in absent]
+    return [
+        Finding("pack", f"{pack.name} is absent or has the wrong size", pack) for pack in absent
+    ]
 
 
 def intact_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
@@ -248,7 +275,9 @@ def verify_objects(git: Git, locations: Locations, name: str) -> Finding | None:
         return Finding("repository", str(error))
     environment = git.environment({}, {"GIT_DIR": str(folder)})
     arguments = ["fsck", "--connectivity-only", "--no-dangling", "--no-progress", "--no-reflogs"]
-    spawned = git.spawn(arguments, environment, folder, nice=19, stored_bytes=pack_bytes_in(folder / "objects"))
+    spawned = git.spawn(
+        arguments, environment, folder, nice=19, stored_bytes=pack_bytes_in(folder / "objects")
+    )
     try:
         assert spawned.process.stdin is not None
         assert spawned.process.stdout is not None
@@ -261,7 +290,9 @@ def verify_objects(git: Git, locations: Locations, name: str) -> Finding | None:
         spawned.end()
     if code == 0:
         return None
-    words = (errors + said.decode("utf-8", "replace")).strip().splitlines() or [f"git fsck ended with {code}"]
+    words = (errors + said.decode("utf-8", "replace")).strip().splitlines() or [
+        f"git fsck ended with {code}"
+    ]
     if not 0 < code < FATAL or mentions_environment(errors):
         raise StorageError(f"git fsck could not check {name}: {words[0][:200]}")
     return Finding("objects", words[0][:200])

@@ -1,4 +1,5 @@
-"""Checks the journal's rows on disk, bypassing the connections' caches, and writes the results of repairs.
+"""Checks the journal's rows on disk, bypassing the connections' caches, and writes the results of
+repairs.
 
 Each query uses a new connection (``uncached_reads.py``). Writes go through the single writer.
 """
@@ -28,11 +29,18 @@ class SqliteIntegrity:
     """Implements ``ports.JournalIntegrity``."""
 
     def __init__(
-        self, path: Path, submit: Submit, alone: Submit, erase: Callable[[sqlite3.Connection], bool], *, untouched: bool
+        self,
+        path: Path,
+        submit: Submit,
+        alone: Submit,
+        erase: Callable[[sqlite3.Connection], bool],
+        *,
+        untouched: bool,
     ) -> None:
         self.untouched = untouched
         self.verdict = ""
-        """The problem found by the last full check, if any. If it is set, shutdown does not mark the file as clean."""
+        """The problem found by the last full check, if any.
+        If it is set, shutdown does not mark the file as clean."""
         self._path = path
         self._submit = submit
         self._alone = alone
@@ -61,7 +69,9 @@ class SqliteIntegrity:
     async def committed(self, repository: RepoId) -> Position:
         return await self._fresh.query(lambda db: verify.committed(db, repository))
 
-    async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
+    async def verify(
+        self, repository: RepoId, since: int
+    ) -> tuple[Sequence[JournalDamaged], int | None]:
         return await self._fresh.query(lambda db: verify.verify(db, repository, since))
 
     async def verify_database(self, rest_s: float) -> str:
@@ -73,10 +83,15 @@ class SqliteIntegrity:
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
         piece = await self._fresh.query(lambda db: compaction.piece(db, repository, before_ms))
-        return piece.saved_bytes if piece and await self._submit(lambda db: compaction.store(db, piece)) else None
+        return (
+            piece.saved_bytes
+            if piece and await self._submit(lambda db: compaction.store(db, piece))
+            else None
+        )
 
     async def erase_deleted(self) -> bool:
-        await self._submit(lambda _: None)  # flush the queued writes first, because they may delete packs
+        # Flush the queued writes first, because they may delete packs.
+        await self._submit(lambda _: None)
         return bool(await self._alone(self._erase))
 
     async def reindex(self) -> None:
@@ -107,5 +122,7 @@ class SqliteIntegrity:
         await self._submit(lambda db: repair.drop_pack(db, sha256))
 
     async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-        left: SetAside | None = await self._submit(lambda db: repair.clear_set_aside(db, repository, aside))
+        left: SetAside | None = await self._submit(
+            lambda db: repair.clear_set_aside(db, repository, aside)
+        )
         return left

@@ -1,11 +1,13 @@
-"""Detects that the journal's files are no longer at their paths. A write to a file that was removed, renamed or replaced is
-synced as usual but never read again, so a vote that is stored there is worthless.
+"""Detects that the journal's files are no longer at their paths. A write to a file that was
+removed, renamed or replaced is synced as usual but never read again, so a vote that is stored there
+is worthless.
 
-The writer checks after each transaction is durable, and before it wakes the callers. It calls stat(2) on three paths: the data
-directory (which holds the repositories that the journal considers synced), the database, and the log. SQLite keeps using the
-same two files through checkpoints, truncation and VACUUM. While they are open, no other file can have their inode numbers.
-Once they are closed, a copy may reuse those numbers, so ``moved`` is no longer reliable. If the files are overwritten
-*in place*, ``wal_guard.py`` detects that from their content.
+The writer checks after each transaction is durable, and before it wakes the callers. It calls
+stat(2) on three paths: the data directory (which holds the repositories that the journal considers
+synced), the database, and the log. SQLite keeps using the same two files through checkpoints,
+truncation and VACUUM. While they are open, no other file can have their inode numbers. Once they
+are closed, a copy may reuse those numbers, so ``moved`` is no longer reliable. If the files are
+overwritten *in place*, ``wal_guard.py`` detects that from their content.
 """
 
 import os
@@ -19,7 +21,8 @@ class PathGuard:
     """The files of an open journal. Any thread may call ``moved`` and ``obstacle``."""
 
     def __init__(self, data_dir: Path, database: Path) -> None:
-        """Raises ``OSError`` if the files at these paths were replaced after this process opened them."""
+        """Raises ``OSError`` if the files at these paths were replaced after this process opened
+        them."""
         paths = (str(data_dir), str(database), f"{database}-wal")
         self._data_dir = data_dir
         self._known: tuple[_Known, ...] = tuple((path, identity(path)) for path in paths)
@@ -28,7 +31,8 @@ class PathGuard:
         self._mount = _mount_of(data_dir.resolve())
 
     def moved(self) -> str:
-        """Returns the reason why written data could not be read back, or an empty string if the files are in place."""
+        """Returns the reason why written data could not be read back, or an empty string if the
+        files are in place."""
         for path, known in self._known:
             try:
                 if identity(path) != known:
@@ -40,22 +44,29 @@ class PathGuard:
         return ""
 
     def obstacle(self) -> str:
-        """Returns the reason why the journal cannot be reopened, or "" if it can. An unmounted disk is such a reason, even
-        though its mount point still exists."""
+        """Returns the reason why the journal cannot be reopened, or "" if it can. An unmounted disk
+        is such a reason, even though its mount point still exists."""
         try:
             if not self._mount.is_mount() and self._data_dir.resolve().is_relative_to(self._mount):
                 return f"a disk: nothing is mounted at {self._mount}"
             for path, _ in self._known:  # a file that is merely unreachable must not count as lost
                 with suppress(FileNotFoundError, NotADirectoryError):
                     identity(path)
-            there = next(path for path in (self._data_dir, *self._data_dir.absolute().parents) if path.exists())
+            there = next(
+                path
+                for path in (self._data_dir, *self._data_dir.absolute().parents)
+                if path.exists()
+            )
         except OSError as error:
             return f"its disk: {error.strerror}"
-        return "" if os.access(there, os.W_OK | os.X_OK) else f"its disk: {there} cannot be written to"
+        return (
+            "" if os.access(there, os.W_OK | os.X_OK) else f"its disk: {there} cannot be written to"
+        )
 
 
 def open_files() -> dict[tuple[int, int], int]:
-    """Maps open files to their descriptors. No file is opened here, because closing it again would drop SQLite's locks."""
+    """Maps open files to their descriptors.
+    No file is opened here, because closing it again would drop SQLite's locks."""
     found = {}
     for name in os.listdir("/dev/fd"):
         with suppress(OSError):  # the descriptor has been closed in the meantime

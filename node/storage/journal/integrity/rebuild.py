@@ -1,12 +1,15 @@
-"""Rewrites the journal's file while the node runs, if SQLite's pages are still damaged after REINDEX.
+"""Rewrites the journal's file while the node runs, if SQLite's pages are still damaged after
+REINDEX.
 
-VACUUM copies the readable rows of each table to a new file, then copies that over the old file in one WAL transaction. Readers
-keep their snapshots, and a crash leaves the old file or the new one. VACUUM copies rows as they are, so misordered rows and
-wrong indexes remain. It repaired half of 120 flipped bits that REINDEX had not repaired. The rows of an unreadable page are
-lost. So VACUUM runs only while the node is marked as rejoining (R4), and the result is checked.
+VACUUM copies the readable rows of each table to a new file, then copies that over the old file in
+one WAL transaction. Readers keep their snapshots, and a crash leaves the old file or the new one.
+VACUUM copies rows as they are, so misordered rows and wrong indexes remain. It repaired half of 120
+flipped bits that REINDEX had not repaired. The rows of an unreadable page are lost. So VACUUM runs
+only while the node is marked as rejoining (R4), and the result is checked.
 
-The file is marked as damaged before the attempt, because the next start may not detect the damage. If the repair fails, the
-next start moves the file aside (``recovery.py``), as it does with a file that is not a database.
+The file is marked as damaged before the attempt, because the next start may not detect the damage.
+If the repair fails, the next start moves the file aside (``recovery.py``), as it does with a file
+that is not a database.
 """
 
 import sqlite3
@@ -36,7 +39,8 @@ def rebuild(db: sqlite3.Connection, path: Path) -> None:
     drop_damaged(db)
     repair.reindex(db)
     db.execute("COMMIT")
-    db.execute("PRAGMA wal_checkpoint(PASSIVE)")  # overwrite the damaged pages; an active reader may postpone this
+    # Overwrite the damaged pages; an active reader may postpone this.
+    db.execute("PRAGMA wal_checkpoint(PASSIVE)")
     wrong = "" if has_its_tables(db) else "its tables do not match the expected schema"
     if wrong:
         raise JournalDamaged(None, DamagedPart.DATABASE, wrong)

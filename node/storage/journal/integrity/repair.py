@@ -1,8 +1,10 @@
-"""Writes repaired rows, rebuilt from history or from a peer's verified data. It never writes an acceptor record.
+"""Writes repaired rows, rebuilt from history or from a peer's verified data. It never writes an
+acceptor record.
 
-Each function runs inside the writer's transaction. None of them decides what may be trusted. Callers pass changes whose digests
-lead to the position in the (intact) acceptor record, certificates with verified signatures, and packs with verified checksums.
-A row whose acceptor record is damaged is not repaired, because the node has lost its promises and must rejoin (R4).
+Each function runs inside the writer's transaction. None of them decides what may be trusted.
+Callers pass changes whose digests lead to the position in the (intact) acceptor record,
+certificates with verified signatures, and packs with verified checksums. A row whose acceptor
+record is damaged is not repaired, because the node has lost its promises and must rejoin (R4).
 """
 
 import sqlite3
@@ -34,13 +36,17 @@ REPAIRED = SetAside(Cause.DAMAGED, "the journal was repaired, the repository is 
 
 
 def reindex(db: sqlite3.Connection) -> None:
-    """Rebuilds the indexes from their tables, which repairs any damage that is confined to the indexes."""
+    """Rebuilds the indexes from their tables, which repairs any damage that is confined to the
+    indexes."""
     drop_obsolete(db)
     db.execute("REINDEX")
 
 
-def clear_set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-    """Returns the repaired replica to service, unless it has since been set aside for a different reason."""
+def clear_set_aside(
+    db: sqlite3.Connection, repository: RepoId, aside: SetAside | None
+) -> SetAside | None:
+    """Returns the repaired replica to service, unless it has since been set aside for a different
+    reason."""
     row, _ = read_row(db, repository)
     if row is None or row.set_aside != aside:
         return row.set_aside if row else None
@@ -59,28 +65,45 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
         position.digest,
         text,
         entry.committed_at_ms,
-        history_sum(change.repository, position.version, position.digest, text, entry.committed_at_ms),
+        history_sum(
+            change.repository, position.version, position.digest, text, entry.committed_at_ms
+        ),
         proof,
         certificate_sum(change.repository, position.version, proof),
     )
     versions.thaw(db, change.repository, position.version)
     is_old = db.execute(_IS_OLD, (change.repository, position.version)).fetchone()
-    db.execute(_REPAIR_HISTORY, (versions.old_sequence(db) if is_old else None, change.repository, position.version, *values))
+    db.execute(
+        _REPAIR_HISTORY,
+        (
+            versions.old_sequence(db) if is_old else None,
+            change.repository,
+            position.version,
+            *values,
+        ),
+    )
     # A row with a corrupt version number could block a future change that gets the same number.
     db.execute(_DROP_BEYOND, (change.repository, change.repository))
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
-    """Stores a value that was rebuilt from history. Returns false if the repository has changed in the meantime. If the
-    register's row was damaged, its synced version is reset to 0."""
+    """Stores a value that was rebuilt from history. Returns false if the repository has changed in
+    the meantime. If the register's row was damaged, its synced version is reset to 0."""
     repository = value.repository
     found, _ = read_record_row(db, repository)
-    if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):
+    if found is None or (found[0].version, found[0].digest) != (
+        value.position.version,
+        value.position.digest,
+    ):
         return False
     kept, kept_sum = found
     whole = kept.value_sum == kept_sum
-    (sequence,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history WHERE repository = ?", (repository,)).fetchone()
-    row = kept._replace(sequence=sequence, synced=kept.synced if whole else 0).with_skipped(range(0))
+    (sequence,) = db.execute(
+        "SELECT COALESCE(MAX(sequence), 0) FROM history WHERE repository = ?", (repository,)
+    ).fetchone()
+    row = kept._replace(sequence=sequence, synced=kept.synced if whole else 0).with_skipped(
+        range(0)
+    )
     repaired = store_value(db, row, value)
     if repository == ACCESS_REPOSITORY.key:
         distrust_totals(db)
@@ -89,15 +112,21 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
 
 
 def _believed(row: RegisterRow) -> SetAside | None:
-    """Reads the set-aside reason from a damaged row. An unreadable cause becomes ``HISTORY``, so the replica stays aside."""
+    """Reads the set-aside reason from a damaged row.
+    An unreadable cause becomes ``HISTORY``, so the replica stays aside."""
     if row.aside == "":
         return None
-    detail = row.aside_detail.encode("utf-8", "backslashreplace").decode() if isinstance(row.aside_detail, str) else ""
+    detail = (
+        row.aside_detail.encode("utf-8", "backslashreplace").decode()
+        if isinstance(row.aside_detail, str)
+        else ""
+    )
     return SetAside(Cause.__members__.get(row.aside, Cause.HISTORY), detail)
 
 
 def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
-    """Rebuilds the transaction index and the ``pack_uses`` table. The sources are history, value and acceptor record.
+    """Rebuilds the transaction index and the ``pack_uses`` table. The sources are history, value
+    and acceptor record.
 
     Raises:
         JournalDamaged: history has to be repaired first.
@@ -110,17 +139,32 @@ def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
     db.execute("DELETE FROM history_txns WHERE repository = ?", (repository,))
     db.execute("DELETE FROM history_keys WHERE repository = ?", (repository,))
     db.execute("DELETE FROM pack_uses WHERE repository = ?", (repository,))
-    uses = {(sha256, repository, "committed", version) for sha256, version in unsynced_uses(db, repository, synced)}
+    uses = {
+        (sha256, repository, "committed", version)
+        for sha256, version in unsynced_uses(db, repository, synced)
+    }
     for change in _all_history(db, row):
         version = change.base.version + 1
         for request in change.requests:
-            db.execute("INSERT OR REPLACE INTO history_txns VALUES (?, ?, ?)", (request.txn, repository, version))
+            db.execute(
+                "INSERT OR REPLACE INTO history_txns VALUES (?, ?, ?)",
+                (request.txn, repository, version),
+            )
             if request.key is not None:
-                db.execute("INSERT OR IGNORE INTO history_keys VALUES (?, ?, ?)", (repository, request.key, version))
+                db.execute(
+                    "INSERT OR IGNORE INTO history_keys VALUES (?, ?, ?)",
+                    (repository, request.key, version),
+                )
     doubtful = read_accepted(accepted).change if accepted is not None else None
     if doubtful is not None and doubtful.base.version >= synced:
-        uses |= {(pack.sha256, repository, "accepted", doubtful.base.version + 1) for pack in doubtful.packs}
-    db.executemany("INSERT OR REPLACE INTO pack_uses VALUES (?, ?, ?, ?, ?)", [(*use, use_sum(*use)) for use in uses])
+        uses |= {
+            (pack.sha256, repository, "accepted", doubtful.base.version + 1)
+            for pack in doubtful.packs
+        }
+    db.executemany(
+        "INSERT OR REPLACE INTO pack_uses VALUES (?, ?, ?, ?, ?)",
+        [(*use, use_sum(*use)) for use in uses],
+    )
 
 
 def _all_history(db: sqlite3.Connection, row: RegisterRow) -> Iterator[Change]:
@@ -130,11 +174,14 @@ def _all_history(db: sqlite3.Connection, row: RegisterRow) -> Iterator[Change]:
         found += kept.version not in row.skipped
         yield read_change(kept.change)
     if found < row.version - len(row.skipped):
-        raise JournalDamaged(RepoId(row.repository), DamagedPart.HISTORY, "a committed change is missing")
+        raise JournalDamaged(
+            RepoId(row.repository), DamagedPart.HISTORY, "a committed change is missing"
+        )
 
 
 def waited_for(db: sqlite3.Connection, repository: RepoId) -> list[PackRef]:
-    """Returns the packs that the journal still needs: packs of the accepted change and of unsynced committed changes."""
+    """Returns the packs that the journal still needs: packs of the accepted change and of unsynced
+    committed changes."""
     row, accepted = read_row(db, repository)
     if row is None:
         return []
@@ -149,14 +196,18 @@ def repair_pack(db: sqlite3.Connection, pack: InlinePack) -> None:
 
 
 def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
-    """Drops a damaged pack from the journal. If the repository lacks the pack, it is downloaded later, like a large pack."""
+    """Drops a damaged pack from the journal.
+    If the repository lacks the pack, it is downloaded later, like a large pack."""
     db.execute("DELETE FROM inline_packs WHERE sha256 = ?", (sha256,))
 
 
 def drop_obsolete(db: sqlite3.Connection) -> None:
-    """Drops rows whose repository key is unknown. Repairing the repository that they came from recreates them."""
+    """Drops rows whose repository key is unknown.
+    Repairing the repository that they came from recreates them."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
-        db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
+        db.execute(
+            f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)"
+        )
 
 
 _REPAIR_HISTORY = """

@@ -1,8 +1,10 @@
-"""Runs queries on new connections, because the cached pages of other connections may hide damage on the disk.
+"""Runs queries on new connections, because the cached pages of other connections may hide damage on
+the disk.
 
-Cancelling a task does not stop its thread, so ``close`` interrupts every query and waits for it. Otherwise a full check would
-delay shutdown, and its connection would outlive the writer's connection. SQLite would then keep the log, and the next start
-would run a full check (``clean_shutdown.py``).
+Cancelling a task does not stop its thread, so ``close`` interrupts every query and waits for it.
+Otherwise a full check would delay shutdown, and its connection would outlive the writer's
+connection. SQLite would then keep the log, and the next start would run a full check
+(``clean_shutdown.py``).
 """
 
 import asyncio
@@ -18,7 +20,8 @@ from node.storage.journal.errors import NO_TEXT, storage_error
 from node.storage.journal.schema import connect_reader
 
 INTERRUPT_S = 0.01
-"""The interval between interrupts. They are repeated because an interrupt between two statements has no effect."""
+"""The interval between interrupts.
+They are repeated because an interrupt between two statements has no effect."""
 
 T = TypeVar("T")
 
@@ -33,7 +36,8 @@ class FreshReads:
         self._closed = False
 
     async def query(self, question: Callable[[sqlite3.Connection], T]) -> T:
-        """Raises ``JournalDamaged`` if SQLite finds damaged pages, and ``StorageError`` for other failures."""
+        """Raises ``JournalDamaged`` if SQLite finds damaged pages, and ``StorageError`` for other
+        failures."""
         return await asyncio.to_thread(self._query, question)
 
     def close(self) -> None:

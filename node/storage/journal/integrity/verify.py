@@ -1,8 +1,9 @@
 """The scrub's checks of the journal. They cover all rows of one repository, or the file as a whole.
 
-Each query uses a new connection (``uncached_reads.py``). Rows are compared with their checksums, then with each other. History
-must be one chain of digests that ends at the acceptor record's position. Its transactions must be indexed by their ids, and the
-packs that are still needed must be listed. ``repair.py`` repairs the damage that is found here.
+Each query uses a new connection (``uncached_reads.py``). Rows are compared with their checksums,
+then with each other. History must be one chain of digests that ends at the acceptor record's
+position. Its transactions must be indexed by their ids, and the packs that are still needed must be
+listed. ``repair.py`` repairs the damage that is found here.
 """
 
 import sqlite3
@@ -16,8 +17,21 @@ from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId
 from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
 from node.storage.journal.errors import DAMAGE, NO_TEXT, check_pages, primary_code, storage_error
 from node.storage.journal.tables import versions
-from node.storage.journal.tables.rows import HistoryRow, RegisterRow, certificate_sum, pack_sum, read_record_row, use_sum
-from node.storage.journal.tables.values import check_refs, read_files, read_locks, read_packs, unsynced_uses
+from node.storage.journal.tables.rows import (
+    HistoryRow,
+    RegisterRow,
+    certificate_sum,
+    pack_sum,
+    read_record_row,
+    use_sum,
+)
+from node.storage.journal.tables.values import (
+    check_refs,
+    read_files,
+    read_locks,
+    read_packs,
+    unsynced_uses,
+)
 
 HISTORY_STEP = 200
 """The number of versions per query, so that no snapshot is kept open for long."""
@@ -30,12 +44,17 @@ Part = DamagedPart
 
 def keys(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
     """Lists all known repositories, even if they are deleted or have only a stored promise."""
-    rows = db.execute("SELECT repository FROM registers WHERE repository > ? ORDER BY repository LIMIT ?", (after, limit))
+    rows = db.execute(
+        "SELECT repository FROM registers WHERE repository > ? ORDER BY repository LIMIT ?",
+        (after, limit),
+    )
     return [RepoId(repository) for (repository,) in rows]
 
 
 def marked(db: sqlite3.Connection, limit: int) -> list[RepoId]:
-    rows = db.execute("SELECT repository FROM registers WHERE marked > 0 ORDER BY sequence DESC LIMIT ?", (limit,))
+    rows = db.execute(
+        "SELECT repository FROM registers WHERE marked > 0 ORDER BY sequence DESC LIMIT ?", (limit,)
+    )
     return [RepoId(repository) for (repository,) in rows]
 
 
@@ -43,7 +62,9 @@ def aside(db: sqlite3.Connection, cause: Cause | None) -> list[RepoId]:
     causes = [each.name for each in Cause if cause in (None, each)]
     placeholders = ", ".join("?" * len(causes))
     rows = db.execute(
-        f"SELECT repository FROM registers WHERE aside != '' AND aside IN ({placeholders}) ORDER BY +repository", causes
+        f"SELECT repository FROM registers WHERE aside != '' AND aside IN ({placeholders}) "
+        "ORDER BY +repository",
+        causes,
     )
     return [RepoId(repository) for (repository,) in rows]
 
@@ -53,8 +74,11 @@ def committed(db: sqlite3.Connection, repository: RepoId) -> Position:
     return Position(found[0].version, Digest(found[0].digest)) if found else ORIGIN
 
 
-def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list[JournalDamaged], int | None]:
-    """Checks one page. The first page has ``since=0``. Returns the damage and the next ``since`` (``None`` at the end)."""
+def verify(
+    db: sqlite3.Connection, repository: RepoId, since: int
+) -> tuple[list[JournalDamaged], int | None]:
+    """Checks one page. The first page has ``since=0``.
+    Returns the damage and the next ``since`` (``None`` at the end)."""
     try:
         found, accepted = read_record_row(db, repository)
     except JournalDamaged as error:
@@ -73,7 +97,8 @@ def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list
 
 
 def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
-    """Runs SQLite's integrity check, with pauses. Returns the first problem, or an empty string. Blocking and slow."""
+    """Runs SQLite's integrity check, with pauses. Returns the first problem, or an empty string.
+    Blocking and slow."""
 
     def rest() -> int:
         time.sleep(rest_s)
@@ -91,9 +116,13 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
 
 def _obsolete_packs(db: sqlite3.Connection) -> str:
-    """Reports a row whose repository key is unknown. Such a key is corrupt, so the row is missing from its real repository."""
+    """Reports a row whose repository key is unknown.
+    Such a key is corrupt, so the row is missing from its real repository."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
-        query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
+        query = (
+            f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM "
+            "registers) LIMIT 1"
+        )
         row = db.execute(query).fetchone()
         if row is not None:
             return f"a row of {table} belongs to {row[0]!r}, which is unknown"
@@ -119,8 +148,11 @@ def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator
         yield JournalDamaged(repository, Part.VALUE, "the voters cannot be read")
 
 
-def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped: range) -> Iterator[JournalDamaged]:
-    """Checks one page of history: verifies the checksums, the order of the changes, and each change's digest."""
+def _history(
+    db: sqlite3.Connection, register: RegisterRow, since: int, skipped: range
+) -> Iterator[JournalDamaged]:
+    """Checks one page of history: verifies the checksums, the order of the changes, and each
+    change's digest."""
     repository = RepoId(register.repository)
     last = min(since + HISTORY_STEP, register.version)
     before: Digest | None = ORIGIN.digest if since == 0 else None
@@ -131,18 +163,31 @@ def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped:
             before = None
             continue
         change = None if row is None else _change(row)
-        if row is None or change is None or (before is not None and change.base != Position(version - 1, before)):
-            detail = "a committed change is missing" if row is None else "a committed change is corrupt"
+        if (
+            row is None
+            or change is None
+            or (before is not None and change.base != Position(version - 1, before))
+        ):
+            detail = (
+                "a committed change is missing" if row is None else "a committed change is corrupt"
+            )
             yield JournalDamaged(repository, Part.HISTORY, detail, version)
             before = None
             continue
         before = change.position.digest
         if version == register.version and before != register.digest:
-            yield JournalDamaged(repository, Part.HISTORY, "history does not end at the acceptor record's position", version)
+            yield JournalDamaged(
+                repository,
+                Part.HISTORY,
+                "history does not end at the acceptor record's position",
+                version,
+            )
         if not _is_certificate_intact(row):
             yield JournalDamaged(repository, Part.CERTIFICATE, "a certificate is corrupt", version)
         if not _is_found(db, repository, change):
-            yield JournalDamaged(repository, Part.INDEX, "a transaction is absent from the index", version)
+            yield JournalDamaged(
+                repository, Part.INDEX, "a transaction is absent from the index", version
+            )
 
 
 def _change(row: HistoryRow) -> Change | None:
@@ -152,7 +197,10 @@ def _change(row: HistoryRow) -> Change | None:
     except (JournalDamaged, JournalRefused):
         return None
     return (
-        change if (change.repository, change.position) == (row.repository, Position(row.version, Digest(row.digest))) else None
+        change
+        if (change.repository, change.position)
+        == (row.repository, Position(row.version, Digest(row.digest)))
+        else None
     )
 
 
@@ -168,34 +216,57 @@ def _is_certificate_intact(row: HistoryRow) -> bool:
 def _is_found(db: sqlite3.Connection, repository: RepoId, change: Change) -> bool:
     here = (repository, change.position.version)
     for request in change.requests:
-        if db.execute("SELECT repository, version FROM history_txns WHERE txn = ?", (request.txn,)).fetchone() != here:
+        if (
+            db.execute(
+                "SELECT repository, version FROM history_txns WHERE txn = ?", (request.txn,)
+            ).fetchone()
+            != here
+        ):
             return False
         if request.key is not None:
             row = db.execute(
-                "SELECT version FROM history_keys WHERE repository = ? AND key = ?", (repository, request.key)
+                "SELECT version FROM history_keys WHERE repository = ? AND key = ?",
+                (repository, request.key),
             ).fetchone()
             if row is None:
                 return False
     return True
 
 
-def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) -> Iterator[JournalDamaged]:
-    """Checks the packs stored in the journal, and the index that records which versions need them."""
+def _packs(
+    db: sqlite3.Connection, row: RegisterRow, accepted: Change | None
+) -> Iterator[JournalDamaged]:
+    """Checks the packs stored in the journal, and the index that records which versions need
+    them."""
     repository = RepoId(row.repository)
     accepted = accepted if accepted and accepted.base.version >= row.synced else None
-    wanted = {(pack.sha256, "accepted", accepted.base.version + 1) for pack in accepted.packs} if accepted else set()
-    uses = db.execute("SELECT sha256, repository, role, version, sum FROM pack_uses WHERE repository = ?", (repository,))
+    wanted = (
+        {(pack.sha256, "accepted", accepted.base.version + 1) for pack in accepted.packs}
+        if accepted
+        else set()
+    )
+    uses = db.execute(
+        "SELECT sha256, repository, role, version, sum FROM pack_uses WHERE repository = ?",
+        (repository,),
+    )
     held = set()
     for *use, kept_sum in uses.fetchall():
         if use_sum(*use) != kept_sum:
             yield JournalDamaged(repository, Part.INDEX, "the index of packs in use is corrupt")
             return
         held.add((use[0], use[2], use[3]))
-    wanted |= {(sha256, "committed", version) for sha256, version in unsynced_uses(db, repository, row.synced)}
+    wanted |= {
+        (sha256, "committed", version)
+        for sha256, version in unsynced_uses(db, repository, row.synced)
+    }
     if not wanted <= held:
-        yield JournalDamaged(repository, Part.INDEX, "a needed pack is absent from the index of packs in use")
+        yield JournalDamaged(
+            repository, Part.INDEX, "a needed pack is absent from the index of packs in use"
+        )
         return
     for sha256 in sorted({sha256 for sha256, _, _ in held}):
-        kept = db.execute("SELECT sha256, pack, pack_index, sum FROM inline_packs WHERE sha256 = ?", (sha256,)).fetchone()
+        kept = db.execute(
+            "SELECT sha256, pack, pack_index, sum FROM inline_packs WHERE sha256 = ?", (sha256,)
+        ).fetchone()
         if kept is not None and pack_sum(*kept[:3]) != kept[3]:
             yield JournalDamaged(repository, Part.PACK, f"small pack {sha256} is corrupt")

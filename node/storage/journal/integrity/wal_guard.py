@@ -1,17 +1,22 @@
-"""Detects that another program has overwritten the journal's open files. Also checkpoints the log into the database.
+"""Detects that another program has overwritten the journal's open files. Also checkpoints the log
+into the database.
 
-SQLite would not notice the overwrite. It would keep using its caches, and the files would be unreadable after a restart. So
-this module checks two things after each transaction. It reads through SQLite's own descriptors, because opening new descriptors
-could fail, and closing them would drop SQLite's locks.
+SQLite would not notice the overwrite. It would keep using its caches, and the files would be
+unreadable after a restart. So this module checks two things after each transaction. It reads
+through SQLite's own descriptors, because opening new descriptors could fail, and closing them would
+drop SQLite's locks.
 
-    the log         the last frame of the previous transaction, found through SQLite's index. A frame's checksum covers all
-                    earlier frames, so an older, emptied or truncated log cannot contain that frame
+    the log         the last frame of the previous transaction, found through SQLite's index. A
+                    frame's checksum covers all earlier frames, so an older, emptied or truncated
+                    log cannot contain that frame
     the database    its stamp (``file_check.py``) and its size. An older copy has a different stamp
 
-Modification times would be weaker evidence: a copy may preserve them, and two writes within one clock tick get the same time.
+Modification times would be weaker evidence: a copy may preserve them, and two writes within one
+clock tick get the same time.
 
-SQLite would checkpoint during a commit, regardless of the files' content. Instead, the writer checkpoints between transactions,
-after checking both files, and gives the database a new stamp each time.
+SQLite would checkpoint during a commit, regardless of the files' content. Instead, the writer
+checkpoints between transactions, after checking both files, and gives the database a new stamp each
+time.
 
 References: https://www.sqlite.org/walformat.html, https://www.sqlite.org/fileformat2.html#walformat
 """
@@ -28,14 +33,17 @@ from node.storage.journal.integrity.path_guard import identity, open_files
 from node.storage.journal.startup import file_check
 
 CHECKPOINT_PAGES = 4000
-"""The log is checkpointed after 16 MiB. With SQLite's default of 1,000 pages, more pushes would wait for the extra fsyncs."""
+"""The log is checkpointed after 16 MiB. With SQLite's default of 1,000 pages, more pushes would
+wait for the extra fsyncs."""
 BUSY_FACTOR = 4
-"""While votes are being written, the checkpoint waits for a pause, until the log is this many times as long."""
+"""While votes are being written, the checkpoint waits for a pause, until the log is this many times
+as long."""
 RETRY_PAGES = 1000
 """If a reader has blocked a checkpoint, the checkpoint is retried after this many more pages."""
 
 _INDEX = struct.Struct("=14xHI4xII8s")
-"""The fields of the WAL index header: page size, frame count, checksum of the last frame, and salt."""
+"""The fields of the WAL index header: page size, frame count, checksum of the last frame, and
+salt."""
 _LOG_HEADER_BYTES = 32
 _FRAME_HEADER_BYTES = 24
 _ERASED_BYTES_MAX = _LOG_HEADER_BYTES + _FRAME_HEADER_BYTES + 4096
@@ -43,7 +51,8 @@ _ERASED_BYTES_MAX = _LOG_HEADER_BYTES + _FRAME_HEADER_BYTES + 4096
 
 
 class End(NamedTuple):
-    """The end of the log, with the salt and checksum of its last frame. The salt changes whenever the log restarts."""
+    """The end of the log, with the salt and checksum of its last frame.
+    The salt changes whenever the log restarts."""
 
     frames: int
     at: int
@@ -52,7 +61,8 @@ class End(NamedTuple):
 
 
 class WalGuard:
-    """Guards the journal's files while the connection is open. Use it only in the writer thread, or after that thread exits."""
+    """Guards the journal's files while the connection is open.
+    Use it only in the writer thread, or after that thread exits."""
 
     def __init__(self, database: Path, connection: sqlite3.Connection) -> None:
         """Raises ``OSError`` if the files at these paths were replaced after SQLite opened them."""
@@ -73,16 +83,22 @@ class WalGuard:
         self._due = max(CHECKPOINT_PAGES, self._end.frames + RETRY_PAGES)
 
     def overwritten(self) -> str:
-        """Returns an error message if the files were overwritten or are unreadable, otherwise "". Such damage is permanent."""
+        """Returns an error message if the files were overwritten or are unreadable, otherwise "".
+        Such damage is permanent."""
         try:
             if not self._is_database_intact():
                 return f"{self._paths[0]} was overwritten while this node was running"
-            return "" if self._is_log_intact() else f"{self._paths[1]} was overwritten while this node was running"
+            return (
+                ""
+                if self._is_log_intact()
+                else f"{self._paths[1]} was overwritten while this node was running"
+            )
         except OSError as error:
             return f"{self._paths[0]} cannot be read any more: {error.strerror}"
 
     def _is_database_intact(self) -> bool:
-        """Checks the file's stamp and size. A partly checkpointed VACUUM can leave the file larger than its header says."""
+        """Checks the file's stamp and size.
+        A partly checkpointed VACUUM can leave the file larger than its header says."""
         header = os.pread(self._database, file_check.HEADER_BYTES, 0)
         size = os.fstat(self._database).st_size
         stamp = file_check.stamp_in(header)
@@ -113,8 +129,9 @@ class WalGuard:
         return End(frames, at, salt, struct.pack(">II", *checksum))
 
     def copy_back(self, connection: sqlite3.Connection, idle: bool) -> None:
-        """Called after each transaction. Checkpoints if the log has grown by thousands of pages. Also checkpoints if another
-        connection has restarted the log with ``PRAGMA wal_checkpoint``, because the database then needs a new stamp.
+        """Called after each transaction. Checkpoints if the log has grown by thousands of pages.
+        Also checkpoints if another connection has restarted the log with ``PRAGMA wal_checkpoint``,
+        because the database then needs a new stamp.
 
         Raises:
             StorageError: another program has overwritten the files. They are left as they are.
@@ -124,8 +141,9 @@ class WalGuard:
             self._copy_back(connection, erase=False)
 
     def erase(self, connection: sqlite3.Connection) -> bool:
-        """Checkpoints and truncates the log, so that neither file contains a deleted row (K3). Returns false if a reader or a
-        full disk prevented that. Raises the same errors as ``copy_back``."""
+        """Checkpoints and truncates the log, so that neither file contains a deleted row (K3).
+        Returns false if a reader or a full disk prevented that. Raises the same errors as
+        ``copy_back``."""
         salt = self._read_end().salt
         try:
             self._copy_back(connection, erase=True)
@@ -136,7 +154,8 @@ class WalGuard:
         return self._end.salt != salt and os.fstat(self._log).st_size <= _ERASED_BYTES_MAX
 
     def _copy_back(self, connection: sqlite3.Connection, *, erase: bool) -> None:
-        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # schedule a retry in case of failure
+        # Schedule a retry in case of failure.
+        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt
         file_check.renew_stamp(connection, self._stamp)
         self._stamps = file_check.stamps(connection)
         reason = self.overwritten()

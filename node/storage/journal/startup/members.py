@@ -1,6 +1,7 @@
 """Compares the ``members`` setting with the original voters of the journal's repositories.
 
-Only node ids are compared, so addresses and keys may change. This works on old journals too, as every release stored voters.
+Only node ids are compared, so addresses and keys may change. This works on old journals too, as
+every release stored voters.
 """
 
 import sqlite3
@@ -15,8 +16,9 @@ from node.storage.journal.tables.rows import read_record_row
 def check_members(db: sqlite3.Connection, members: VoterSet) -> None:
     """Raises ``MembersChanged`` if there are repositories and none of them has these voters.
 
-    One matching repository is enough. Earlier releases let operators edit ``members``, so the repositories may have different
-    voters. After a handover the check passes, because the cluster's node list then replaces ``members``.
+    One matching repository is enough. Earlier releases let operators edit ``members``, so the
+    repositories may have different voters. After a handover the check passes, because the cluster's
+    node list then replaces ``members``.
     """
     stored = None
     for (repository,) in db.execute("SELECT repository FROM registers WHERE version > 0"):

@@ -1,11 +1,11 @@
 """Migrates a journal from format 4 (release c5eb477) to format 10, when the node opens it.
 
-The journal is copied first, and then changed in one transaction. After a crash or on a full disk it is still a complete
-journal of format 4, and the next start tries again.
+The journal is copied first, and then changed in one transaction. After a crash or on a full disk it
+is still a complete journal of format 4, and the next start tries again.
 
-Only the rows of ``registers`` differ between the formats. All other rows keep their bytes and their checksums. A register gets
-a new checksum only if its old ones match and its history is intact. Any other register keeps its old checksums, so the node
-finds it damaged and repairs it from its peers.
+Only the rows of ``registers`` differ between the formats. All other rows keep their bytes and their
+checksums. A register gets a new checksum only if its old ones match and its history is intact. Any
+other register keeps its old checksums, so the node finds it damaged and repairs it from its peers.
 """
 
 import sqlite3
@@ -31,8 +31,9 @@ OLD_SCHEMA_SUM = 2770846579119151411
 COPY_NAME = "format-4.sqlite"
 
 ACCESS_REPOSITORY_EXISTS = (
-    f"the repository {ACCESS_REPOSITORY} exists, and this release keeps access rights under that name. Nothing was migrated. "
-    f"Start all nodes with the old release, save the repository (git clone --mirror URL/{ACCESS_REPOSITORY}.git), "
+    f"the repository {ACCESS_REPOSITORY} exists, and this release keeps access rights under that "
+    "name. Nothing was migrated. Start all nodes with the old release, save the repository (git "
+    f"clone --mirror URL/{ACCESS_REPOSITORY}.git), "
     f"delete it (gitquorum repo delete {ACCESS_REPOSITORY}), and upgrade again"
 )
 
@@ -44,17 +45,24 @@ log = structlog.get_logger()
 
 
 def stored_format(database: Path) -> int | None:
-    """Returns the format as of the last checkpoint, or ``None`` if it cannot be read. Creates and locks no file."""
+    """Returns the format as of the last checkpoint, or ``None`` if it cannot be read.
+    Creates and locks no file."""
     uri = f"{database.absolute().as_uri()}?mode=ro&immutable=1"
-    with suppress(sqlite3.Error, UnicodeError, TypeError), closing(sqlite3.connect(uri, uri=True)) as db:
+    with (
+        suppress(sqlite3.Error, UnicodeError, TypeError),
+        closing(sqlite3.connect(uri, uri=True)) as db,
+    ):
         return int(db.execute("SELECT schema FROM identity").fetchone()[0])
     return None
 
 
-def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str, str], schema: Schema) -> None:
+def migrate(
+    db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str, str], schema: Schema
+) -> None:
     """Does nothing unless the journal has format 4.
 
-    ``stamp`` is the file's stamp (``file_check.py``). ``owner`` is the configured node and cluster. ``schema`` is the target.
+    ``stamp`` is the file's stamp (``file_check.py``). ``owner`` is the configured node and cluster.
+    ``schema`` is the target.
 
     Raises:
         JournalRefused: the operator has to act first.
@@ -66,7 +74,8 @@ def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str
         return
     if identity[:2] != owner:
         raise JournalRefused(
-            f"the journal belongs to {identity[0]} of cluster {identity[1]!r}; check node_id, cluster and data_dir"
+            f"the journal belongs to {identity[0]} of cluster {identity[1]!r}; check node_id, "
+            "cluster and data_dir"
         )
     _check(db)
     copy = database.with_name(COPY_NAME)
@@ -75,15 +84,19 @@ def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str
         db.execute("BEGIN IMMEDIATE")
         with db:
             damaged = _migrate_tables(db, schema)
-            db.execute("UPDATE identity SET schema = ?, sum = ?", (NEW_FORMAT, row_sum("identity", NEW_FORMAT, *identity)))
-            db.execute(f"PRAGMA application_id = {stamp}")  # format 4 did not record the database's stamp in the log
+            db.execute(
+                "UPDATE identity SET schema = ?, sum = ?",
+                (NEW_FORMAT, row_sum("identity", NEW_FORMAT, *identity)),
+            )
+            # Format 4 did not record the database's stamp in the log.
+            db.execute(f"PRAGMA application_id = {stamp}")
     except (OSError, sqlite3.Error) as error:
         if isinstance(error, sqlite3.Error) and not is_full(error):
             raise
         needed_mib = 2 * database.stat().st_size // 1024**2 + 1
         raise StorageError(
-            f"the journal was not migrated: {error}. Nothing is lost. The migration needs about {needed_mib} MiB "
-            f"in {database.parent}, and runs again at the next start"
+            f"the journal was not migrated: {error}. Nothing is lost. The migration needs about "
+            f"{needed_mib} MiB in {database.parent}, and runs again at the next start"
         ) from error
     log.info("journal migrated", kept=str(copy), found=damaged)
 
@@ -98,7 +111,9 @@ def _old_identity(db: sqlite3.Connection) -> tuple[object, ...] | None:
     says_old = number == OLD_FORMAT
     sums_as_old = row_sum("identity", OLD_FORMAT, *identity) == checksum
     if says_old != sums_as_old:
-        raise JournalDamaged(None, DamagedPart.DATABASE, "the node identity does not match its checksum")
+        raise JournalDamaged(
+            None, DamagedPart.DATABASE, "the node identity does not match its checksum"
+        )
     return tuple(identity) if says_old else None
 
 
@@ -110,13 +125,15 @@ def _check(db: sqlite3.Connection) -> None:
     if row_sum("schema", *schema) != OLD_SCHEMA_SUM:
         raise JournalDamaged(None, DamagedPart.DATABASE, "its tables do not match format 4")
     if db.execute(
-        "SELECT 1 FROM registers WHERE repository = ? AND (present OR in_doubt)", (ACCESS_REPOSITORY.key,)
+        "SELECT 1 FROM registers WHERE repository = ? AND (present OR in_doubt)",
+        (ACCESS_REPOSITORY.key,),
     ).fetchone():
         raise JournalRefused(ACCESS_REPOSITORY_EXISTS)
 
 
 def _copy(db: sqlite3.Connection, copy: Path) -> None:
-    """Copies the journal. Replaces any copy from an earlier attempt, because the old release may have run since then."""
+    """Copies the journal.
+    Replaces any copy from an earlier attempt, because the old release may have run since then."""
     partial = copy.with_suffix(".partial")
     for path in (copy, partial):
         path.unlink(missing_ok=True)
@@ -136,11 +153,12 @@ def _copy(db: sqlite3.Connection, copy: Path) -> None:
 
 def _migrate_tables(db: sqlite3.Connection, schema: Schema) -> list[str]:
     """Migrates the tables, and returns the repositories that are damaged and still need repair."""
-    statements = {name: str(sql) for _, name, _, sql in reversed(schema) if sql}  # tables before indexes
+    # Tables before indexes.
+    statements = {name: str(sql) for _, name, _, sql in reversed(schema) if sql}
     db.execute("CREATE TABLE old_registers AS SELECT * FROM registers")
     db.execute("DROP TABLE registers")
-    # Only an SQL comment has changed in the ``history`` table. SQLite documents how to edit a table without copying rows:
-    # https://www.sqlite.org/lang_altertable.html#otheralter
+    # Only an SQL comment has changed in the ``history`` table. SQLite documents how to edit a table
+    # without copying rows: https://www.sqlite.org/lang_altertable.html#otheralter
     db.execute("PRAGMA writable_schema = ON")
     db.execute("UPDATE sqlite_schema SET sql = ? WHERE name = 'history'", (statements["history"],))
     db.execute("PRAGMA writable_schema = OFF")
@@ -155,14 +173,16 @@ def _migrate_tables(db: sqlite3.Connection, schema: Schema) -> list[str]:
     damaged = [
         repository
         for repository, *value, checksum in db.execute(_OLD_VALUES)
-        if row_sum("registers value", repository, *value) != checksum or not _migrate_register(db, repository)
+        if row_sum("registers value", repository, *value) != checksum
+        or not _migrate_register(db, repository)
     ]
     db.execute("DROP TABLE old_registers")
     return damaged
 
 
 def _migrate_register(db: sqlite3.Connection, repository: RepoId) -> bool:
-    """Records the register's packs, so that they are not deleted as obsolete (K4). Returns false for a damaged register."""
+    """Records the register's packs, so that they are not deleted as obsolete (K4).
+    Returns false for a damaged register."""
     try:
         found, _ = read_record_row(db, repository)
         assert found is not None
@@ -173,14 +193,17 @@ def _migrate_register(db: sqlite3.Connection, repository: RepoId) -> bool:
     total = 0
     for pack in packs:
         checksum = row_sum("packs", repository, *pack)
-        db.execute("INSERT INTO packs VALUES (?, ?, ?, ?, ?, ?, ?, ?)", (repository, *pack, checksum))
+        db.execute(
+            "INSERT INTO packs VALUES (?, ?, ?, ?, ?, ?, ?, ?)", (repository, *pack, checksum)
+        )
         total ^= checksum
     write_row(db, row._replace(packs_sum=total))
     return True
 
 
 def _packs(db: sqlite3.Connection, row: RegisterRow) -> list[tuple[object, ...]]:
-    """Returns each pack used since the repository was last deleted, together with the last version that used the pack."""
+    """Returns each pack used since the repository was last deleted, together with the last version
+    that used the pack."""
     packs: dict[str, tuple[object, ...]] = {}
     count = 0
     with closing(versions.plain(db, row.repository, row.floor, row.version)) as history:
@@ -188,9 +211,17 @@ def _packs(db: sqlite3.Connection, row: RegisterRow) -> list[tuple[object, ...]]
             entry.check_change()
             count += 1
             for pack in read_change(entry.change).packs:
-                packs[pack.name] = pack.sha256, pack.size_bytes, pack.index_sha256, pack.index_size_bytes, entry.version
+                packs[pack.name] = (
+                    pack.sha256,
+                    pack.size_bytes,
+                    pack.index_sha256,
+                    pack.index_size_bytes,
+                    entry.version,
+                )
     if count != row.version - row.floor:
-        raise JournalDamaged(RepoId(row.repository), DamagedPart.HISTORY, "a committed change is missing")
+        raise JournalDamaged(
+            RepoId(row.repository), DamagedPart.HISTORY, "a committed change is missing"
+        )
     return [(name, *columns) for name, columns in packs.items()]
 
 

@@ -1,7 +1,8 @@
 """Completes the ``node.toml`` of a node whose journal is about to be migrated from format 4.
 
-Release c5eb477 had no accounts, so its clients send no token and its settings have no ``access``. The current default would
-lock those clients out. A cluster on loopback addresses therefore stays open. For any other cluster, the operator has to choose.
+Release c5eb477 had no accounts, so its clients send no token and its settings have no ``access``.
+The current default would lock those clients out. A cluster on loopback addresses therefore stays
+open. For any other cluster, the operator has to choose.
 """
 
 import os
@@ -19,7 +20,8 @@ from node.storage.journal.startup.migration import OLD_FORMAT, stored_format
 
 OPEN = 'access = "open"'
 STAYS_OPEN = (
-    f"this cluster was made before accounts existed, so node.toml now has {OPEN}: anyone on this machine can read and write. "
+    f"this cluster was made before accounts existed, so node.toml now has {OPEN}: anyone on this "
+    "machine can read and write. "
     'To require tokens, set access = "tokens" on every node and restart them all'
 )
 CHOICES = f"""\
@@ -37,9 +39,14 @@ If clients use host names that are not in members or public_url:
 
 
 def journal_format(config_path: Path) -> int | None:
-    """Returns the format of the node's journal, even if the node's settings are invalid under the current rules."""
+    """Returns the format of the node's journal, even if the node's settings are invalid under the
+    current rules."""
     data_dir = _setting(config_path, "data_dir")
-    return stored_format(config_path.resolve().parent / data_dir / FOLDER_NAME / FILE_NAME) if data_dir else None
+    return (
+        stored_format(config_path.resolve().parent / data_dir / FOLDER_NAME / FILE_NAME)
+        if data_dir
+        else None
+    )
 
 
 def migrate_settings(config_path: Path) -> bool:
@@ -48,7 +55,8 @@ def migrate_settings(config_path: Path) -> bool:
 
 
 def keep_open(config_path: Path) -> bool:
-    """Adds ``access = "open"`` to the config file if the file has no ``access`` setting. Returns whether the file changed.
+    """Adds ``access = "open"`` to the config file if the file has no ``access`` setting. Returns
+    whether the file changed.
 
     Raises:
         JournalRefused: the operator has to edit the file.
@@ -59,17 +67,23 @@ def keep_open(config_path: Path) -> bool:
     try:
         local = Config.from_file(config_path).is_local
     except ValidationError as error:
-        if not any(isinstance(each.get("ctx", {}).get("error"), TlsMissing) for each in error.errors()):
+        if not any(
+            isinstance(each.get("ctx", {}).get("error"), TlsMissing) for each in error.errors()
+        ):
             raise
         local = False
     if not local:
         raise JournalRefused(f"{config_path}: {CHOICES}")
     try:
-        _prepend(config_path.resolve(), f'{OPEN}  # added by the upgrade; "tokens" requires accounts\n')
+        _prepend(
+            config_path.resolve(), f'{OPEN}  # added by the upgrade; "tokens" requires accounts\n'
+        )
     except OSError as error:
         raise JournalRefused(
-            f"the data is from a release without accounts, and {config_path} cannot be updated ({error.strerror}). "
-            f'At the top of that file, add {OPEN} to allow clients without a token, or access = "tokens" to require one'
+            f"the data is from a release without accounts, and {config_path} cannot be updated "
+            f"({error.strerror}). "
+            f"At the top of that file, add {OPEN} to allow clients without a token, "
+            'or access = "tokens" to require one'
         ) from error
     return True
 
@@ -84,7 +98,8 @@ def _setting(config_path: Path, name: str) -> str:
 
 
 def _prepend(path: Path, line: str) -> None:
-    """Prepends a line. Preserves the file's owner and mode, because the file may contain the broker's password."""
+    """Prepends a line.
+    Preserves the file's owner and mode, because the file may contain the broker's password."""
     status = path.stat()
     temporary = path.with_name(f"{path.name}.new")
     try:

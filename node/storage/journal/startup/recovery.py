@@ -1,16 +1,20 @@
-"""Recovers automatically from an untrustworthy journal at startup. The files are preserved, and the node rejoins (R4).
+"""Recovers automatically from an untrustworthy journal at startup. The files are preserved, and the
+node rejoins (R4).
 
-- If the file is not a journal, is incomplete or could not be rebuilt, it is moved to ``.journal/damaged-…``. The node then
-  fills a new journal from its peers.
-- If acceptor records are damaged, they are dropped with their related rows. The remaining rows are not trusted either.
+- If the file is not a journal, is incomplete or could not be rebuilt, it is moved to
+  ``.journal/damaged-…``. The node then fills a new journal from its peers.
+- If acceptor records are damaged, they are dropped with their related rows. The remaining rows are
+  not trusted either.
 - If this process knows that a write was lost, the files stay as they are.
 
-In all three cases the node is durably marked as rejoining, and answers nothing until it has relearned everything from a
-majority. A journal of another node, cluster or format is refused rather than treated as damaged. A journal is also refused if a
-missing feature, a missing permission or a lack of memory prevents reading it.
+In all three cases the node is durably marked as rejoining, and answers nothing until it has
+relearned everything from a majority. A journal of another node, cluster or format is refused rather
+than treated as damaged. A journal is also refused if a missing feature, a missing permission or a
+lack of memory prevents reading it.
 
-The process may be killed between creating the new journal and marking it as rejoining. So every start sets the mark if the
-journal is new but the data directory was used before. Otherwise such nodes could found a new, empty cluster.
+The process may be killed between creating the new journal and marking it as rejoining. So every
+start sets the mark if the journal is new but the data directory was used before. Otherwise such
+nodes could found a new, empty cluster.
 """
 
 import os
@@ -27,7 +31,13 @@ from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.incarnations import FIRST
 from node.storage.errors import permission_denied
 from node.storage.journal.errors import DAMAGE, primary_code, storage_error
-from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, check_sqlite, open_database, sync_directory
+from node.storage.journal.schema import (
+    FILE_NAME,
+    FOLDER_NAME,
+    check_sqlite,
+    open_database,
+    sync_directory,
+)
 from node.storage.journal.startup.file_check import CLOSED, abandon, repositories_in, stamp_of
 from node.storage.journal.startup.file_check import check as check_files
 from node.storage.journal.tables import epochs
@@ -39,8 +49,11 @@ _FILES = (FILE_NAME, f"{FILE_NAME}-wal", f"{FILE_NAME}-shm")
 log = structlog.get_logger()
 
 
-def open_checked(data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
-    """Like ``open_database``, but recovers from damage. If writes are known to be missing, ``lost`` gives the reason."""
+def open_checked(
+    data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool
+) -> tuple[sqlite3.Connection, Identity]:
+    """Like ``open_database``, but recovers from damage.
+    If writes are known to be missing, ``lost`` gives the reason."""
     connection, identity = _open_checked(data_dir, node, cluster, untouched)
     try:
         reason = lost or _earlier_use(connection, data_dir)
@@ -50,12 +63,17 @@ def open_checked(data_dir: Path, node: NodeId, cluster: str, lost: str, untouche
         abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
         raise storage_error(error) from error
     if identity.incarnation == FIRST and (kept := moved_aside(data_dir / FOLDER_NAME)):
-        log.warning("earlier journal found", kept=str(kept[0]), advice="gitquorum doctor tells whether it can be put back")
+        log.warning(
+            "earlier journal found",
+            kept=str(kept[0]),
+            advice="gitquorum doctor tells whether it can be put back",
+        )
     return connection, identity
 
 
 def check_access(data_dir: Path) -> None:
-    """Raises ``UnsupportedEnvironment`` or ``PermissionDenied`` if the environment prevents access to the journal's files."""
+    """Raises ``UnsupportedEnvironment`` or ``PermissionDenied`` if the environment prevents access
+    to the journal's files."""
     check_sqlite()
     folder = data_dir / FOLDER_NAME
     for path in (data_dir, data_dir / LOCK_NAME, folder, *(folder / name for name in _FILES)):
@@ -72,21 +90,32 @@ def moved_aside(folder: Path) -> list[Path]:
 
 
 def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
-    """Detects a new journal in a used data directory. Such a node must not found a cluster. Returns the evidence, or ""."""
-    if epochs.read_member_record(db).state is not MemberState.NEW or db.execute("SELECT 1 FROM registers").fetchone():
+    """Detects a new journal in a used data directory. Such a node must not found a cluster.
+    Returns the evidence, or ""."""
+    if (
+        epochs.read_member_record(db).state is not MemberState.NEW
+        or db.execute("SELECT 1 FROM registers").fetchone()
+    ):
         return ""
     kept = moved_aside(data_dir / FOLDER_NAME)
     if kept:
-        reason = f"its journal was moved to {FOLDER_NAME}/{kept[0].name} (gitquorum doctor tells whether it can be put back)"
+        reason = (
+            f"its journal was moved to {FOLDER_NAME}/{kept[0].name} (gitquorum doctor tells "
+            "whether it can be put back)"
+        )
     elif repositories := repositories_in(data_dir):
         reason = f"{FILE_NAME} is new, but there are repositories ({', '.join(repositories)} …)"
     else:
         return ""
-    log.error("journal lost", reason=reason, kept=str(kept[0]) if kept else "nothing was left of it")
+    log.error(
+        "journal lost", reason=reason, kept=str(kept[0]) if kept else "nothing was left of it"
+    )
     return reason
 
 
-def _open_checked(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
+def _open_checked(
+    data_dir: Path, node: NodeId, cluster: str, untouched: bool
+) -> tuple[sqlite3.Connection, Identity]:
     try:
         check_header(data_dir / FOLDER_NAME / FILE_NAME)
         check_files(data_dir, data_dir / FOLDER_NAME / FILE_NAME)
@@ -128,7 +157,8 @@ def damaged_records(db: sqlite3.Connection) -> list[str]:
 
 
 def lose(db: sqlite3.Connection, reason: str) -> None:
-    """Marks the node as rejoining, and drops unreadable rows and rows with unknown keys, in one transaction."""
+    """Marks the node as rejoining, and drops unreadable rows and rows with unknown keys, in one
+    transaction."""
     db.execute("BEGIN IMMEDIATE")
     try:
         epochs.mark_lost(db, reason, time.time_ns() // 1_000_000)
@@ -140,15 +170,19 @@ def lose(db: sqlite3.Connection, reason: str) -> None:
 
 
 def drop_damaged(db: sqlite3.Connection) -> None:
-    """Drops damaged rows. Allowed only while the node is marked as rejoining, so that it relearns them from a majority."""
+    """Drops damaged rows.
+    Allowed only while the node is marked as rejoining, so that it relearns them from a majority."""
     for repository in damaged_records(db):
         db.execute("DELETE FROM registers WHERE repository = ?", (repository,))
     for table in epochs.REPOSITORY_TABLES[1:]:
-        db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
+        db.execute(
+            f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)"
+        )
 
 
 def check_header(path: Path) -> None:
-    """Checks the header. SQLite mistakes some header damage for an unsupported format, and then refuses to read or write.
+    """Checks the header. SQLite mistakes some header damage for an unsupported format, and then
+    refuses to read or write.
 
     Raises:
         JournalDamaged: it is not the kind of database that this program creates.
@@ -170,7 +204,10 @@ def check_header(path: Path) -> None:
 
 def _move_aside(folder: Path) -> str:
     """Returns the folder to which the files were moved."""
-    aside = folder / f"damaged-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{time.time_ns() % 1_000_000:06}"
+    aside = (
+        folder
+        / f"damaged-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{time.time_ns() % 1_000_000:06}"
+    )
     try:
         left = [folder / name for name in _FILES if (folder / name).exists()]
         if not left:
@@ -184,12 +221,15 @@ def _move_aside(folder: Path) -> str:
         sync_directory(aside)
         sync_directory(folder)
     except OSError as error:
-        raise StorageError(f"the damaged journal cannot be moved aside: {error.strerror}") from error
+        raise StorageError(
+            f"the damaged journal cannot be moved aside: {error.strerror}"
+        ) from error
     return str(aside)
 
 
 def _interrupted_move(folder: Path) -> Path | None:
-    """Finds the target folder of an interrupted move. It contains a database whose log has yet to be moved there."""
+    """Finds the target folder of an interrupted move.
+    It contains a database whose log has yet to be moved there."""
     for aside in moved_aside(folder)[-1:]:
         if stamp_of(aside / FILE_NAME) != CLOSED and not (aside / f"{FILE_NAME}-wal").exists():
             return aside

@@ -1,6 +1,6 @@
-"""Reopens the journal after its files have disappeared, without restarting the process. It waits indefinitely for the disk to
-return. If the original files are back, as after a brief unmount, the node trusts them. Otherwise the node relearns everything
-from its peers (R4).
+"""Reopens the journal after its files have disappeared, without restarting the process. It waits
+indefinitely for the disk to return. If the original files are back, as after a brief unmount, the
+node trusts them. Otherwise the node relearns everything from its peers (R4).
 """
 
 import asyncio
@@ -12,17 +12,22 @@ from node.ports.errors import StorageError
 from node.storage.journal.journal import SqliteJournal
 
 PAUSE_S = 1.0
-"""The pause before each attempt, including the first. It gives another program time to finish removing or replacing the folder,
-and prevents a busy loop if the node loses its journal repeatedly."""
+"""The pause before each attempt, including the first. It gives another program time to finish
+removing or replacing the folder, and prevents a busy loop if the node loses its journal
+repeatedly."""
 
 log = structlog.get_logger()
 
 Open = Callable[[str], SqliteJournal]
-"""A blocking function that opens the journal. It passes its argument to the ``lost`` parameter of ``SqliteJournal.open``."""
+"""A blocking function that opens the journal.
+It passes its argument to the ``lost`` parameter of ``SqliteJournal.open``."""
 
 
-async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], None]) -> SqliteJournal:
-    """Closes ``old`` and returns the reopened journal. While waiting, calls ``say`` with each new reason for the delay."""
+async def reopen_journal(
+    old: SqliteJournal, open_: Open, say: Callable[[str], None]
+) -> SqliteJournal:
+    """Closes ``old`` and returns the reopened journal.
+    While waiting, calls ``say`` with each new reason for the delay."""
     told = ""
     while True:
         await asyncio.sleep(PAUSE_S)
@@ -33,7 +38,8 @@ async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], N
             try:
                 await old.close()
                 journal = await _opened(open_, lost)
-            except Exception as error:  # retry after any error, since no other task reopens the journal
+            except Exception as error:
+                # Retry after any error, since no other task reopens the journal.
                 wants, fault = f"its disk: {error}", not isinstance(error, StorageError | OSError)
             else:
                 log.warning("journal reopened", reason=old.gone, rejoins=bool(lost))

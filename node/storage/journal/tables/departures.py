@@ -1,15 +1,22 @@
 """The tombstone that stays in the journal after this node deletes its copy of a repository (P7).
 
-One row stays in ``registers``, at version 0. It records a voter set that excludes this node, and a position at which that set
-applied. The row promises that set's first ballot (P11). So the node refuses the ballots of earlier voter sets, even if it
-copies the repository again. The row takes the next sequence number, so the deleted history's numbers are never reused.
+One row stays in ``registers``, at version 0. It records a voter set that excludes this node, and a
+position at which that set applied. The row promises that set's first ballot (P11). So the node
+refuses the ballots of earlier voter sets, even if it copies the repository again. The row takes the
+next sequence number, so the deleted history's numbers are never reused.
 """
 
 import sqlite3
 
 from node.protocol.messages import Moved
 from node.protocol.model.ids import RepoId
-from node.storage.journal.codec import VoterExtras, read_change, read_extras, read_voters, voters_to_text
+from node.storage.journal.codec import (
+    VoterExtras,
+    read_change,
+    read_extras,
+    read_voters,
+    voters_to_text,
+)
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import RegisterRow, read_row, write_row
 
@@ -19,9 +26,20 @@ SEQUENCE = """(
 """The query for the highest sequence number of any change or departure."""
 
 PARSED_MAX = 1000
-"""Up to this many changes, transaction ids are found by parsing the changes. Above it, scanning ``history_txns`` is cheaper."""
+"""Up to this many changes, transaction ids are found by parsing the changes.
+Above it, scanning ``history_txns`` is cheaper."""
 
-_TABLES = ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks", "history_keys", "pack_uses")
+_TABLES = (
+    "accepted",
+    "refs",
+    "packs",
+    "files",
+    "locks",
+    "history",
+    "history_blocks",
+    "history_keys",
+    "pack_uses",
+)
 
 
 def depart(db: sqlite3.Connection, repository: RepoId, moved: Moved) -> bool:
@@ -34,7 +52,10 @@ def depart(db: sqlite3.Connection, repository: RepoId, moved: Moved) -> bool:
     for table in _TABLES:
         db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))
     db.execute("DELETE FROM inline_packs WHERE sha256 NOT IN (SELECT sha256 FROM pack_uses)")
-    promised = max((row.promised_round, row.promised_node, row.promised_attempt), (moved.voters.first_round, "", 0))
+    promised = max(
+        (row.promised_round, row.promised_node, row.promised_attempt),
+        (moved.voters.first_round, "", 0),
+    )
     voters = voters_to_text(moved.voters, VoterExtras(departed_at=moved.committed))
     write_row(db, RegisterRow(repository, *promised, sequence=sequence, voters=voters))
     return True
@@ -52,4 +73,7 @@ def _drop_txns(db: sqlite3.Connection, row: RegisterRow) -> None:
         return
     for kept in list(versions.rows(db, row.repository, 0, row.version)):
         kept.check_change()
-        db.executemany("DELETE FROM history_txns WHERE txn = ?", [(txn,) for txn in read_change(kept.change).txns])
+        db.executemany(
+            "DELETE FROM history_txns WHERE txn = ?",
+            [(txn,) for txn in read_change(kept.change).txns],
+        )

@@ -1,11 +1,13 @@
-"""Stores the journal's own incarnation and member record, and the known incarnations of other nodes (R4).
+"""Stores the journal's own incarnation and member record, and the known incarnations of other nodes
+(R4).
 
-    life       one row: counts of starts and of writes (acceptor records, grants), and the member record
+    life       one row: counts of starts and of writes (acceptor records, grants), and the member
+               record
     enrolled   newer incarnations of other nodes; each is stored before this node grants it
     seen       the newest epoch that this node has seen from each peer; written lazily
 
-Everything except ``seen`` is durable when the call returns. A start is counted before the journal is used for anything else. A
-write is counted in its own transaction.
+Everything except ``seen`` is durable when the call returns. A start is counted before the journal
+is used for anything else. A write is counted in its own transaction.
 """
 
 import asyncio
@@ -36,7 +38,8 @@ Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
 
 RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
-"""The size limit for the accepted changes in one page of records. A page always contains at least one record."""
+"""The size limit for the accepted changes in one page of records.
+A page always contains at least one record."""
 
 REPOSITORY_TABLES = (
     "registers",
@@ -66,19 +69,23 @@ CREATE TABLE seen (node TEXT PRIMARY KEY, life TEXT NOT NULL, sum INTEGER NOT NU
 """
 
 DAMAGED = "its record of node incarnations is not what was written"
-"""The reason shown when damage to these tables forces the node to rejoin. Rejoining restores the granted incarnations too."""
+"""The reason shown when damage to these tables forces the node to rejoin.
+Rejoining restores the granted incarnations too."""
 
 
 def create(db: sqlite3.Connection) -> None:
     """Creates the rows, in the transaction that creates the other tables."""
     for statement in TABLES.split(";\n"):
         db.execute(statement)
-    db.execute("INSERT INTO life VALUES (1, 0, '', 0, 0, ?, '[]', '', 0, 0, 0)", (MemberState.NEW.value,))
+    db.execute(
+        "INSERT INTO life VALUES (1, 0, '', 0, 0, ?, '[]', '', 0, 0, 0)", (MemberState.NEW.value,)
+    )
     _seal(db)
 
 
 def count_start(db: sqlite3.Connection) -> None:
-    """Durably counts a start, before this process sends anything. If these rows are damaged, the node has to rejoin."""
+    """Durably counts a start, before this process sends anything.
+    If these rows are damaged, the node has to rejoin."""
     db.execute("BEGIN IMMEDIATE")
     (kept,) = db.execute("SELECT sum FROM life").fetchone() or (None,)
     if kept != _sum(db):
@@ -86,24 +93,30 @@ def count_start(db: sqlite3.Connection) -> None:
         since_ms = time.time_ns() // 1_000_000
         row = (MemberState.REJOINING.value, DAMAGED, since_ms)
         db.execute("INSERT OR IGNORE INTO life VALUES (1, 0, '', 0, 0, '', '[]', '', 0, 0, 0)")
-        db.execute("UPDATE life SET state = ?, founders = '[]', reason = ?, since_ms = ?, tried = 0", row)
+        db.execute(
+            "UPDATE life SET state = ?, founders = '[]', reason = ?, since_ms = ?, tried = 0", row
+        )
     if unrestored.is_damaged(db):
         mark_lost(db, unrestored.DAMAGED, time.time_ns() // 1_000_000)
         unrestored.replace(db, ())
-    db.execute("UPDATE life SET boot = boot + 1, nonce = ?, began = writes", (secrets.token_hex(8),))
+    db.execute(
+        "UPDATE life SET boot = boot + 1, nonce = ?, began = writes", (secrets.token_hex(8),)
+    )
     _seal(db)
     db.execute("COMMIT")
 
 
 def mark_lost(db: sqlite3.Connection, reason: str, at_ms: int) -> None:
-    """Marks the node as rejoining because the journal has lost a write. Call it in a transaction, before anything is sent."""
+    """Marks the node as rejoining because the journal has lost a write.
+    Call it in a transaction, before anything is sent."""
     row = (MemberState.REJOINING.value, reason, at_ms, MemberState.REJOINING.value)
     db.execute("UPDATE life SET state = ?, reason = ?, since_ms = ? WHERE state != ?", row)
     _seal(db)
 
 
 def mark_torn(db: sqlite3.Connection) -> None:
-    """Marks the database as untrusted, even if it is readable. Call it in a transaction, and only while the node rejoins."""
+    """Marks the database as untrusted, even if it is readable.
+    Call it in a transaction, and only while the node rejoins."""
     if read_member_record(db).state is not MemberState.REJOINING:
         raise StorageError("a journal may be rewritten only while its node is rejoining")
     _write_torn(db, torn=True)
@@ -125,7 +138,12 @@ def is_torn(db: sqlite3.Connection) -> bool:
 
 
 def _sum(db: sqlite3.Connection) -> int:
-    row = db.execute("SELECT boot, nonce, began, state, founders, reason, since_ms, tried FROM life").fetchone() or ()
+    row = (
+        db.execute(
+            "SELECT boot, nonce, began, state, founders, reason, since_ms, tried FROM life"
+        ).fetchone()
+        or ()
+    )
     enrolled = db.execute("SELECT node, incarnation, life FROM enrolled ORDER BY node").fetchall()
     return row_sum("life", *row, *(column for each in enrolled for column in each))
 
@@ -135,7 +153,8 @@ def _seal(db: sqlite3.Connection) -> None:
 
 
 class SqliteEpochs:
-    """Implements ``ports.Epochs``. Its fields cache the rows, and are updated only after the rows are durable."""
+    """Implements ``ports.Epochs``.
+    Its fields cache the rows, and are updated only after the rows are durable."""
 
     def __init__(self, journal: str, db: sqlite3.Connection, left: unrestored.Unrestored) -> None:
         self._journal = journal
@@ -144,17 +163,26 @@ class SqliteEpochs:
         enrolled = db.execute("SELECT node, incarnation FROM enrolled").fetchall()
         self._enrolled = {NodeId(node): incarnation for node, incarnation in enrolled}
         rows = db.execute("SELECT node, life, sum FROM seen").fetchall()
-        whole = [(node, epoch) for node, epoch, kept in rows if row_sum("seen", node, epoch) == kept]
-        self.seen: Mapping[NodeId, JournalEpoch] = {NodeId(node): epoch_from_text(epoch) for node, epoch in whole}
+        whole = [
+            (node, epoch) for node, epoch, kept in rows if row_sum("seen", node, epoch) == kept
+        ]
+        self.seen: Mapping[NodeId, JournalEpoch] = {
+            NodeId(node): epoch_from_text(epoch) for node, epoch in whole
+        }
         self.unrestored = left
-        self._written = False  # whether the current transaction raised the write count; writer thread only
+        # Whether the current transaction raised the write count; writer thread only.
+        self._written = False
         self.forgot = False  # whether the current transaction deleted history; writer thread only
 
     def begin(
-        self, submit: Submit, submit_unhurried: Submit, run: Run, dropping: Callable[[sqlite3.Connection, RepoId], None]
+        self,
+        submit: Submit,
+        submit_unhurried: Submit,
+        run: Run,
+        dropping: Callable[[sqlite3.Connection, RepoId], None],
     ) -> None:
-        """Sets the functions that run writes and reads on the journal's own threads. The ``dropping`` callback runs before a
-        repository's rows are deleted."""
+        """Sets the functions that run writes and reads on the journal's own threads. The
+        ``dropping`` callback runs before a repository's rows are deleted."""
         self._dropping = dropping
         self._submit = submit
         self._submit_unhurried = submit_unhurried
@@ -165,20 +193,38 @@ class SqliteEpochs:
         return merged(tuple(self._enrolled.items())) if self._enrolled else ()
 
     async def found(self, founders: Sequence[str], at_ms: int) -> None:
-        await self._stand(MemberRecord(MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=self.member_record.tried))
+        await self._stand(
+            MemberRecord(
+                MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=self.member_record.tried
+            )
+        )
 
     async def add_founders(self, founders: Sequence[str]) -> None:
-        await self._submit(lambda db: _write_member_record(db, replace(read_member_record(db), founders=tuple(founders))))
-        self.member_record = replace(self.member_record, founders=merge_founders(self.member_record.founders, founders))
+        await self._submit(
+            lambda db: _write_member_record(
+                db, replace(read_member_record(db), founders=tuple(founders))
+            )
+        )
+        self.member_record = replace(
+            self.member_record, founders=merge_founders(self.member_record.founders, founders)
+        )
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        rejoining = replace(self.member_record, state=MemberState.REJOINING, reason=str(reason), since_ms=at_ms)
-        await self._stand(self.member_record if self.member_record.state is MemberState.REJOINING else rejoining)
+        rejoining = replace(
+            self.member_record, state=MemberState.REJOINING, reason=str(reason), since_ms=at_ms
+        )
+        await self._stand(
+            self.member_record if self.member_record.state is MemberState.REJOINING else rejoining
+        )
 
     async def keep_attempt(self, incarnation: int) -> None:
-        await self._stand(replace(self.member_record, tried=max(self.member_record.tried, incarnation)))
+        await self._stand(
+            replace(self.member_record, tried=max(self.member_record.tried, incarnation))
+        )
 
-    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
+    async def clear_rejoining(
+        self, incarnation: int, incarnations: Incarnations, at_ms: int
+    ) -> None:
         known = merged(self.incarnations, incarnations)
         record = MemberRecord(MemberState.MEMBER, since_ms=at_ms, tried=self.member_record.tried)
         await self._submit(lambda db: _clear(db, record, incarnation, known))
@@ -191,27 +237,42 @@ class SqliteEpochs:
         self._enrolled[node] = max(self._enrolled.get(node, FIRST), known[0])
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
-    def _enrol(self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-        """Stores a granted incarnation. This raises the write count, so peers notice if a journal rollback loses the grant."""
+    def _enrol(
+        self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str
+    ) -> tuple[int, str]:
+        """Stores a granted incarnation.
+        This raises the write count, so peers notice if a journal rollback loses the grant."""
         changes = db.total_changes
         known = _enrol(db, node, incarnation, epoch)
         if db.total_changes != changes:
             self.count(db)
         return known
 
-    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch], *, unhurried: bool = False) -> None:
+    async def keep_seen(
+        self, seen: Mapping[NodeId, JournalEpoch], *, unhurried: bool = False
+    ) -> None:
         submit = self._submit_unhurried if unhurried else self._submit
         texts = [(str(node), epoch_to_text(epoch)) for node, epoch in seen.items()]
         rows = [(*row, row_sum("seen", *row)) for row in texts]
-        await submit(lambda db: db.executemany("INSERT OR REPLACE INTO seen VALUES (?, ?, ?)", rows).rowcount)
+        await submit(
+            lambda db: db.executemany("INSERT OR REPLACE INTO seen VALUES (?, ?, ?)", rows).rowcount
+        )
         self.seen = {**self.seen, **seen}
 
-    async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:
-        page: tuple[list[HeldRecord], bool] = await self._run(lambda db: read_records(db, after, limit, members))
+    async def records(
+        self, after: str, limit: int, members: VoterSet
+    ) -> tuple[Sequence[HeldRecord], bool]:
+        page: tuple[list[HeldRecord], bool] = await self._run(
+            lambda db: read_records(db, after, limit, members)
+        )
         return page
 
-    async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
-        found: dict[RepoId, HeldRecord | None] = await self._run(lambda db: _read_named(db, repositories, members))
+    async def records_of(
+        self, repositories: Sequence[RepoId], members: VoterSet
+    ) -> Mapping[RepoId, HeldRecord | None]:
+        found: dict[RepoId, HeldRecord | None] = await self._run(
+            lambda db: _read_named(db, repositories, members)
+        )
         return found
 
     def unrestored_page(self, after: str, limit: int) -> Sequence[RepoId]:
@@ -233,7 +294,8 @@ class SqliteEpochs:
         await asyncio.shield(removing)  # the rows are removed even if the caller is cancelled
 
     def count(self, db: sqlite3.Connection) -> None:
-        """Increments the write count. Call it in the same transaction that writes an acceptor record."""
+        """Increments the write count.
+        Call it in the same transaction that writes an acceptor record."""
         db.execute("UPDATE life SET writes = writes + 1")
         self._written = True
 
@@ -256,35 +318,49 @@ class SqliteEpochs:
         self._remember(record)
 
     def _remember(self, record: MemberRecord) -> None:
-        self.member_record = replace(record, founders=merge_founders(self.member_record.founders, record.founders))
+        self.member_record = replace(
+            record, founders=merge_founders(self.member_record.founders, record.founders)
+        )
 
 
 def rewrite_unchanged(db: sqlite3.Connection) -> None:
-    """Causes a write and a sync, but changes nothing. It takes two steps, because SQLite skips a write of the same value."""
+    """Causes a write and a sync, but changes nothing.
+    It takes two steps, because SQLite skips a write of the same value."""
     db.execute("UPDATE life SET writes = writes + 1")
     db.execute("UPDATE life SET writes = writes - 1")
 
 
 def read_epoch(db: sqlite3.Connection, journal: str) -> JournalEpoch:
     (incarnation,) = db.execute("SELECT incarnation FROM identity").fetchone()
-    boot, boot_id, writes, writes_at_boot = db.execute("SELECT boot, nonce, writes, began FROM life").fetchone()
+    boot, boot_id, writes, writes_at_boot = db.execute(
+        "SELECT boot, nonce, writes, began FROM life"
+    ).fetchone()
     return JournalEpoch(incarnation, journal, boot, boot_id, writes, writes_at_boot)
 
 
 def read_member_record(db: sqlite3.Connection) -> MemberRecord:
-    state, founders, *rest = db.execute("SELECT state, founders, reason, since_ms, tried FROM life").fetchone()
-    return MemberRecord(MemberState(state), msgspec.json.decode(founders, type=tuple[str, ...]), *rest)
+    state, founders, *rest = db.execute(
+        "SELECT state, founders, reason, since_ms, tried FROM life"
+    ).fetchone()
+    return MemberRecord(
+        MemberState(state), msgspec.json.decode(founders, type=tuple[str, ...]), *rest
+    )
 
 
-def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterSet) -> tuple[list[HeldRecord], bool]:
-    """Returns one page in key order, and whether more follow. If a repository was never created, its voters are ``members``.
+def read_records(
+    db: sqlite3.Connection, after: str, limit: int, members: VoterSet
+) -> tuple[list[HeldRecord], bool]:
+    """Returns one page in key order, and whether more follow. If a repository was never created,
+    its voters are ``members``.
 
     Raises:
         JournalDamaged: a record is corrupt, and must not be sent.
     """
     page: list[HeldRecord] = []
     size_bytes = 0
-    names = db.execute("SELECT repository FROM registers WHERE repository > ? ORDER BY repository", (after,))
+    names = db.execute(
+        "SELECT repository FROM registers WHERE repository > ? ORDER BY repository", (after,)
+    )
     for (repository,) in names:
         row, text = read_row(db, RepoId(repository))
         assert row is not None
@@ -295,10 +371,17 @@ def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterS
     return page, False
 
 
-def _read_named(db: sqlite3.Connection, repositories: Sequence[RepoId], members: VoterSet) -> dict[RepoId, HeldRecord | None]:
+def _read_named(
+    db: sqlite3.Connection, repositories: Sequence[RepoId], members: VoterSet
+) -> dict[RepoId, HeldRecord | None]:
     found: dict[RepoId, HeldRecord | None] = {}
     size_bytes = 0
-    stored = {key for (key,) in db.execute(f"SELECT repository FROM registers WHERE repository {AMONG}", among(repositories))}
+    stored = {
+        key
+        for (key,) in db.execute(
+            f"SELECT repository FROM registers WHERE repository {AMONG}", among(repositories)
+        )
+    }
     for repository in repositories:
         with suppress(JournalDamaged):  # the scrub repairs it
             row, text = read_row(db, repository) if repository in stored else (None, None)
@@ -313,12 +396,17 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
     moved = departure(row)
     voters = read_voters(row.voters) if row.voters is not None else members
     committed = moved.committed if moved else record.committed
-    return HeldRecord(RepoId(row.repository), voters, record.promised, record.accepted, committed, bool(row.aside))
+    return HeldRecord(
+        RepoId(row.repository), voters, record.promised, record.accepted, committed, bool(row.aside)
+    )
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-    """Stores the incarnation if it is the node's highest. Returns the highest incarnation and the first epoch to claim it."""
-    known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
+    """Stores the incarnation if it is the node's highest.
+    Returns the highest incarnation and the first epoch to claim it."""
+    known: tuple[int, str] | None = db.execute(
+        "SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)
+    ).fetchone()
     if incarnation <= (known[0] if known else FIRST):
         return known or (FIRST, "")
     db.execute("INSERT OR REPLACE INTO enrolled VALUES (?, ?, ?)", (node, incarnation, epoch))
@@ -327,15 +415,22 @@ def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -
 
 
 def _write_member_record(db: sqlite3.Connection, record: MemberRecord) -> None:
-    founders = msgspec.json.encode(merge_founders(read_member_record(db).founders, record.founders)).decode()
+    founders = msgspec.json.encode(
+        merge_founders(read_member_record(db).founders, record.founders)
+    ).decode()
     row = (record.state.value, founders, record.reason, record.since_ms, record.tried)
     db.execute("UPDATE life SET state = ?, founders = ?, reason = ?, since_ms = ?, tried = ?", row)
     _seal(db)
 
 
-def _clear(db: sqlite3.Connection, record: MemberRecord, incarnation: int, incarnations: Incarnations) -> None:
+def _clear(
+    db: sqlite3.Connection, record: MemberRecord, incarnation: int, incarnations: Incarnations
+) -> None:
     identity = db.execute("SELECT schema, node, cluster, journal FROM identity").fetchone()
-    db.execute("UPDATE identity SET incarnation = ?, sum = ?", (incarnation, row_sum("identity", *identity, incarnation)))
+    db.execute(
+        "UPDATE identity SET incarnation = ?, sum = ?",
+        (incarnation, row_sum("identity", *identity, incarnation)),
+    )
     for node, number in incarnations:
         _enrol(db, node, number, "")
     _write_member_record(db, record)

@@ -19,7 +19,11 @@ class SqliteFollowed:
 
     async def bookmark(self, peer: NodeId) -> Bookmark:
         found = await self._run(lambda db: db.execute(_READ, (peer,)).fetchone())
-        return Bookmark(*found[:3]) if found and row_sum("followed", peer, *found[:3]) == found[3] else Bookmark()
+        return (
+            Bookmark(*found[:3])
+            if found and row_sum("followed", peer, *found[:3]) == found[3]
+            else Bookmark()
+        )
 
     async def keep(self, peer: NodeId, bookmark: Bookmark) -> None:
         row = (str(peer), *bookmark)
@@ -31,14 +35,23 @@ class SqliteFollowed:
 
 
 def _lacking(db: sqlite3.Connection, summaries: Sequence[Summary]) -> list[Summary]:
-    """Skips checksum verification. The scrub finds damaged rows, and ``anti_entropy.py`` finds any changes that they hid."""
-    query = f"SELECT repository, version, digest FROM registers WHERE repository IN ({', '.join('?' * len(summaries))})"
-    own = {key: (version, digest) for key, version, digest in db.execute(query, [each.repository for each in summaries])}
+    """Skips checksum verification.
+    The scrub finds damaged rows, and ``anti_entropy.py`` finds any changes that they hid."""
+    query = (
+        "SELECT repository, version, digest FROM registers WHERE repository IN "
+        f"({', '.join('?' * len(summaries))})"
+    )
+    own = {
+        key: (version, digest)
+        for key, version, digest in db.execute(query, [each.repository for each in summaries])
+    }
 
     def has(summary: Summary) -> bool:
         here = own.get(summary.repository)
         there = summary.position
-        return here is not None and (here[0] > there.version or here == (there.version, there.digest))
+        return here is not None and (
+            here[0] > there.version or here == (there.version, there.digest)
+        )
 
     return [summary for summary in summaries if not has(summary)]
 

@@ -1,7 +1,9 @@
-"""Stores a snapshot's list of repositories in a temporary file while the snapshot is received and verified (K9, N7).
+"""Stores a snapshot's list of repositories in a temporary file while the snapshot is received and
+verified (K9, N7).
 
-The file is unlinked at once, so a crash frees its space. The snapshot's register reads from the file until its next change, and
-then switches to the journal's rows. The file is closed when no register uses it any more.
+The file is unlinked at once, so a crash frees its space. The snapshot's register reads from the
+file until its next change, and then switches to the journal's rows. The file is closed when no
+register uses it any more.
 """
 
 import asyncio
@@ -48,13 +50,18 @@ class ReceivedList(Moment):
         weakref.finalize(self, self._list.close).atexit = False
         self.totals = Totals()
         self.stored_as: Moment | None = None
-        """After the list is stored in the journal, this is the ``Moment`` that contains the same rows."""
+        """After the list is stored in the journal, this is the ``Moment`` that contains the same
+        rows."""
 
     @staticmethod
     def of(op: Op) -> "ReceivedList | None":
         """Returns the operation's list of repositories, if that list is in a temporary file."""
         refs = op.register.refs if isinstance(op, SnapshotOp) else None
-        return refs.rows if isinstance(refs, StoredRefs) and isinstance(refs.rows, ReceivedList) else None
+        return (
+            refs.rows
+            if isinstance(refs, StoredRefs) and isinstance(refs.rows, ReceivedList)
+            else None
+        )
 
     async def add(self, tags: Sequence[tuple[RefName, Oid, Oid | None]]) -> None:
         await asyncio.to_thread(self._add, tags)
@@ -71,12 +78,20 @@ class ReceivedList(Moment):
 
     def _add(self, tags: Sequence[tuple[RefName, Oid, Oid | None]]) -> None:
         rows = [
-            (check_stored_ref(name), oid, peeled, row_sum("refs", ACCESS_REPOSITORY.key, name, oid, peeled))
+            (
+                check_stored_ref(name),
+                oid,
+                peeled,
+                row_sum("refs", ACCESS_REPOSITORY.key, name, oid, peeled),
+            )
             for name, oid, peeled in tags
         ]
         try:
             with self._db:
-                self._db.executemany("INSERT INTO refs VALUES (?, ?, ?, ?, ?)", ((ACCESS_REPOSITORY.key, *row) for row in rows))
+                self._db.executemany(
+                    "INSERT INTO refs VALUES (?, ?, ?, ?, ?)",
+                    ((ACCESS_REPOSITORY.key, *row) for row in rows),
+                )
         except sqlite3.IntegrityError as error:
             raise ValueError("a tag occurs twice in the list of repositories") from error
         except sqlite3.Error as error:

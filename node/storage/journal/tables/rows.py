@@ -1,17 +1,20 @@
-"""The journal's rows and their checksums. Each checksum is written with its row, and verified whenever the protocol reads it.
+"""The journal's rows and their checksums. Each checksum is written with its row, and verified
+whenever the protocol reads it.
 
-A disk may return different bytes than were written, and SQLite does not notice as long as its pages are well-formed: a flipped
-bit in ``promised`` loses a promise. So every row carries 64 bits of BLAKE2b over its table's name and its columns, including
-the keys, so that rows cannot be mixed up. A repository's row also covers its rows in other tables. ``accepted_sum`` is the
-checksum of its accepted row, or 0 if there is none. ``refs_sum`` is the XOR of the checksums of all its refs, and the other
-tables work the same way. So missing rows are detected too.
+A disk may return different bytes than were written, and SQLite does not notice as long as its pages
+are well-formed: a flipped bit in ``promised`` loses a promise. So every row carries 64 bits of
+BLAKE2b over its table's name and its columns, including the keys, so that rows cannot be mixed up.
+A repository's row also covers its rows in other tables. ``accepted_sum`` is the checksum of its
+accepted row, or 0 if there is none. ``refs_sum`` is the XOR of the checksums of all its refs, and
+the other tables work the same way. So missing rows are detected too.
 
-A row of ``registers`` has two checksums. ``sum`` covers the acceptor record, whose loss forces the node to rejoin (R4).
-``value_sum`` covers the columns that can be rebuilt from history. Contract: every change to a row goes through this module.
-``verify.py`` checks the rows that are not otherwise read.
+A row of ``registers`` has two checksums. ``sum`` covers the acceptor record, whose loss forces the
+node to rejoin (R4). ``value_sum`` covers the columns that can be rebuilt from history. Contract:
+every change to a row goes through this module. ``verify.py`` checks the rows that are not otherwise
+read.
 
-Reference: "Protocol-Aware Recovery for Consensus-Based Storage" (Alagappan et al., FAST 2018): a corrupted record must never be
-mistaken for one that was never written.
+Reference: "Protocol-Aware Recovery for Consensus-Based Storage" (Alagappan et al., FAST 2018): a
+corrupted record must never be mistaken for one that was never written.
 """
 
 import sqlite3
@@ -105,9 +108,19 @@ class HistoryRow(NamedTuple):
 
     @classmethod
     def of(
-        cls, sequence: int, repository: str, version: int, digest: str, change: str, certificate: str | None, at_ms: int
+        cls,
+        sequence: int,
+        repository: str,
+        version: int,
+        digest: str,
+        change: str,
+        certificate: str | None,
+        at_ms: int,
     ) -> "HistoryRow":
-        sums = history_sum(repository, version, digest, change, at_ms), certificate_sum(repository, version, certificate)
+        sums = (
+            history_sum(repository, version, digest, change, at_ms),
+            certificate_sum(repository, version, certificate),
+        )
         return cls(sequence, repository, version, digest, change, certificate, at_ms, *sums)
 
     @property
@@ -119,11 +132,18 @@ class HistoryRow(NamedTuple):
         self.check_change()
         if certificate_sum(self.repository, self.version, self.certificate) != self.certificate_sum:
             detail = "a certificate is corrupt"
-            raise JournalDamaged(RepoId(self.repository), DamagedPart.CERTIFICATE, detail, self.version)
+            raise JournalDamaged(
+                RepoId(self.repository), DamagedPart.CERTIFICATE, detail, self.version
+            )
 
     def check_change(self) -> None:
         """Like ``check``, but does not verify the certificate."""
-        if history_sum(self.repository, self.version, self.digest, self.change, self.committed_at_ms) != self.sum:
+        if (
+            history_sum(
+                self.repository, self.version, self.digest, self.change, self.committed_at_ms
+            )
+            != self.sum
+        ):
             detail = "a committed change is corrupt"
             raise JournalDamaged(RepoId(self.repository), DamagedPart.HISTORY, detail, self.version)
 
@@ -137,14 +157,16 @@ def among(repositories: Iterable[RepoId]) -> tuple[str]:
 
 
 def row_sum(table: str, *columns: object) -> int:
-    """Returns a row's 64-bit checksum. SQLite must return the values (text, integer, bytes, NULL) exactly as they were written.
+    """Returns a row's 64-bit checksum. SQLite must return the values (text, integer, bytes, NULL)
+    exactly as they were written.
 
-    MessagePack encodes each such value in only one way, with its type and length, so different rows have different
-    encodings.
+    MessagePack encodes each such value in only one way, with its type and length, so different rows
+    have different encodings.
     """
     try:
         encoded = _encode((table, *columns))
-    except UnicodeEncodeError:  # a lone surrogate: the disk returned invalid UTF-8, which this program never writes
+    except UnicodeEncodeError:
+        # A lone surrogate: the disk returned invalid UTF-8, which this program never writes.
         encoded = ascii((table, *columns)).encode()
     return int.from_bytes(blake2b(encoded, digest_size=8).digest(), "big", signed=True)
 
@@ -153,12 +175,15 @@ def accepted_sum(repository: str, accepted: str) -> int:
     return row_sum("accepted", repository, accepted)
 
 
-def history_sum(repository: str, version: int, digest: str, change: str, committed_at_ms: int) -> int:
+def history_sum(
+    repository: str, version: int, digest: str, change: str, committed_at_ms: int
+) -> int:
     return row_sum("history", repository, version, digest, change, committed_at_ms)
 
 
 def certificate_sum(repository: str, version: int, certificate: str | None) -> int:
-    """Certificates have their own checksum, because they may arrive after their change and can be downloaded again."""
+    """Certificates have their own checksum, because they may arrive after their change and can be
+    downloaded again."""
     return row_sum("certificate", repository, version, certificate)
 
 
@@ -178,7 +203,8 @@ def read_row(db: sqlite3.Connection, repository: RepoId) -> tuple[RegisterRow | 
     """Returns the repository's row and the text of its accepted change, both verified.
 
     Raises:
-        JournalDamaged: the acceptor record is damaged (RECORD), or only the register's value is damaged (VALUE).
+        JournalDamaged: the acceptor record is damaged (RECORD), or only the register's value is
+            damaged (VALUE).
     """
     row, text = read_record_row(db, repository)
     if row is None:
@@ -189,8 +215,11 @@ def read_row(db: sqlite3.Connection, repository: RepoId) -> tuple[RegisterRow | 
     return fields, text
 
 
-def read_record_row(db: sqlite3.Connection, repository: RepoId) -> tuple[tuple[RegisterRow, int] | None, str | None]:
-    """Like ``read_row``, but verifies only the acceptor record. Returns ((row, value checksum), accepted text)."""
+def read_record_row(
+    db: sqlite3.Connection, repository: RepoId
+) -> tuple[tuple[RegisterRow, int] | None, str | None]:
+    """Like ``read_row``, but verifies only the acceptor record.
+    Returns ((row, value checksum), accepted text)."""
     found = db.execute(_READ, (repository,)).fetchone()
     if found is None:
         if db.execute(_TRACES, (repository, repository)).fetchone():
@@ -206,8 +235,11 @@ def read_record_row(db: sqlite3.Connection, repository: RepoId) -> tuple[tuple[R
     return (row, value_sum), accepted
 
 
-def record_of(row: RegisterRow | None, accepted: str | None, parsed: Accepted | None = None) -> AcceptorRecord:
-    """Returns the acceptor record of a verified row. Pass the accepted change as ``parsed`` if it is already decoded."""
+def record_of(
+    row: RegisterRow | None, accepted: str | None, parsed: Accepted | None = None
+) -> AcceptorRecord:
+    """Returns the acceptor record of a verified row.
+    Pass the accepted change as ``parsed`` if it is already decoded."""
     if row is None:
         return AcceptorRecord()
     return AcceptorRecord(
@@ -230,5 +262,9 @@ _WRITE = f"""
     INSERT INTO registers ({_COLUMNS}, sum, value_sum) VALUES ({", ".join("?" * (len(RegisterRow._fields) + 2))})
     ON CONFLICT (repository) DO UPDATE SET
     {", ".join(f"{column} = excluded.{column}" for column in (*RegisterRow._fields[1:], "sum", "value_sum"))}"""
-_TRACES = "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE repository = ? LIMIT 1"
-"""Finds a repository's rows in other tables. If they exist but the ``registers`` row is missing, that row's key is damaged."""
+_TRACES = (
+    "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE "
+    "repository = ? LIMIT 1"
+)
+"""Finds a repository's rows in other tables.
+If they exist but the ``registers`` row is missing, that row's key is damaged."""

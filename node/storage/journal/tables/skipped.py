@@ -1,7 +1,8 @@
 """Tracks the versions that snapshots have skipped, and backfills them (K10).
 
-A register's row stores the skipped versions as one range. A second snapshot widens the range, so some versions within it may
-have rows. Those rows are never compressed into a block (``compaction.py``).
+A register's row stores the skipped versions as one range. A second snapshot widens the range, so
+some versions within it may have rows. Those rows are never compressed into a block
+(``compaction.py``).
 """
 
 import sqlite3
@@ -16,7 +17,8 @@ from node.storage.journal.writes import add_history
 
 
 def skipped(db: sqlite3.Connection, repository: RepoId) -> range:
-    """Returns the skipped versions. If the row is damaged, returns an empty range, so any gap in history counts as damage."""
+    """Returns the skipped versions.
+    If the row is damaged, returns an empty range, so any gap in history counts as damage."""
     try:
         row, _ = read_row(db, repository)
     except JournalDamaged:
@@ -29,8 +31,8 @@ def with_skipped(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]
 
 
 def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
-    """Backfills ``entries`` if they connect to the first change after the gap. They get negative sequence numbers,
-    so that peers and users do not see them as new changes."""
+    """Backfills ``entries`` if they connect to the first change after the gap. They get negative
+    sequence numbers, so that peers and users do not see them as new changes."""
     row, _ = read_row(db, repository)
     first = entries[0].change.position.version
     last = entries[-1].change.position
@@ -40,10 +42,17 @@ def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEn
         return  # the history was deleted and downloaded again in the meantime
     for entry in reversed(entries):
         if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
-            add_history(db, entry.change, entry.certificate, entry.committed_at_ms, old_sequence(db))
+            add_history(
+                db, entry.change, entry.certificate, entry.committed_at_ms, old_sequence(db)
+            )
     write_row(db, row.with_skipped(range(row.skipped.start, first)))
 
 
-_WITH_SKIPPED = "SELECT repository FROM registers WHERE skipped_stop > 0 AND repository > ? ORDER BY repository LIMIT ?"
+_WITH_SKIPPED = (
+    "SELECT repository FROM registers WHERE skipped_stop > 0 AND repository > ? ORDER BY "
+    "repository LIMIT ?"
+)
 _HAS = "SELECT 1 FROM history WHERE repository = ? AND version = ?"
-_BASE = "SELECT json_extract(change, '$.base.digest') FROM history WHERE repository = ? AND version = ?"
+_BASE = (
+    "SELECT json_extract(change, '$.base.digest') FROM history WHERE repository = ? AND version = ?"
+)

@@ -1,16 +1,20 @@
-"""Keeps the tags of names and rights in the journal, instead of loading them with the other refs of ``gitquorum/access`` (N7).
+"""Keeps the tags of names and rights in the journal, instead of loading them with the other refs of
+``gitquorum/access`` (N7).
 
-These tags, here called the list, are rows of ``refs``. This module adds two things, so that ``StoredRefs`` can read them:
+These tags, here called the list, are rows of ``refs``. This module adds two things, so that
+``StoredRefs`` can read them:
 
-- The rows change, but a register's value must not. So before the writer overwrites a row, it saves the old content in the
-  current ``Moment``. A reader fetches the row, then replaces it with any old content saved in the reader's moment or a later
-  one. A moment refers only to later moments, so it is freed with the last value that needs it.
-- A register's digest covers all refs (K6), and loading must not read them all. So the table ``list_totals`` holds the totals
-  of the list's rows, and is updated in the same transaction as they are. Totals that do not add up to the register's checksum
-  are computed again from the rows.
+- The rows change, but a register's value must not. So before the writer overwrites a row, it saves
+  the old content in the current ``Moment``. A reader fetches the row, then replaces it with any old
+  content saved in the reader's moment or a later one. A moment refers only to later moments, so it
+  is freed with the last value that needs it.
+- A register's digest covers all refs (K6), and loading must not read them all. So the table
+  ``list_totals`` holds the totals of the list's rows, and is updated in the same transaction as
+  they are. Totals that do not add up to the register's checksum are computed again from the rows.
 
-Lookups run on the event loop, through a connection of their own. A lookup reads one path of a B-tree, takes about ten
-microseconds, and never waits for the writer, because the journal has a write-ahead log.
+Lookups run on the event loop, through a connection of their own. A lookup reads one path of a
+B-tree, takes about ten microseconds, and never waits for the writer, because the journal has a
+write-ahead log.
 """
 
 import sqlite3
@@ -40,20 +44,25 @@ PAGE = 1000
 _OUTSIDE = ("<=", ON_DISK_AFTER), (">=", ON_DISK_BEFORE)
 _ROWS = "SELECT name, oid, peeled, sum FROM refs WHERE repository = ? AND name"
 _NEIGHBOURS = " UNION ALL ".join(
-    f"SELECT * FROM (SELECT name, oid, peeled, sum FROM refs WHERE repository = ?1 AND name {side} LIMIT 1)"
+    (
+        "SELECT * FROM (SELECT name, oid, peeled, "
+        f"sum FROM refs WHERE repository = ?1 AND name {side} LIMIT 1)"
+    )
     for side in ("> ?2 ORDER BY name", "< ?2 ORDER BY name DESC")
 )
 
 
 class Totals(NamedTuple):
-    """The row count of the repository list, the XOR of the rows' checksums, and the rows' contribution to ``Table.sum``."""
+    """The row count of the repository list, the XOR of the rows' checksums, and the rows'
+    contribution to ``Table.sum``."""
 
     rows: int = 0
     checksum: int = 0
     total: int = 0
 
     def counting(self, rows: Iterable[Row], sign: int = 1) -> "Totals":
-        """Returns the totals with ``rows`` added, or removed if ``sign`` is -1. Raises ``JournalDamaged``."""
+        """Returns the totals with ``rows`` added, or removed if ``sign`` is -1. Raises
+        ``JournalDamaged``."""
         count, checksum, total = self
         for row in rows:
             count = count + sign
@@ -63,17 +72,20 @@ class Totals(NamedTuple):
 
 
 class Moment:
-    """A thread-safe view of the repository list's rows between two transactions. Implements ``stored_refs.Rows``."""
+    """A thread-safe view of the repository list's rows between two transactions.
+    Implements ``stored_refs.Rows``."""
 
     __slots__ = ("_gap", "_list", "later", "overwritten")
 
     def __init__(self, stored_list: "StoredList") -> None:
         self._list = stored_list
         self._gap = "", ""
-        """Two names between which the last failed lookup found no row. A row that was added or removed there since this moment
-        is in ``overwritten``. The tags of a new part share one gap, so checking thousands of them takes a few queries."""
+        """Two names between which the last failed lookup found no row. A row that was added or
+        removed there since this moment is in ``overwritten``. The tags of a new part share one gap,
+        so checking thousands of them takes a few queries."""
         self.overwritten: dict[RefName, Row | None] = {}
-        """The old content of the rows changed by the next transaction. ``None`` means that the row did not exist."""
+        """The old content of the rows changed by the next transaction.
+        ``None`` means that the row did not exist."""
         self.later: Moment | None = None
 
     @property
@@ -117,7 +129,11 @@ class Moment:
         rows: dict[RefName, Row | None] = {row[0]: row for row in fetched}
         for moment in reversed(list(self._onward())):
             saved = moment.overwritten.copy()
-            rows |= {name: row for name, row in saved.items() if after < name <= (last or end) and name != end}
+            rows |= {
+                name: row
+                for name, row in saved.items()
+                if after < name <= (last or end) and name != end
+            }
         return {name: self._list.verified(row) for name, row in rows.items() if row}, last
 
     def changed_since(self) -> set[RefName]:
@@ -131,9 +147,12 @@ class Moment:
 
 
 class StoredList:
-    """The repository list's rows in one journal. Owns the ``reader`` connection, and reports damaged rows to ``on_damage``."""
+    """The repository list's rows in one journal.
+    Owns the ``reader`` connection, and reports damaged rows to ``on_damage``."""
 
-    def __init__(self, reader: sqlite3.Connection, on_damage: Callable[[JournalDamaged], None]) -> None:
+    def __init__(
+        self, reader: sqlite3.Connection, on_damage: Callable[[JournalDamaged], None]
+    ) -> None:
         self.now = Moment(self)
         self._on_damage = on_damage
         self._lock = Lock()
@@ -157,8 +176,11 @@ class StoredList:
         except UnicodeEncodeError:
             return []  # no stored ref has such a name
         except sqlite3.Error as error:
-            problem = storage_error(error)  # report every error as damage: only a repair returns the replica to service
-            self._on_damage(problem if isinstance(problem, JournalDamaged) else _damage(str(problem)))
+            # Report every error as damage: only a repair returns the replica to service.
+            problem = storage_error(error)
+            self._on_damage(
+                problem if isinstance(problem, JournalDamaged) else _damage(str(problem))
+            )
             raise ListUnreadable(str(problem)) from error
 
     def verified(self, row: Row) -> Ref:
@@ -172,14 +194,22 @@ class StoredList:
     # ------------------------------------------------------------ loading
 
     def refs(
-        self, db: sqlite3.Connection, row: RegisterRow, moment: Moment, computed: Callable[[Totals], None]
+        self,
+        db: sqlite3.Connection,
+        row: RegisterRow,
+        moment: Moment,
+        computed: Callable[[Totals], None],
     ) -> StoredRefs | None:
-        """Loads all refs except the repository list. Returns ``None`` if the list should be in memory. ``moment`` must not be
-        newer than the snapshot of ``db``. Recomputed totals are passed to ``computed``. Raises ``JournalDamaged``."""
+        """Loads all refs except the repository list. Returns ``None`` if the list should be in
+        memory. ``moment`` must not be newer than the snapshot of ``db``. Recomputed totals are
+        passed to ``computed``. Raises ``JournalDamaged``."""
         if not _is_on_disk(db):
             return None
         moment.forget_gap()  # a repair restores rows without starting a new moment
-        below, above = (db.execute(f"{_ROWS} {side} ?", (ACCESS_REPOSITORY.key, name)).fetchall() for side, name in _OUTSIDE)
+        below, above = (
+            db.execute(f"{_ROWS} {side} ?", (ACCESS_REPOSITORY.key, name)).fetchall()
+            for side, name in _OUTSIDE
+        )
         wanted = row.refs_sum
         for each in (*below, *above):
             wanted ^= each[3]
@@ -189,7 +219,9 @@ class StoredList:
             if totals.checksum != wanted:
                 raise _damage()
             computed(totals)
-        newer = {name: (found := _one(db, name)) and _verified(found) for name in moment.changed_since()}
+        newer = {
+            name: (found := _one(db, name)) and _verified(found) for name in moment.changed_since()
+        }
         resident = RefTable({each[0]: _verified(each) for each in (*below, *above)})
         return StoredRefs(resident, moment, newer, totals.rows, totals.total)
 
@@ -197,7 +229,8 @@ class StoredList:
 
     @contextmanager
     def writing(self, db: sqlite3.Connection, op: Op) -> Iterator[None]:
-        """Wraps a write to ``gitquorum/access``. Saves any rows that may be overwritten, and updates the totals afterwards."""
+        """Wraps a write to ``gitquorum/access``.
+        Saves any rows that may be overwritten, and updates the totals afterwards."""
         if not isinstance(op, CommitOp | SnapshotOp):
             yield
         elif isinstance(op, SnapshotOp):
@@ -209,18 +242,22 @@ class StoredList:
             yield
         else:
             updates = (update for request in op.change.requests for update in request.updates)
-            before = {update.ref: _one(db, update.ref) for update in updates if stays_on_disk(update.ref)}
+            before = {
+                update.ref: _one(db, update.ref) for update in updates if stays_on_disk(update.ref)
+            }
             self._save(before.items())
             yield
             _update_totals(db, before.values(), [_one(db, name) for name in before])
 
     def dropping(self, db: sqlite3.Connection, repository: RepoId) -> None:
-        """Copies the list's rows into memory before they are deleted, because older registers may still read them."""
+        """Copies the list's rows into memory before they are deleted, because older registers may
+        still read them."""
         if repository == ACCESS_REPOSITORY.key and _is_on_disk(db):
             self._save((row[0], row) for row in _all(db))
 
     def committed(self) -> None:
-        """Called after a transaction becomes durable. Starts a new ``Moment`` if the list may have changed."""
+        """Called after a transaction becomes durable.
+        Starts a new ``Moment`` if the list may have changed."""
         if self.now.overwritten:
             self.now.later = later = Moment(self)
             self.now = later
@@ -230,52 +267,76 @@ class StoredList:
         self._save((name, None) for name in refs if stays_on_disk(name) and _one(db, name) is None)
 
     def _save(self, rows: Iterable[tuple[RefName, Row | None]]) -> None:
-        """Saves each row's old content only once. So a retried transaction cannot replace the saved, durable content."""
+        """Saves each row's old content only once.
+        So a retried transaction cannot replace the saved, durable content."""
         for name, row in rows:
             self.now.overwritten.setdefault(name, row)
 
 
 def write_totals(db: sqlite3.Connection, totals: Totals) -> None:
     columns = totals.rows, totals.checksum, f"{totals.total:x}"
-    db.execute("INSERT OR REPLACE INTO list_totals VALUES (1, ?, ?, ?, ?)", (*columns, row_sum("list_totals", *columns)))
+    db.execute(
+        "INSERT OR REPLACE INTO list_totals VALUES (1, ?, ?, ?, ?)",
+        (*columns, row_sum("list_totals", *columns)),
+    )
 
 
 def distrust_totals(db: sqlite3.Connection) -> None:
-    """Forces the next load to recompute the totals. It keeps the totals row, which also marks the list as stored on disk."""
+    """Forces the next load to recompute the totals.
+    It keeps the totals row, which also marks the list as stored on disk."""
     if _has_table(db):
         db.execute("UPDATE list_totals SET sum = 0")
 
 
-def _update_totals(db: sqlite3.Connection, before: Collection[Row | None], after: Collection[Row | None]) -> None:
+def _update_totals(
+    db: sqlite3.Connection, before: Collection[Row | None], after: Collection[Row | None]
+) -> None:
     if before and _has_table(db) and (totals := _read_totals(db)):
         try:
-            write_totals(db, totals.counting(filter(None, before), -1).counting(filter(None, after)))
+            write_totals(
+                db, totals.counting(filter(None, before), -1).counting(filter(None, after))
+            )
         except JournalDamaged:
             distrust_totals(db)
 
 
 def _read_totals(db: sqlite3.Connection) -> Totals | None:
     row = db.execute("SELECT count, checksum, total, sum FROM list_totals").fetchone()
-    return Totals(row[0], row[1], int(row[2], 16)) if row and row_sum("list_totals", *row[:3]) == row[3] else None
+    return (
+        Totals(row[0], row[1], int(row[2], 16))
+        if row and row_sum("list_totals", *row[:3]) == row[3]
+        else None
+    )
 
 
 def _is_on_disk(db: sqlite3.Connection) -> bool:
     if not _has_table(db):
         return False
-    return bool(db.execute("SELECT 1 FROM list_totals").fetchone()) or belongs_on_disk(active_level(db), _count(db))
+    return bool(db.execute("SELECT 1 FROM list_totals").fetchone()) or belongs_on_disk(
+        active_level(db), _count(db)
+    )
 
 
 def _may_be_read(db: sqlite3.Connection) -> bool:
-    """Whether a ``StoredRefs`` may depend on the rows. Loading one stores the totals, even if there are no rows yet."""
-    return _is_on_disk(db) and bool(db.execute("SELECT 1 FROM list_totals").fetchone() or _count(db))
+    """Whether a ``StoredRefs`` may depend on the rows.
+    Loading one stores the totals, even if there are no rows yet."""
+    return _is_on_disk(db) and bool(
+        db.execute("SELECT 1 FROM list_totals").fetchone() or _count(db)
+    )
 
 
 def _has_table(db: sqlite3.Connection) -> bool:
-    return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'list_totals'").fetchone() is not None
+    return (
+        db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'list_totals'").fetchone() is not None
+    )
 
 
 def _count(db: sqlite3.Connection) -> int:
-    return int(db.execute("SELECT COUNT(*) FROM refs WHERE repository = ?", (ACCESS_REPOSITORY.key,)).fetchone()[0])
+    return int(
+        db.execute(
+            "SELECT COUNT(*) FROM refs WHERE repository = ?", (ACCESS_REPOSITORY.key,)
+        ).fetchone()[0]
+    )
 
 
 def _one(db: sqlite3.Connection, name: str) -> Row | None:
@@ -284,7 +345,9 @@ def _one(db: sqlite3.Connection, name: str) -> Row | None:
 
 
 def _all(db: sqlite3.Connection) -> Iterator[Row]:
-    return db.execute(f"{_ROWS} > ? AND name < ?", (ACCESS_REPOSITORY.key, ON_DISK_AFTER, ON_DISK_BEFORE))
+    return db.execute(
+        f"{_ROWS} > ? AND name < ?", (ACCESS_REPOSITORY.key, ON_DISK_AFTER, ON_DISK_BEFORE)
+    )
 
 
 def _verified(row: Row) -> Ref:

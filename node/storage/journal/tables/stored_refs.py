@@ -1,8 +1,10 @@
-"""The refs of ``gitquorum/access``. The tags of names and rights, here called the list, are read on demand (N7).
+"""The refs of ``gitquorum/access``. The tags of names and rights, here called the list, are read on
+demand (N7).
 
-To the protocol, ``StoredRefs`` is a ``RefTable`` like any other: it never changes, and it has the same sum as a table with the
-same refs in memory. It has three layers: the refs outside the list, the list's rows at one moment (``stored_list.py``), and the
-few tags that differ from those rows. A modified copy is rebased onto the newest moment, so the last layer stays small.
+To the protocol, ``StoredRefs`` is a ``RefTable`` like any other: it never changes, and it has the
+same sum as a table with the same refs in memory. It has three layers: the refs outside the list,
+the list's rows at one moment (``stored_list.py``), and the few tags that differ from those rows. A
+modified copy is rebased onto the newest moment, so the last layer stays small.
 """
 
 from bisect import bisect_left
@@ -19,7 +21,8 @@ from node.protocol.model.table import MODULUS, Table, entry_hash
 
 REMEMBERED_MAX = 20_000
 PAUSED_MAX = 32
-"""The maximum number of suspended iterators. Each lets one peer download a snapshot in a single pass over the rows."""
+"""The maximum number of suspended iterators.
+Each lets one peer download a snapshot in a single pass over the rows."""
 
 
 class Rows(Protocol):
@@ -31,25 +34,36 @@ class Rows(Protocol):
     def get(self, name: RefName) -> Ref | None: ...
 
     def page(self, folder: str, after: str) -> tuple[dict[RefName, Ref], str | None]:
-        """Returns a page of tags in ``folder``, and the cursor for the next page. The cursor is ``None`` on the last page."""
+        """Returns a page of tags in ``folder``, and the cursor for the next page.
+        The cursor is ``None`` on the last page."""
 
     def changed_since(self) -> set[RefName]:
         """Returns the tags that may have been written after this moment."""
 
 
 class StoredRefs(RefTable):
-    """A ``RefTable`` that reads the list's tags on demand. Iterating over it reads all of them, so do that in a thread."""
+    """A ``RefTable`` that reads the list's tags on demand.
+    Iterating over it reads all of them, so do that in a thread."""
 
     __slots__ = ("_differing", "_listed", "_paused", "_remembered", "_resident", "_rows")
 
-    def __init__(self, resident: RefTable, rows: Rows, differing: dict[RefName, Ref | None], count: int, total: int) -> None:
-        """``count`` and ``total`` are the repository list's contribution to ``Table.count`` and ``Table.sum``."""
+    def __init__(
+        self,
+        resident: RefTable,
+        rows: Rows,
+        differing: dict[RefName, Ref | None],
+        count: int,
+        total: int,
+    ) -> None:
+        """``count`` and ``total`` are the repository list's contribution to ``Table.count`` and
+        ``Table.sum``."""
         self._resident = resident
         self._rows = rows
         self._differing = differing
         self._listed = (count, total)
         self._remembered: dict[RefName, Ref | None] = {}
-        """Caches the refs read by ``changed``, so that committing a change after the vote needs no further read."""
+        """Caches the refs read by ``changed``, so that committing a change after the vote needs no
+        further read."""
         self._paused: dict[int, Iterator[tuple[RefName, Ref]]] = {}
         """The suspended iterators of earlier ``part`` calls, keyed by position."""
         self.count = resident.count + count
@@ -85,7 +99,9 @@ class StoredRefs(RefTable):
             if new is not None:
                 count = count + 1
                 total = total + entry_hash(name, new)
-        resident = self._resident.changed({name: ref for name, ref in changes.items() if name not in listed})
+        resident = self._resident.changed(
+            {name: ref for name, ref in changes.items() if name not in listed}
+        )
         rows = self._rows
         differing = self._differing | listed
         with suppress(ListUnreadable):  # rebasing is optional, as the old rows yield the same refs
@@ -93,15 +109,22 @@ class StoredRefs(RefTable):
         return type(self)(resident, rows, differing, count, total % MODULUS)
 
     def keys_changed_since(self, earlier: RefTable) -> set[RefName]:
-        """Compares only the tags that may have changed. If ``earlier`` is an in-memory table, it compares all tags."""
+        """Compares only the tags that may have changed.
+        If ``earlier`` is an in-memory table, it compares all tags."""
         if not isinstance(earlier, StoredRefs):
             return super().keys_changed_since(earlier)  # type: ignore[arg-type]
-        names = {*self._differing, *earlier._differing, *self._rows.changed_since(), *earlier._rows.changed_since()}
+        names = {
+            *self._differing,
+            *earlier._differing,
+            *self._rows.changed_since(),
+            *earlier._rows.changed_since(),
+        }
         listed = {name for name in names if self.get(name) != earlier.get(name)}
         return listed | self._resident.keys_changed_since(earlier._resident)
 
     def part(self, start: int, end: int) -> list[tuple[RefName, Ref]]:
-        """Continues where an earlier call stopped, if possible, so that reading all parts in order reads each row once."""
+        """Continues where an earlier call stopped, if possible, so that reading all parts in order
+        reads each row once."""
         rest = self._paused.pop(start, None) or islice(iter(self.items()), start, None)
         found = list(islice(rest, end - start))
         if len(found) == end - start:
@@ -130,7 +153,8 @@ class StoredRefs(RefTable):
 
     @property
     def _large(self) -> object:  # type: ignore[override]
-        """Returns an object that is unique to this table. This forces ``Table.keys_changed_since`` to compare all refs."""
+        """Returns an object that is unique to this table.
+        This forces ``Table.keys_changed_since`` to compare all refs."""
         return self._rows
 
     def _flattened(self) -> dict[RefName, Ref]:
@@ -153,31 +177,47 @@ class _Values(ValuesView[Ref]):
 
 
 class _Folders(Table[RefName, int]):
-    """Counts a folder's refs on demand. The folder is normally empty, as the protocol looks up only the names of new refs."""
+    """Counts a folder's refs on demand.
+    The folder is normally empty, as the protocol looks up only the names of new refs."""
 
     __slots__ = ("_differing", "_names", "_resident", "_rows")
 
-    def __init__(self, resident: RefTable, rows: Rows, differing: Mapping[RefName, Ref | None]) -> None:
+    def __init__(
+        self, resident: RefTable, rows: Rows, differing: Mapping[RefName, Ref | None]
+    ) -> None:
         self._resident = resident
         self._rows = rows
         self._differing = differing
         self._names: list[RefName] | None = None
-        """The differing tags in order. Searching them all for each new ref would make a large change quadratic."""
+        """The differing tags in order.
+        Searching them all for each new ref would make a large change quadratic."""
 
     def get(self, key: RefName, default: Any = None) -> Any:
         folder = f"{key}/"
         if not stays_on_disk(folder):
             return self._resident.folders.get(key, default)
         names = self._names = self._names or sorted(self._differing)
-        inside = names[bisect_left(names, folder) : bisect_left(names, f"{key}0")]  # "0" is the character after the slash
-        return sum(1 for _ in _below(self._rows, {name: self._differing[name] for name in inside}, folder)) or default
+        # "0" is the character after the slash.
+        inside = names[bisect_left(names, folder) : bisect_left(names, f"{key}0")]
+        return (
+            sum(
+                1
+                for _ in _below(
+                    self._rows, {name: self._differing[name] for name in inside}, folder
+                )
+            )
+            or default
+        )
 
     def __contains__(self, key: Any) -> bool:
         return self.get(key) is not None
 
 
-def _below(rows: Rows, differing: Mapping[RefName, Ref | None], folder: str) -> Iterator[tuple[RefName, Ref]]:
-    """Yields the list's tags in ``folder``, which ends in a slash. The order is the same in every call."""
+def _below(
+    rows: Rows, differing: Mapping[RefName, Ref | None], folder: str
+) -> Iterator[tuple[RefName, Ref]]:
+    """Yields the list's tags in ``folder``, which ends in a slash.
+    The order is the same in every call."""
     after: str | None = max(folder, ON_DISK_AFTER)
     while after is not None:
         page, after = rows.page(folder, after)
@@ -185,8 +225,11 @@ def _below(rows: Rows, differing: Mapping[RefName, Ref | None], folder: str) -> 
     yield from ((name, ref) for name, ref in differing.items() if ref and name.startswith(folder))
 
 
-def _rebased(rows: Rows, differing: dict[RefName, Ref | None]) -> tuple[Rows, dict[RefName, Ref | None]]:
-    """Rebases the tags onto the newest ``Moment``. Returns that moment and the tags that differ from it."""
+def _rebased(
+    rows: Rows, differing: dict[RefName, Ref | None]
+) -> tuple[Rows, dict[RefName, Ref | None]]:
+    """Rebases the tags onto the newest ``Moment``.
+    Returns that moment and the tags that differ from it."""
     if (newest := rows.newest) is rows:
         return rows, differing
     values = {name: rows.get(name) for name in rows.changed_since() - differing.keys()} | differing

@@ -1,10 +1,12 @@
 """Stores the hash tree in three tables, so that it needs no memory and is not rebuilt at startup.
 
-The tree is updated shortly after the journal, in separate transactions, so a push never writes to it. Its rows need no
-checksums, because the tree is itself a checksum. Damage makes two nodes' trees differ. The peer then descends to the damaged
-subtree. That subtree's sum does not match the sums of its children, and the mismatch triggers a rebuild of the tree.
+The tree is updated shortly after the journal, in separate transactions, so a push never writes to
+it. Its rows need no checksums, because the tree is itself a checksum. Damage makes two nodes' trees
+differ. The peer then descends to the damaged subtree. That subtree's sum does not match the sums of
+its children, and the mismatch triggers a rebuild of the tree.
 
-The trees of peers share these tables. Their keys begin with ``~PEER/``, which sorts after all other keys.
+The trees of peers share these tables. Their keys begin with ``~PEER/``, which sorts after all other
+keys.
 """
 
 import sqlite3
@@ -29,14 +31,20 @@ class SqliteTree:
         self._damaged = self._behind = self.per_peer = False
 
     async def roots(self) -> Mapping[str, str]:
-        return dict(await self._run(lambda db: {peer: HashTree(cells=_Cells(db, peer)).hash() for peer in _peers(db)}))
+        return dict(
+            await self._run(
+                lambda db: {peer: HashTree(cells=_Cells(db, peer)).hash() for peer in _peers(db)}
+            )
+        )
 
     async def grow(self, limit: int) -> str | None:
         """A routine update shares the sync of another write. Further pages do not wait for one."""
         anew = self._damaged
         submit = self._submit if self._behind else self._submit_unhurried
         try:
-            root: str | None = await submit(lambda db: _grow(db, limit, anew=anew, per_peer=self.per_peer))
+            root: str | None = await submit(
+                lambda db: _grow(db, limit, anew=anew, per_peer=self.per_peer)
+            )
         except ValueError as error:
             raise self._damage() from error
         self._behind = root is None
@@ -53,9 +61,15 @@ class SqliteTree:
             raise self._damage() from error
         return found
 
-    async def compare(self, theirs: Sequence[Subtree], peer: str = "") -> Sequence[tuple[list[str], list[Difference]]]:
+    async def compare(
+        self, theirs: Sequence[Subtree], peer: str = ""
+    ) -> Sequence[tuple[list[str], list[Difference]]]:
         try:
-            return list(await self._run(lambda db: [HashTree(cells=_Cells(db, peer)).compare(each) for each in theirs]))
+            return list(
+                await self._run(
+                    lambda db: [HashTree(cells=_Cells(db, peer)).compare(each) for each in theirs]
+                )
+            )
         except ValueError as error:
             raise self._damage() from error
 
@@ -67,7 +81,11 @@ class SqliteTree:
 def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> str | None:
     me, incarnation = db.execute("SELECT node, incarnation FROM identity").fetchone()
     layout = "trees" if per_peer else "tree"
-    *kept, kept_sum = db.execute("SELECT incarnation, sequence, sum FROM tree").fetchone() or (0, 0, 0)
+    *kept, kept_sum = db.execute("SELECT incarnation, sequence, sum FROM tree").fetchone() or (
+        0,
+        0,
+        0,
+    )
     anew = anew or kept[0] != incarnation or row_sum(layout, *kept) != kept_sum
     if anew:
         for table in ("tree", "tree_sums", "tree_leaves"):
@@ -75,26 +93,37 @@ def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> 
     reached, page = reads.changed(db, 0 if anew else kept[1], limit)
     trees = {peer: _Cells(db, peer) for peer in _peers(db)}
     for held in page:
-        for peer, position in leaves(held, me, trees).items() if per_peer else [("", held.position)]:
+        for peer, position in (
+            leaves(held, me, trees).items() if per_peer else [("", held.position)]
+        ):
             HashTree(cells=trees.setdefault(peer, _Cells(db, peer))).put(held.repository, position)
     for cells in trees.values():
         cells.write_sums()
     if page:
-        db.execute("REPLACE INTO tree VALUES (1, ?, ?, ?)", (incarnation, reached, row_sum(layout, incarnation, reached)))
+        db.execute(
+            "REPLACE INTO tree VALUES (1, ?, ?, ?)",
+            (incarnation, reached, row_sum(layout, incarnation, reached)),
+        )
     return HashTree(cells=_Cells(db, "")).hash() if len(page) < limit else None
 
 
 def leaves(held: Held, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
-    """Returns the repository's leaf in each peer's hash tree. ``None`` means that the leaf must be removed after a handover."""
+    """Returns the repository's leaf in each peer's hash tree.
+    ``None`` means that the leaf must be removed after a handover."""
     if held.voters is None:
         return {}
     shared = held.voters.others(me) if me in held.voters.nodes else ()
-    return {**dict.fromkeys(peers if held.voters.number else ()), **dict.fromkeys(shared, held.position)}
+    return {
+        **dict.fromkeys(peers if held.voters.number else ()),
+        **dict.fromkeys(shared, held.position),
+    }
 
 
 def _peers(db: sqlite3.Connection) -> Iterator[str]:
     after = "~"
-    while row := db.execute("SELECT prefix FROM tree_sums WHERE prefix > ? ORDER BY prefix LIMIT 1", (after,)).fetchone():
+    while row := db.execute(
+        "SELECT prefix FROM tree_sums WHERE prefix > ? ORDER BY prefix LIMIT 1", (after,)
+    ).fetchone():
         peer = row[0][1:].partition("/")[0]
         following = f"~{peer}/~"
         if following <= after or not peer.isascii():
@@ -104,7 +133,8 @@ def _peers(db: sqlite3.Connection) -> Iterator[str]:
 
 
 class _Cells:
-    """Implements ``hash_tree.Cells`` in one transaction. Sums are written last, because many leaves share each ancestor."""
+    """Implements ``hash_tree.Cells`` in one transaction.
+    Sums are written last, because many leaves share each ancestor."""
 
     def __init__(self, db: sqlite3.Connection, peer: str) -> None:
         self._scope = peer and f"~{peer}/"
@@ -115,7 +145,8 @@ class _Cells:
         if prefix in self._sums:
             return self._sums[prefix]
         row = self._db.execute(
-            "SELECT leaves, CAST(total AS BLOB) FROM tree_sums WHERE prefix = ?", (self._scope + prefix,)
+            "SELECT leaves, CAST(total AS BLOB) FROM tree_sums WHERE prefix = ?",
+            (self._scope + prefix,),
         ).fetchone()
         return Sum(row[0], int.from_bytes(row[1])) if row else Sum()
 
@@ -123,19 +154,28 @@ class _Cells:
         self._sums[prefix] = value
 
     def write_sums(self) -> None:
-        rows = [(self._scope + prefix, count, total.to_bytes(32)) for prefix, (count, total) in self._sums.items()]
+        rows = [
+            (self._scope + prefix, count, total.to_bytes(32))
+            for prefix, (count, total) in self._sums.items()
+        ]
         self._db.executemany("REPLACE INTO tree_sums VALUES (?, ?, ?)", rows)
 
     def below(self, prefix: str) -> Mapping[RepoId, Position]:
         rows = self._db.execute(_BELOW, (self._scope + prefix, f"{self._scope}{prefix}g"))
-        return {RepoId(repository): Position(version, Digest(digest)) for repository, version, digest in rows}
+        return {
+            RepoId(repository): Position(version, Digest(digest))
+            for repository, version, digest in rows
+        }
 
     def set_leaf(self, path: str, repository: RepoId, position: Position | None) -> None:
         key = self._scope + path, repository
         if position is None:
             self._db.execute("DELETE FROM tree_leaves WHERE path = ? AND repository = ?", key)
         else:
-            self._db.execute("REPLACE INTO tree_leaves VALUES (?, ?, ?, ?)", (*key, position.version, position.digest))
+            self._db.execute(
+                "REPLACE INTO tree_leaves VALUES (?, ?, ?, ?)",
+                (*key, position.version, position.digest),
+            )
 
 
 _BELOW = "SELECT repository, version, digest FROM tree_leaves WHERE path >= ? AND path < ?"

@@ -1,4 +1,5 @@
-"""The table of repositories not yet restored since this node rejoined (P6). Journals below level 2 have no such table.
+"""The table of repositories not yet restored since this node rejoined (P6). Journals below level 2
+have no such table.
 
 Initially the table has a row for every listed repository, so only the row count is kept in memory.
 """
@@ -15,14 +16,20 @@ DAMAGED = "its list of unrestored repositories is damaged"
 PAGE = 1000
 
 _ROWS = "SELECT repository, sum FROM unrestored WHERE repository"
-_NEAREST = f"SELECT * FROM ({_ROWS} >= ?1 ORDER BY 1 LIMIT 1) UNION ALL SELECT * FROM ({_ROWS} < ?1 ORDER BY 1 DESC LIMIT 1)"
+_NEAREST = (
+    f"SELECT * FROM ({_ROWS} >= ?1 ORDER BY 1 LIMIT 1) UNION ALL SELECT * FROM ({_ROWS} < ?1 ORDER "
+    "BY 1 DESC LIMIT 1)"
+)
 
 
 class Unrestored(Set[RepoId]):
-    """A live view of the table. ``read`` runs a short query on the event loop. If the table cannot be read, the view calls
-    ``fail`` and counts every repository as unrestored. The next start then finds the damage, and the node rejoins."""
+    """A live view of the table. ``read`` runs a short query on the event loop. If the table cannot
+    be read, the view calls ``fail`` and counts every repository as unrestored. The next start then
+    finds the damage, and the node rejoins."""
 
-    def __init__(self, rows: int, read: Callable[..., list[Any]], fail: Callable[[str], None]) -> None:
+    def __init__(
+        self, rows: int, read: Callable[..., list[Any]], fail: Callable[[str], None]
+    ) -> None:
         self.rows = rows
         self._read = read
         self._fail = fail
@@ -31,7 +38,8 @@ class Unrestored(Set[RepoId]):
         return self.rows
 
     def __contains__(self, repository: object) -> bool:
-        """Also verifies the two neighboring rows. If a damaged key has misled the search, that key is in one of these rows."""
+        """Also verifies the two neighboring rows.
+        If a damaged key has misled the search, that key is in one of these rows."""
         try:
             return bool(self.rows) and repository in self._verified(_NEAREST, repository)
         except StorageError:
@@ -76,12 +84,18 @@ def replace(db: sqlite3.Connection, repositories: Iterable[RepoId]) -> int:
 def add(db: sqlite3.Connection, repositories: Iterable[RepoId]) -> int:
     """Returns the number of new rows."""
     rows = [(each, row_sum("unrestored", each)) for each in repositories]
-    return db.executemany("INSERT OR IGNORE INTO unrestored VALUES (?, ?)", rows).rowcount if rows else 0
+    return (
+        db.executemany("INSERT OR IGNORE INTO unrestored VALUES (?, ?)", rows).rowcount
+        if rows
+        else 0
+    )
 
 
 def remove(db: sqlite3.Connection, repositories: Iterable[RepoId]) -> int:
     """Returns the number of removed rows."""
-    return db.execute(f"DELETE FROM unrestored WHERE repository {AMONG}", among(repositories)).rowcount
+    return db.execute(
+        f"DELETE FROM unrestored WHERE repository {AMONG}", among(repositories)
+    ).rowcount
 
 
 def _any_damaged(rows: Iterable[tuple[RepoId, int]]) -> bool:
@@ -89,4 +103,6 @@ def _any_damaged(rows: Iterable[tuple[RepoId, int]]) -> bool:
 
 
 def _has_table(db: sqlite3.Connection) -> bool:
-    return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'unrestored'").fetchone() is not None
+    return (
+        db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'unrestored'").fetchone() is not None
+    )

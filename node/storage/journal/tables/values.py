@@ -1,6 +1,8 @@
-"""Stores a register's value in columns of ``registers``, and in the tables ``refs``, ``packs``, ``files`` and ``locks``.
+"""Stores a register's value in columns of ``registers``, and in the tables ``refs``, ``packs``,
+``files`` and ``locks``.
 
-Writes touch only the rows that change. They return the register's row with its new sums, and the caller stores it.
+Writes touch only the rows that change. They return the register's row with its new sums, and the
+caller stores it.
 """
 
 import sqlite3
@@ -22,7 +24,8 @@ Columns = tuple[Any, ...]
 
 
 class _Rows:
-    """Reads and writes one table. A repository's checksum is the XOR of the checksums of its rows."""
+    """Reads and writes one table.
+    A repository's checksum is the XOR of the checksums of its rows."""
 
     def __init__(self, table: str, columns: str) -> None:
         self._table = table
@@ -30,24 +33,39 @@ class _Rows:
         self._sum = f"SELECT sum FROM {table} WHERE repository = ? AND name = ?"
         self._drop = f"DELETE FROM {table} WHERE repository = ? AND name = ?"
         self._drop_all = f"DELETE FROM {table} WHERE repository = ?"
-        self._store = f"INSERT OR REPLACE INTO {table} VALUES (?, ?, {'?, ' * len(columns.split())}?)"
+        self._store = (
+            f"INSERT OR REPLACE INTO {table} VALUES (?, ?, {'?, ' * len(columns.split())}?)"
+        )
 
     def read(self, db: sqlite3.Connection, repository: str, wanted_sum: int) -> dict[Any, Columns]:
         """Raises ``JournalDamaged`` if a row is damaged or missing."""
         return dict(self.each(db, repository, wanted_sum))
 
-    def each(self, db: sqlite3.Connection, repository: str, wanted_sum: int) -> Iterator[tuple[Any, Columns]]:
-        """Like ``read``, but yields one row at a time, and reports damage only after the last row."""
+    def each(
+        self, db: sqlite3.Connection, repository: str, wanted_sum: int
+    ) -> Iterator[tuple[Any, Columns]]:
+        """Like ``read``, but yields one row at a time, and reports damage only after the last
+        row."""
         total = 0
         for row in db.execute(self._all, (repository,)):
             total ^= row_sum(self._table, repository, *row[:-1])
             yield row[0], row[1:-1]
         if total != wanted_sum:
-            raise JournalDamaged(RepoId(repository), DamagedPart.REFS, f"the table of {self._table} is corrupt")
+            raise JournalDamaged(
+                RepoId(repository), DamagedPart.REFS, f"the table of {self._table} is corrupt"
+            )
 
-    def change(self, db: sqlite3.Connection, repository: str, total: int, changes: Mapping[Any, Columns | None]) -> int:
-        """Writes the rows, and deletes each row whose value is ``None``. Returns the new value of the checksum ``total``."""
-        first = not total  # there are no rows yet, so skip the lookups, which cost as much as the writes
+    def change(
+        self,
+        db: sqlite3.Connection,
+        repository: str,
+        total: int,
+        changes: Mapping[Any, Columns | None],
+    ) -> int:
+        """Writes the rows, and deletes each row whose value is ``None``.
+        Returns the new value of the checksum ``total``."""
+        # There are no rows yet, so skip the lookups, which cost as much as the writes.
+        first = not total
         for name, columns in changes.items():
             if not first and (known := db.execute(self._sum, (repository, name)).fetchone()):
                 total ^= known[0]
@@ -59,8 +77,11 @@ class _Rows:
                 total ^= own
         return total
 
-    def replace(self, db: sqlite3.Connection, repository: str, rows: Iterable[tuple[Any, Columns]]) -> int:
-        """Replaces all of the repository's rows without reading the old ones. Returns the new checksum."""
+    def replace(
+        self, db: sqlite3.Connection, repository: str, rows: Iterable[tuple[Any, Columns]]
+    ) -> int:
+        """Replaces all of the repository's rows without reading the old ones.
+        Returns the new checksum."""
         db.execute(self._drop_all, (repository,))
         total = 0
         for name, columns in rows:
@@ -78,7 +99,12 @@ _LOCKS = _Rows("locks", "id, holder, at_ms")
 
 def read_refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
     """Raises ``JournalDamaged``."""
-    return RefTable({name: Ref(*columns) for name, columns in _REFS.read(db, row.repository, row.refs_sum).items()})
+    return RefTable(
+        {
+            name: Ref(*columns)
+            for name, columns in _REFS.read(db, row.repository, row.refs_sum).items()
+        }
+    )
 
 
 def check_refs(db: sqlite3.Connection, row: RegisterRow) -> None:
@@ -90,40 +116,67 @@ def check_refs(db: sqlite3.Connection, row: RegisterRow) -> None:
 def read_packs(db: sqlite3.Connection, row: RegisterRow) -> Table[str, ListedPack]:
     """Raises ``JournalDamaged``."""
     rows = _PACKS.read(db, row.repository, row.packs_sum)
-    return Table({name: ListedPack(PackRef(name, *columns), version) for name, (*columns, version) in rows.items()})
+    return Table(
+        {
+            name: ListedPack(PackRef(name, *columns), version)
+            for name, (*columns, version) in rows.items()
+        }
+    )
 
 
 def read_files(db: sqlite3.Connection, row: RegisterRow) -> FileTable:
     """Raises ``JournalDamaged``."""
     rows = _FILES.read(db, row.repository, row.files_sum)
-    files = {name: ListedFile(LargeFile(name, size, upload), version) for name, (size, upload, version) in rows.items()}
+    files = {
+        name: ListedFile(LargeFile(name, size, upload), version)
+        for name, (size, upload, version) in rows.items()
+    }
     return FileTable(files) if files else NO_FILES
 
 
 def read_locks(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Lock]:
     """Raises ``JournalDamaged``."""
     rows = _LOCKS.read(db, row.repository, row.locks_sum)
-    return Table({path: Lock(number, path, *rest) for path, (number, *rest) in rows.items()}) if rows else NO_LOCKS
+    return (
+        Table({path: Lock(number, path, *rest) for path, (number, *rest) in rows.items()})
+        if rows
+        else NO_LOCKS
+    )
 
 
-def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> list[tuple[Digest, int]]:
-    """Returns (sha256, version) for the packs that were added after version ``synced``, without verifying them."""
-    return db.execute("SELECT sha256, version FROM packs WHERE repository = ? AND version > ?", (repository, synced)).fetchall()
+def unsynced_uses(
+    db: sqlite3.Connection, repository: RepoId, synced: int
+) -> list[tuple[Digest, int]]:
+    """Returns (sha256, version) for the packs that were added after version ``synced``, without
+    verifying them."""
+    return db.execute(
+        "SELECT sha256, version FROM packs WHERE repository = ? AND version > ?",
+        (repository, synced),
+    ).fetchall()
 
 
-def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int) -> RegisterRow:
-    """Applies ``change`` to the rows, as ``Register.applied`` does in memory. ``row`` must already have the new position."""
+def store_change(
+    db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int
+) -> RegisterRow:
+    """Applies ``change`` to the rows, as ``Register.applied`` does in memory.
+    ``row`` must already have the new position."""
     repository = row.repository
     if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
         for table in (_REFS, _PACKS, _FILES, _LOCKS):
             table.replace(db, repository, ())
-        row = row._replace(sequence=sequence, refs_sum=0, packs_sum=0, files_sum=0, locks_sum=0, dropped=0)
+        row = row._replace(
+            sequence=sequence, refs_sum=0, packs_sum=0, files_sum=0, locks_sum=0, dropped=0
+        )
         if change.voters is None:
             return row._replace(present=0, floor=row.version, marked=0)
         created = change.requests[0].head or DEFAULT_HEAD
-        return row._replace(present=1, name=change.name, head=created, voters=_voters_after(row, change))
+        return row._replace(
+            present=1, name=change.name, head=created, voters=_voters_after(row, change)
+        )
     if change.kind in ADMINISTRATIVE:  # a handover may happen before the repository is created
-        return row._replace(sequence=sequence, head=row.head or DEFAULT_HEAD, voters=_voters_after(row, change))
+        return row._replace(
+            sequence=sequence, head=row.head or DEFAULT_HEAD, voters=_voters_after(row, change)
+        )
     if change.kind is ChangeKind.MARK:
         return row._replace(sequence=sequence, marked=row.version)
     if change.kind in LFS:
@@ -141,7 +194,10 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
             packs[name] = None
         for pack in request.packs:
             packs[pack.name] = _columns(pack, row.version)
-    sums = _REFS.change(db, repository, row.refs_sum, refs), _PACKS.change(db, repository, row.packs_sum, packs)
+    sums = (
+        _REFS.change(db, repository, row.refs_sum, refs),
+        _PACKS.change(db, repository, row.packs_sum, packs),
+    )
     return row._replace(sequence=sequence, head=head, refs_sum=sums[0], packs_sum=sums[1])
 
 
@@ -152,13 +208,20 @@ def _voters_after(row: RegisterRow, change: Change) -> str:
     extras = read_extras(before)
     kept_format = None if change.kind is ChangeKind.CREATE else extras.chosen_format
     labeled = request.label.version if request.label else extras.labeled
-    return voters_to_text(voters, VoterExtras(labeled, chosen_format=kept_format or change.chosen_format))
+    return voters_to_text(
+        voters, VoterExtras(labeled, chosen_format=kept_format or change.chosen_format)
+    )
 
 
 def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> RegisterRow:
     for update in (request.lfs for request in change.requests if request.lfs):
-        files = {name: _file_columns(new) if new else None for name, new in update.files_after(row.version).items()}
-        locks = {path: _lock_columns(new) if new else None for path, new in update.locks_after().items()}
+        files = {
+            name: _file_columns(new) if new else None
+            for name, new in update.files_after(row.version).items()
+        }
+        locks = {
+            path: _lock_columns(new) if new else None for path, new in update.locks_after().items()
+        }
         row = row._replace(
             files_sum=_FILES.change(db, row.repository, row.files_sum, files),
             locks_sum=_LOCKS.change(db, row.repository, row.locks_sum, locks),
@@ -174,15 +237,27 @@ def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> Re
         present=int(value.exists),
         name=value.name,
         head=value.head if created else "",
-        voters=voters_to_text(value.voters, VoterExtras(value.labeled, chosen_format=value.chosen_format)) if created else None,
+        voters=voters_to_text(
+            value.voters, VoterExtras(value.labeled, chosen_format=value.chosen_format)
+        )
+        if created
+        else None,
         floor=value.deleted_at_version,
         marked=value.marked,
-        refs_sum=_REFS.replace(db, row.repository, ((name, (ref.oid, ref.peeled)) for name, ref in value.refs.items())),
-        packs_sum=_PACKS.replace(
-            db, row.repository, ((name, _columns(it.pack, it.version)) for name, it in value.packs.items())
+        refs_sum=_REFS.replace(
+            db, row.repository, ((name, (ref.oid, ref.peeled)) for name, ref in value.refs.items())
         ),
-        files_sum=_FILES.replace(db, row.repository, ((name, _file_columns(each)) for name, each in value.files.items())),
-        locks_sum=_LOCKS.replace(db, row.repository, ((path, _lock_columns(lock)) for path, lock in value.locks.items())),
+        packs_sum=_PACKS.replace(
+            db,
+            row.repository,
+            ((name, _columns(it.pack, it.version)) for name, it in value.packs.items()),
+        ),
+        files_sum=_FILES.replace(
+            db, row.repository, ((name, _file_columns(each)) for name, each in value.files.items())
+        ),
+        locks_sum=_LOCKS.replace(
+            db, row.repository, ((path, _lock_columns(lock)) for path, lock in value.locks.items())
+        ),
         dropped=value.dropped,
     )
 

@@ -1,4 +1,5 @@
-"""Converts the formats that have no suitable Python library, by running an external program if one is installed.
+"""Converts the formats that have no suitable Python library, by running an external program if one
+is installed.
 
 Each program runs with file inclusion disabled, and inherits the worker's memory limit.
 """
@@ -10,7 +11,15 @@ from pathlib import PurePosixPath
 
 from node.workers.jobs import RESULT_BYTES_MAX
 
-_ASCIIDOCTOR = ("asciidoctor", "--safe-mode=secure", "--embedded", "-ashowtitle", "-aidprefix=", "-aidseparator=-", "-")
+_ASCIIDOCTOR = (
+    "asciidoctor",
+    "--safe-mode=secure",
+    "--embedded",
+    "-ashowtitle",
+    "-aidprefix=",
+    "-aidseparator=-",
+    "-",
+)
 _PANDOC = ("pandoc", "--sandbox", "--no-highlight", "--wrap=none", "--to=html", "--from")
 _POD = """
 $p = Pod::Simple::XHTML->new;

@@ -21,21 +21,27 @@ def is_rendered(path: str) -> bool:
 
 
 def rendered(git: Git, job: PageJob, path: str, text: str) -> Markup | None:
-    """Returns the HTML, or ``None`` if the converter fails or takes too long. Converters are imported on first use."""
+    """Returns the HTML, or ``None`` if the converter fails or takes too long.
+    Converters are imported on first use."""
     command = external.command_for(path)
     if command:
         to_html = partial(external.to_html, command, timeout_s=git.left_s)
     else:
-        to_html = import_module(f"{__package__}.{'rst' if path.lower().endswith(RST) else 'markdown'}").to_html
+        to_html = import_module(
+            f"{__package__}.{'rst' if path.lower().endswith(RST) else 'markdown'}"
+        ).to_html
     targets = Targets(git, job.oid, links_of(job), str(PurePosixPath(path).parent))
     try:
         with in_time(git.left_s):
             return sanitized(to_html(text.replace("\r\n", "\n")), targets)
     except Unreadable:
         raise
-    except (OutOfTime, Exception):  # docutils and HTMLParser raise many exception types on malformed input
+    except (OutOfTime, Exception):
+        # Docutils and HTMLParser raise many exception types on malformed input.
         return None
 
 
 def plain(text: str) -> Markup:
-    return Markup('<pre class="plain">{}</pre>').format(linkified(text.replace("\r\n", "\n").replace("\f", "")))
+    return Markup('<pre class="plain">{}</pre>').format(
+        linkified(text.replace("\r\n", "\n").replace("\f", ""))
+    )

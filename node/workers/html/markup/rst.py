@@ -1,4 +1,5 @@
-"""Converts reStructuredText to HTML, which is not sanitized yet. A document cannot include files or URLs."""
+"""Converts reStructuredText to HTML, which is not sanitized yet.
+A document cannot include files or URLs."""
 
 from html import escape
 
@@ -32,10 +33,12 @@ def to_html(text: str) -> str:
 
 
 class _Translator(HTMLTranslator):
-    """Emits the same HTML elements as the Markdown converter, so that one stylesheet works for both formats."""
+    """Emits the same HTML elements as the Markdown converter, so that one stylesheet works for both
+    formats."""
 
     def visit_image(self, node: nodes.image) -> None:
-        """Overridden because the base method reads a local file for ``:loading: embed``, even if file insertion is off."""
+        """Overridden because the base method reads a local file for ``:loading: embed``, even if
+        file insertion is off."""
         options = {name: node[name] for name in ("alt", "width", "height") if name in node}
         self.body.append(self.emptytag(node, "img", "", src=node["uri"], **options))
         raise nodes.SkipNode

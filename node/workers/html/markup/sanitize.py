@@ -1,7 +1,7 @@
 """Makes a document's HTML safe to show. ``nh3`` runs last and filters every tag and attribute.
 
-Relative links and images resolve within the repository, and a broken link becomes text. An image from another server becomes a
-link, so that the other server does not learn who reads the page.
+Relative links and images resolve within the repository, and a broken link becomes text. An image
+from another server becomes a link, so that the other server does not learn who reads the page.
 """
 
 import re
@@ -21,14 +21,31 @@ TAGS = frozenset(_TAGS.split())
 HEADINGS = {f"h{level}": f"h{min(level + 1, 6)}" for level in range(1, 7)}
 """Headings move down one level, because the page has its own ``h1``."""
 
-_RENAMED = HEADINGS | {"tt": "code", "strike": "s"} | dict.fromkeys(("section", "aside", "nav", "center"), "div")
+_RENAMED = (
+    HEADINGS
+    | {"tt": "code", "strike": "s"}
+    | dict.fromkeys(("section", "aside", "nav", "center"), "div")
+)
 _CLEANER = nh3.Cleaner(
     tags=set(TAGS),
     clean_content_tags={"script", "style"},
-    attributes={"*": {"id", "title", "align", "dir"}, "a": {"href"}, "img": {"src", "alt", "width", "height"}}
-    | {"ol": {"start"}, "details": {"open"}, "td": {"colspan", "rowspan"}, "th": {"colspan", "rowspan"}}
+    attributes={
+        "*": {"id", "title", "align", "dir"},
+        "a": {"href"},
+        "img": {"src", "alt", "width", "height"},
+    }
+    | {
+        "ol": {"start"},
+        "details": {"open"},
+        "td": {"colspan", "rowspan"},
+        "th": {"colspan", "rowspan"},
+    }
     | {heading: {"aria-level"} for heading in HEADINGS.values()},
-    set_tag_attribute_values={"pre": {"tabindex": "0"}, "table": {"tabindex": "0"}, "img": {"loading": "lazy"}},
+    set_tag_attribute_values={
+        "pre": {"tabindex": "0"},
+        "table": {"tabindex": "0"},
+        "img": {"loading": "lazy"},
+    },
     allowed_classes={
         "span": {"k", "s", "c"},
         "div": {"markdown-alert", "admonition"},
@@ -41,7 +58,8 @@ _CLEANER = nh3.Cleaner(
 _ATTRIBUTE = re.compile("[a-z-]+")
 _URL = re.compile(r"(https?://[^\s<>\"\[\]\\|]*[^\s<>\"\[\]\\|.,:;!?')])")
 _BETWEEN_MARKS = re.compile("[^\u061c\u200e\u200f]+")
-"""Matches the text between Unicode direction marks. These harmless marks are kept, because right-to-left text needs them."""
+"""Matches the text between Unicode direction marks.
+These harmless marks are kept, because right-to-left text needs them."""
 
 
 def sanitized(html: str, targets: Targets) -> Markup:
@@ -53,7 +71,10 @@ def sanitized(html: str, targets: Targets) -> Markup:
 def linkified(text: str) -> Markup:
     """Renders plain text as HTML, turning its URLs into links."""
     link = Markup('<a href="{0}" rel="nofollow noreferrer">{0}</a>')
-    return Markup().join(link.format(part) if index % 2 else part for index, part in enumerate(_URL.split(visible(text))))
+    return Markup().join(
+        link.format(part) if index % 2 else part
+        for index, part in enumerate(_URL.split(visible(text)))
+    )
 
 
 class _Rewriter(HTMLParser):
@@ -71,14 +92,17 @@ class _Rewriter(HTMLParser):
         self._ids: set[str] = set()
         self._slugs: dict[str, int] = {}
         self._level = 1
-        """The level of the last heading. Screen readers get consecutive levels, even if the author skipped a level."""
+        """The level of the last heading.
+        Screen readers get consecutive levels, even if the author skipped a level."""
 
     def finish(self) -> str:
         self.close()
         for at, given in self._links:
             href = given.pop("href")
             address = self._targets.address(href, ids=self._ids)
-            self._html[at] = _tag("a", given | ({"href": address} if address else {"title": f"Not found: {href}"}))
+            self._html[at] = _tag(
+                "a", given | ({"href": address} if address else {"title": f"Not found: {href}"})
+            )
         return "".join(self._html)
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
@@ -127,7 +151,8 @@ class _Rewriter(HTMLParser):
             self._html.append(escape(_BETWEEN_MARKS.sub(lambda found: visible(found[0]), data)))
 
     def _new_id(self, name: str) -> dict[str, str]:
-        """Returns the ``id`` attribute for this anchor, unless the document already uses that id."""
+        """Returns the ``id`` attribute for this anchor, unless the document already uses that
+        id."""
         name = anchor(name)
         if not name or name in self._ids:
             return {}
@@ -136,7 +161,11 @@ class _Rewriter(HTMLParser):
 
     def _slug(self, words: str) -> str:
         """Returns the anchor that GitHub would generate for this heading."""
-        kept = (each for each in words.lower() if each in " -_" or unicodedata.category(each)[0] in "LMN")
+        kept = (
+            each
+            for each in words.lower()
+            if each in " -_" or unicodedata.category(each)[0] in "LMN"
+        )
         slug = "".join(kept).replace(" ", "-")
         self._slugs[slug] = count = self._slugs.get(slug, -1) + 1
         return f"{slug}-{count}" if count else slug
@@ -144,7 +173,8 @@ class _Rewriter(HTMLParser):
     def _image(self, given: dict[str, str]) -> str:
         source = self._targets.address(given.get("src", ""), "raw")
         alt = given.get("alt", "")
-        if given.get("src", "").endswith("#gh-dark-mode-only"):  # show only the image's light-mode variant
+        # Show only the image's light-mode variant.
+        if given.get("src", "").endswith("#gh-dark-mode-only"):
             return ""
         if source.startswith("/"):
             return _tag("img", given | {"src": source, "alt": alt})
@@ -155,6 +185,10 @@ class _Rewriter(HTMLParser):
 def _tag(name: str, attributes: dict[str, str]) -> str:
     return (
         f"<{name}"
-        + "".join(f' {key}="{escape(visible(value))}"' for key, value in attributes.items() if _ATTRIBUTE.fullmatch(key))
+        + "".join(
+            f' {key}="{escape(visible(value))}"'
+            for key, value in attributes.items()
+            if _ATTRIBUTE.fullmatch(key)
+        )
         + ">"
     )

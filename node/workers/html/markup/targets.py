@@ -11,20 +11,25 @@ from node.workers.links import Links, fits
 ID_PREFIX = "md-"
 """Prefixes a document's ids, so that they do not collide with the page's own ids."""
 FOLDERS_MAX = 64
-"""The maximum number of folders in which link targets are checked. Each folder costs one git process."""
+"""The maximum number of folders in which link targets are checked.
+Each folder costs one git process."""
 
 _LINES = re.compile(r"L\d+(-L\d+)?")
-_REPOSITORY_PAGE = re.compile(r"\.\./\.\./((?:blob|tree|raw|commits?|compare|archive)/.+|commits|tags|branches)")
+_REPOSITORY_PAGE = re.compile(
+    r"\.\./\.\./((?:blob|tree|raw|commits?|compare|archive)/.+|commits|tags|branches)"
+)
 """Matches a relative link that assumes GitHub's URL layout, such as ``../../blob/BRANCH/PATH``."""
 
 
 def anchor(name: str) -> str:
-    """Normalizes an anchor, without adding ``ID_PREFIX``. Links written for GitHub may use another case or GitHub's prefix."""
+    """Normalizes an anchor, without adding ``ID_PREFIX``.
+    Links written for GitHub may use another case or GitHub's prefix."""
     return name.lower().removeprefix("user-content-")
 
 
 class Targets:
-    """Resolves a document's links. The document is in ``folder``, within the commit or tree ``top``."""
+    """Resolves a document's links.
+    The document is in ``folder``, within the commit or tree ``top``."""
 
     def __init__(self, git: Git, top: str, links: Links, folder: str) -> None:
         self._git = git
@@ -34,13 +39,16 @@ class Targets:
         self._listings: dict[str, dict[str, Entry]] = {}
 
     def address(self, given: str, page: str = "files", ids: Container[str] = ()) -> str:
-        """Returns a link's URL, or an empty string if the target does not exist. ``ids`` are the document's anchors."""
+        """Returns a link's URL, or an empty string if the target does not exist.
+        ``ids`` are the document's anchors."""
         try:
             parts = urlsplit(given.strip())
         except ValueError:
             return ""
         if parts.scheme or parts.netloc:
-            return quote(parts._replace(scheme=parts.scheme or "https").geturl(), safe="%/:?#[]@!$&'()*+,;=")
+            return quote(
+                parts._replace(scheme=parts.scheme or "https").geturl(), safe="%/:?#[]@!$&'()*+,;="
+            )
         name = anchor(unquote(parts.fragment))
         fragment = name and f"#{ID_PREFIX}{quote(name)}"
         if not parts.path:

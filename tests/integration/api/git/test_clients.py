@@ -87,12 +87,19 @@ def test_ls_remote_shows_peeled_tags_and_head(filled: Server, protocol: str) -> 
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_a_clone_of_an_empty_repository_gets_the_default_branch(server: Server, protocol: str) -> None:
+def test_a_clone_of_an_empty_repository_gets_the_default_branch(
+    server: Server, protocol: str
+) -> None:
     server.create("alice/empty", head="refs/heads/trunk")
-    ran = server.git("-c", f"protocol.version={protocol}", "clone", server.url("alice/empty"), "empty")
+    ran = server.git(
+        "-c", f"protocol.version={protocol}", "clone", server.url("alice/empty"), "empty"
+    )
     assert "empty repository" in ran.err
     if protocol == "2":
-        assert server.git("symbolic-ref", "HEAD", cwd=server.folder / "empty").out.strip() == "refs/heads/trunk"
+        assert (
+            server.git("symbolic-ref", "HEAD", cwd=server.folder / "empty").out.strip()
+            == "refs/heads/trunk"
+        )
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
@@ -120,7 +127,9 @@ def test_a_shallow_clone_can_be_deepened(filled: Server, protocol: str) -> None:
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_a_shallow_clone_can_be_limited_by_date(filled: Server, protocol: str) -> None:
     since = "--shallow-since=2026-01-03T12:00:00Z"
-    filled.git("-c", f"protocol.version={protocol}", "clone", "--quiet", since, filled.url(), "copy")
+    filled.git(
+        "-c", f"protocol.version={protocol}", "clone", "--quiet", since, filled.url(), "copy"
+    )
     assert filled.git("rev-list", "--count", "HEAD", cwd=filled.folder / "copy").out.strip() == "2"
 
 
@@ -137,7 +146,9 @@ def test_a_partial_clone_omits_blobs_and_fetches_them_later(filled: Server, prot
 def test_a_reachable_commit_can_be_fetched_by_its_id(filled: Server) -> None:
     oid = filled.git("rev-parse", "main~2", cwd=filled.folder / "work").out.strip()
     filled.git("init", "--quiet", "one")
-    filled.git("-c", "protocol.version=0", "fetch", "--quiet", filled.url(), oid, cwd=filled.folder / "one")
+    filled.git(
+        "-c", "protocol.version=0", "fetch", "--quiet", filled.url(), oid, cwd=filled.folder / "one"
+    )
     assert filled.git("rev-parse", "FETCH_HEAD", cwd=filled.folder / "one").out.strip() == oid
 
 
@@ -165,9 +176,20 @@ def test_atomic_push_fails_as_a_whole_when_one_ref_is_refused(filled: Server) ->
     work = filled.folder / "work"
     before = filled.refs()
     transactions = filled.service.transactions
-    ran = filled.git("push", "--atomic", "origin", "main:refs/heads/good", "main:refs/changes/1", cwd=work, ok=False)
+    ran = filled.git(
+        "push",
+        "--atomic",
+        "origin",
+        "main:refs/heads/good",
+        "main:refs/changes/1",
+        cwd=work,
+        ok=False,
+    )
     assert "[remote rejected] main -> good (atomic push failure)" in ran.err
-    assert "main -> refs/changes/1 (refs/changes/ cannot be written: it belongs to another server's code review)" in ran.err
+    assert (
+        "main -> refs/changes/1 (refs/changes/ cannot be written: "
+        "it belongs to another server's code review)"
+    ) in ran.err
     assert filled.refs() == before
     assert filled.service.transactions == transactions
 
@@ -207,10 +229,15 @@ def test_a_pre_receive_hook_can_read_the_push_and_refuse_it(tmp_path: Path) -> N
 
 
 def test_one_refused_ref_does_not_stop_the_others(filled: Server) -> None:
-    ran = filled.git("push", "origin", "main:good", "main:refs/replace/1", cwd=filled.folder / "work", ok=False)
+    ran = filled.git(
+        "push", "origin", "main:good", "main:refs/replace/1", cwd=filled.folder / "work", ok=False
+    )
     assert ran.code == 1
     assert "main -> good" in ran.err
-    assert "(refs/replace/ cannot be written: replacement refs change what other commits appear to contain)" in ran.err
+    assert (
+        "(refs/replace/ cannot be written: "
+        "replacement refs change what other commits appear to contain)"
+    ) in ran.err
     assert "refs/heads/good" in filled.refs()
     assert "refs/replace/1" not in filled.refs()
 
@@ -221,14 +248,19 @@ def test_a_push_starts_no_transaction_if_all_its_refs_are_refused(filled: Server
     ran = filled.git("push", "origin", "main:refs/changes/1", cwd=filled.folder / "work", ok=False)
     assert "remote rejected" in ran.err
     assert filled.service.transactions == transactions
-    assert filled.git("cat-file", "-e", oid, cwd=filled.service.bare("alice/project"), ok=False).code
+    assert filled.git(
+        "cat-file", "-e", oid, cwd=filled.service.bare("alice/project"), ok=False
+    ).code
 
 
 def test_a_mirror_push_writes_the_allowed_refs_and_refuses_the_others(filled: Server) -> None:
     work = filled.folder / "work"
     filled.git("update-ref", "refs/notes/commits", "main", cwd=work)
     ran = filled.git("push", "--mirror", "origin", cwd=work, ok=False)
-    assert "origin/main -> origin/main (refs/remotes/ cannot be written: it is local to one clone)" in ran.err
+    assert (
+        "origin/main -> origin/main (refs/remotes/ cannot be written: it is local to one clone)"
+        in ran.err
+    )
     assert filled.refs().keys() == {"refs/heads/main", "refs/tags/v1", "refs/notes/commits"}
 
 
@@ -245,7 +277,9 @@ def test_branches_and_tags_are_deleted(filled: Server) -> None:
     packs = list(filled.service.bare("alice/project").glob("objects/pack/*"))
     filled.git("push", "origin", ":gone", ":v1", cwd=work)
     assert filled.refs().keys() == {"refs/heads/main"}
-    assert list(filled.service.bare("alice/project").glob("objects/pack/*")) == packs, "no pack is sent, none is received"
+    assert list(filled.service.bare("alice/project").glob("objects/pack/*")) == packs, (
+        "no pack is sent, none is received"
+    )
 
 
 def test_deleting_the_current_branch_is_refused(filled: Server) -> None:
@@ -279,9 +313,14 @@ def test_the_repository_name_in_a_push_is_case_insensitive(server: Server) -> No
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_ls_remote_reads_once_and_uses_the_requested_consistency_level(filled: Server, protocol: str) -> None:
+def test_ls_remote_reads_once_and_uses_the_requested_consistency_level(
+    filled: Server, protocol: str
+) -> None:
     version = ("-c", f"protocol.version={protocol}")
-    for header, consistency in (("X-Gitquorum-Consistency: local", "local"), ("X-Nothing: 1", "linearizable")):
+    for header, consistency in (
+        ("X-Gitquorum-Consistency: local", "local"),
+        ("X-Nothing: 1", "linearizable"),
+    ):
         filled.service.consistencies.clear()
         filled.git(*version, "-c", f"http.extraHeader={header}", "ls-remote", filled.url())
         assert [each.value for each in filled.service.consistencies] == [consistency]
@@ -303,7 +342,8 @@ def test_a_fetch_by_object_id_is_linearizable(filled: Server) -> None:
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) -> None:
-    """git prints only the status code if a later HTTP request fails. The user must still see the reason."""
+    """git prints only the status code if a later HTTP request fails.
+    The user must still see the reason."""
     why = "an up-to-date read needs 2 of 3 voters; no answer from node-2, node-3"
     filled.service.fails["read"] = ReadUnavailable(why)
     for command in (("ls-remote", filled.url()), ("clone", filled.url(), "copy")):
@@ -313,7 +353,9 @@ def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) ->
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_git_shows_the_busy_message_when_only_its_last_request_fails(filled: Server, protocol: str) -> None:
+def test_git_shows_the_busy_message_when_only_its_last_request_fails(
+    filled: Server, protocol: str
+) -> None:
     filled.service.fails["upload_pack"] = Busy("16 fetches run on this node already")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False)
     assert ran.code == 128
@@ -325,52 +367,104 @@ OLDER = {"GIT_TEST_SIDEBAND_ALL": "0"}
 
 
 @pytest.mark.parametrize(("protocol", "environment"), [("0", {}), ("2", {}), ("2", OLDER)])
-def test_a_queued_client_sees_its_queue_position(filled: Server, protocol: str, environment: dict[str, str]) -> None:
+def test_a_queued_client_sees_its_queue_position(
+    filled: Server, protocol: str, environment: dict[str, str]
+) -> None:
     filled.service.queue = (12, 7)
-    quietly = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "quiet", **environment)
+    quietly = filled.git(
+        "-c", f"protocol.version={protocol}", "clone", filled.url(), "quiet", **environment
+    )
     assert [line.strip() for line in quietly.err.splitlines() if "turn" in line] == [
         "remote: waiting for a turn, 12 before you"
     ]
-    loud = filled.git("-c", f"protocol.version={protocol}", "clone", "--progress", filled.url(), "loud", **environment)
+    loud = filled.git(
+        "-c",
+        f"protocol.version={protocol}",
+        "clone",
+        "--progress",
+        filled.url(),
+        "loud",
+        **environment,
+    )
     assert [line.split(", ")[1].strip() for line in loud.err.splitlines() if "turn" in line] == [
         "12 before you",
         "7 before you",
     ]
     for copy in ("quiet", "loud"):
         assert filled.git("fsck", "--strict", cwd=filled.folder / copy).code == 0
-    filled.git("-c", f"protocol.version={protocol}", "clone", "--depth=1", filled.url(), "shallow", **environment)
+    filled.git(
+        "-c",
+        f"protocol.version={protocol}",
+        "clone",
+        "--depth=1",
+        filled.url(),
+        "shallow",
+        **environment,
+    )
     work = filled.folder / "work"
     filled.git("commit", "--allow-empty", "--message", "more", cwd=work)
     filled.git("push", "origin", "main", cwd=work)
-    filled.git("-c", f"protocol.version={protocol}", "pull", "--quiet", cwd=filled.folder / "loud", **environment)
-    assert filled.git("rev-parse", "HEAD", cwd=filled.folder / "loud").out == filled.git("rev-parse", "main", cwd=work).out
+    filled.git(
+        "-c",
+        f"protocol.version={protocol}",
+        "pull",
+        "--quiet",
+        cwd=filled.folder / "loud",
+        **environment,
+    )
+    assert (
+        filled.git("rev-parse", "HEAD", cwd=filled.folder / "loud").out
+        == filled.git("rev-parse", "main", cwd=work).out
+    )
 
 
 @pytest.mark.parametrize(("protocol", "environment"), [("0", {}), ("2", {}), ("2", OLDER)])
-def test_git_shows_why_a_queued_fetch_failed(filled: Server, protocol: str, environment: dict[str, str]) -> None:
+def test_git_shows_why_a_queued_fetch_failed(
+    filled: Server, protocol: str, environment: dict[str, str]
+) -> None:
     filled.service.queue = (1,)
-    filled.service.fails["upload_pack"] = Busy("the fetch did not start within 60 minutes; try again later")
-    ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False, **environment)
+    filled.service.fails["upload_pack"] = Busy(
+        "the fetch did not start within 60 minutes; try again later"
+    )
+    ran = filled.git(
+        "-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False, **environment
+    )
     assert ran.code == 128
-    assert "remote: the fetch did not start within 60 minutes" in ran.err or "remote error: the fetch did not" in ran.err
+    assert (
+        "remote: the fetch did not start within 60 minutes" in ran.err
+        or "remote error: the fetch did not" in ran.err
+    )
     del filled.service.fails["upload_pack"]
     filled.git("init", "--quiet", "stranger")
     fetch = ("fetch", filled.url(), "12" * 20)
-    ran = filled.git("-c", f"protocol.version={protocol}", *fetch, cwd=filled.folder / "stranger", ok=False, **environment)
+    ran = filled.git(
+        "-c",
+        f"protocol.version={protocol}",
+        *fetch,
+        cwd=filled.folder / "stranger",
+        ok=False,
+        **environment,
+    )
     assert "not our ref" in ran.err
 
 
 @pytest.mark.parametrize("protocol", ["0", "2"])
-def test_a_failed_fetch_is_explained_and_not_cached(filled: Server, protocol: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A cached failure would be served for another minute, even after the server's git works again."""
+def test_a_failed_fetch_is_explained_and_not_cached(
+    filled: Server, protocol: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A cached failure would be served for another minute, even after the server's git works
+    again."""
 
     def clone(name: str) -> Ran:
-        return filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), name, ok=False)
+        return filled.git(
+            "-c", f"protocol.version={protocol}", "clone", filled.url(), name, ok=False
+        )
 
     with monkeypatch.context() as patched:
         environment = Git.environment
         nowhere = {"GIT_EXEC_PATH": "/nowhere", "PATH": "/nowhere"}
-        patched.setattr(Git, "environment", lambda *args: environment(*args) | nowhere)  # git finds no pack-objects
+        # git finds no pack-objects.
+        patched.setattr(Git, "environment", lambda *args: environment(*args) | nowhere)
         for name in ("first", "second"):
             assert "remote error: cannot run pack-objects" in clone(name).err
     assert clone("third").code == 0
@@ -383,14 +477,24 @@ def test_a_reader_can_require_a_minimum_version(filled: Server) -> None:
     assert "refs/heads/main" in filled.git(*seen, *local, "ls-remote", filled.url()).out
     unseen = ("-c", f"http.extraHeader=X-Gitquorum-Min-Version: {version + 1}")
     refused = filled.git(*unseen, *local, "ls-remote", filled.url(), ok=False)
-    assert f"version {version + 1} of this repository is not known to a majority, {version} is the newest" in refused.err
-    garbage = filled.git("-c", "http.extraHeader=X-Gitquorum-Min-Version: latest", "ls-remote", filled.url(), ok=False)
+    assert (
+        f"version {version + 1} of this repository is not known to a majority, "
+        f"{version} is the newest"
+    ) in refused.err
+    garbage = filled.git(
+        "-c",
+        "http.extraHeader=X-Gitquorum-Min-Version: latest",
+        "ls-remote",
+        filled.url(),
+        ok=False,
+    )
     assert "remote: X-Gitquorum-Min-Version must be given once, as an integer" in garbage.err
     assert "returned error: 400" in garbage.err
 
 
 def test_a_push_to_a_busy_node_is_refused_early_and_with_a_reason(server: Server) -> None:
-    """git shows HTTP error text only for its first request, so the node puts later refusals in the push report."""
+    """git shows HTTP error text only for its first request, so the node puts later refusals in the
+    push report."""
     work = server.work()
     why = "64 writes of this repository are running and 128 queued; try again in a second"
     server.service.fails["check"] = Busy(why)
@@ -409,7 +513,11 @@ def test_a_pack_with_a_forbidden_tree_is_refused_with_gits_message(server: Serve
     work = server.work()
     blob = server.git("hash-object", "-w", "file", cwd=work).out.strip()
     entry = f"100644 blob {blob}\t.git\n".encode()
-    tree = subprocess.run(["git", "mktree"], cwd=work, input=entry, capture_output=True, check=True).stdout.decode().strip()
+    tree = (
+        subprocess.run(["git", "mktree"], cwd=work, input=entry, capture_output=True, check=True)
+        .stdout.decode()
+        .strip()
+    )
     oid = server.git("commit-tree", "-m", "bad", tree, cwd=work).out.strip()
     ran = server.git("push", "origin", f"{oid}:refs/heads/bad", cwd=work, ok=False)
     assert "remote unpack failed: object" in ran.err

@@ -15,7 +15,9 @@ WEB = RepositoryName.parse("acme/web")
 async def test_only_a_client_that_may_push_makes_a_node_claim_early(tmp_path):
     async def ask_for_refs(service, token):
         url = f"{site.url(node)}/{WEB}.git/info/refs?service=git-{service}-pack"
-        async with aiohttp.request("GET", url, headers={"Authorization": f"Bearer {token}"} if token else {}) as answer:
+        async with aiohttp.request(
+            "GET", url, headers={"Authorization": f"Bearer {token}"} if token else {}
+        ) as answer:
             return answer.status
 
     async with forwarding_site(tmp_path) as site:
@@ -27,7 +29,9 @@ async def test_only_a_client_that_may_push_makes_a_node_claim_early(tmp_path):
         for node in (await site.places(str(WEB)))[1]:
             register = await site.cluster[node].service.reads.read(WEB, Consistency.LINEARIZABLE)
             replicas[node] = insides.replicas(site.cluster[node].runtime).peek(register.repository)
-        node, replica = next(each for each in replicas.items() if each[1].coordinator.state is State.IDLE)
+        node, replica = next(
+            each for each in replicas.items() if each[1].coordinator.state is State.IDLE
+        )
         announced = []
         feed = replica.expect_push
         replica.expect_push = lambda: (announced.append(True), feed())

@@ -1,4 +1,5 @@
-"""Tests smart HTTP over real sockets. Covers memory use for large packs, client disconnects, and early responses."""
+"""Tests smart HTTP over real sockets.
+Covers memory use for large packs, client disconnects, and early responses."""
 
 import os
 import socket
@@ -20,12 +21,22 @@ from tests.support.wire import ZERO, push_body, push_request
 
 BIG_BYTES = 100 * 1024**2
 GROWTH_BYTES_MAX = 40 * 1024**2
-"""How much the server's memory may grow, regardless of the transfer size. The limit covers a few buffers per connection."""
+"""How much the server's memory may grow, regardless of the transfer size.
+The limit covers a few buffers per connection."""
 
 FORBIDDEN = (ZERO, "1" * 40, "refs/changes/1")
 """A ref update that the server refuses before it reads the pack."""
 
-UNPACKED = ("-c", "core.compression=0", "-c", "pack.compression=0", "-c", "core.bigFileThreshold=1m", "-c", "pack.depth=0")
+UNPACKED = (
+    "-c",
+    "core.compression=0",
+    "-c",
+    "pack.compression=0",
+    "-c",
+    "core.bigFileThreshold=1m",
+    "-c",
+    "pack.depth=0",
+)
 
 
 @pytest.fixture
@@ -85,7 +96,9 @@ def big_work(server: Server, size_bytes: int) -> Path:
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_a_100_mb_pack_is_pushed_and_cloned_in_constant_memory(foreign: tuple[Server, psutil.Process]) -> None:
+def test_a_100_mb_pack_is_pushed_and_cloned_in_constant_memory(
+    foreign: tuple[Server, psutil.Process],
+) -> None:
     server, process = foreign
     server.git("ls-remote", server.url())
     work = big_work(server, BIG_BYTES)
@@ -95,13 +108,18 @@ def test_a_100_mb_pack_is_pushed_and_cloned_in_constant_memory(foreign: tuple[Se
         server.git("clone", "--quiet", "--bare", server.url(), "copy")
     print(f"resident: {before / 1e6:.0f} MB before, {peak[0] / 1e6:.0f} MB at most")  # noqa: T201
     assert peak[0] - before < GROWTH_BYTES_MAX
-    assert server.git("rev-parse", "main", cwd=server.folder / "copy").out == server.git("rev-parse", "main", cwd=work).out
+    assert (
+        server.git("rev-parse", "main", cwd=server.folder / "copy").out
+        == server.git("rev-parse", "main", cwd=work).out
+    )
 
 
 def test_a_refusal_reaches_a_client_that_is_still_sending_its_pack(server: Server) -> None:
     work = big_work(server, 20 * 1024**2)
     ran = server.git(*UNPACKED, "push", "origin", "main:refs/changes/1", cwd=work, ok=False)
-    assert "(refs/changes/ cannot be written: it belongs to another server's code review)" in ran.err
+    assert (
+        "(refs/changes/ cannot be written: it belongs to another server's code review)" in ran.err
+    )
     assert server.service.transactions == 1, "the creation"
 
 
@@ -119,8 +137,8 @@ def wait_until(condition: object, timeout_s: float = 60) -> None:
 
 
 def test_a_client_that_vanishes_while_sending_leaves_no_files_behind(server: Server) -> None:
-    """Only the last byte makes the node start git. A later chunk could reveal that git has refused the pack, and the node would
-    then remove the quarantine before the test sees it."""
+    """Only the last byte makes the node start git. A later chunk could reveal that git has refused
+    the pack, and the node would then remove the quarantine before the test sees it."""
     pack = (b"PACK" + bytes([0, 0, 0, 2, 0, 0, 0, 9])).ljust(BUFFERED_BYTES_MAX + 1, b"\0")
     connection = connect(server, push_body([(ZERO, "1" * 40, "refs/heads/x")], pack), 200_000)
     wait_until(server.service.quarantines)
@@ -160,7 +178,10 @@ def exchange(connection: socket.socket, request: bytes) -> bytes:
 
 
 def test_one_connection_serves_several_requests(server: Server) -> None:
-    ask = b"GET /alice/project.git/info/refs?service=git-receive-pack HTTP/1.1\r\nHost: localhost\r\n\r\n"
+    ask = (
+        b"GET /alice/project.git/info/refs?service=git-receive-pack HTTP/1.1\r\nHost: localhost\r\n"
+        b"\r\n"
+    )
     push = push_request("alice/project", push_body([FORBIDDEN], b"x" * 50_000, "report-status"))
     with socket.create_connection(("127.0.0.1", server.port), timeout=60) as connection:
         for request in (ask, ask, push, ask):

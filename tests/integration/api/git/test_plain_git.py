@@ -17,7 +17,8 @@ REFS = (*BRANCHES, *TAGS, "refs/notes/commits")
 
 
 def make_objects(work):
-    """Returns four commits, of which the last is on a side branch, and an annotated tag and a tree."""
+    """Returns four commits, of which the last is on a side branch, and an annotated tag and a
+    tree."""
     commits = [work.commit() for _ in range(3)]
     work.git("checkout", "--quiet", "--detach", commits[0])
     commits.append(work.commit())
@@ -50,7 +51,9 @@ def conflicts(ref, refs):
 def statuses(pushed):
     """Returns the porcelain lines, without the reasons that a server gives in its own words."""
     lines = (line for line in pushed.out.splitlines() if "\t" in line)
-    return sorted(line.partition(" (")[0] if "[remote rejected]" in line else line for line in lines)
+    return sorted(
+        line.partition(" (")[0] if "[remote rejected]" in line else line for line in lines
+    )
 
 
 def compare(folder, urls):
@@ -67,7 +70,9 @@ def compare(folder, urls):
         arguments = random_push(rng, commits, others, refs)
         expected = work.git("push", "--porcelain", plain, *arguments, ok=False)
         actual = work.git("push", "--porcelain", rng.choice(urls), *arguments, ok=False)
-        story = f"seed {SEED}, push {number}: {arguments} onto {refs}\n{expected.said}\n{actual.said}"
+        story = (
+            f"seed {SEED}, push {number}: {arguments} onto {refs}\n{expected.said}\n{actual.said}"
+        )
         refs = refs_of(work.git("ls-remote", plain).out)
         assert statuses(actual) == statuses(expected), story
         assert actual.code == expected.code, story

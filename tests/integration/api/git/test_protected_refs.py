@@ -17,7 +17,8 @@ FORCE = "(protected: force needs admin)"
 
 @pytest.fixture
 def work(tmp_path: Path) -> Iterator[tuple[Server, Path]]:
-    """Yields a server and a working copy. Bob pushed main and v1 with write access, and then rewrote both refs locally."""
+    """Yields a server and a working copy.
+    Bob pushed main and v1 with write access, and then rewrote both refs locally."""
     with serve(tmp_path, access="tokens") as server:
 
         def run(what: Coroutine[Any, Any, Any]) -> None:
@@ -38,7 +39,9 @@ def work(tmp_path: Path) -> Iterator[tuple[Server, Path]]:
         yield server, path
 
 
-def test_a_refused_push_to_a_protected_ref_shows_the_protection_rule(work: tuple[Server, Path]) -> None:
+def test_a_refused_push_to_a_protected_ref_shows_the_protection_rule(
+    work: tuple[Server, Path],
+) -> None:
     server, path = work
     ran = server.git("push", "--force", "bob", "main", "v1", "main:topic", cwd=path, ok=False)
     assert f"! [remote rejected] main -> main {FORCE}" in ran.err

@@ -1,4 +1,5 @@
-"""Stock git pushes through a balancer that drops the first answer, so that curl sends the POST again to another node."""
+"""Stock git pushes through a balancer that drops the first answer, so that curl sends the POST
+again to another node."""
 
 import asyncio
 import os
@@ -21,8 +22,9 @@ WEB = "acme/web"
 
 @asynccontextmanager
 async def balancer(site, first, then, meanwhile):
-    """Sends connections to ``first``. In the place of the first push report, it runs ``meanwhile``, closes the connection,
-    and from then on sends connections to ``then``. Yields its port and the dropped answers."""
+    """Sends connections to ``first``. In the place of the first push report, it runs ``meanwhile``,
+    closes the connection, and from then on sends connections to ``then``. Yields its port and the
+    dropped answers."""
     dropped = []
     tasks = []
 
@@ -42,8 +44,12 @@ async def balancer(site, first, then, meanwhile):
                 writer.write(data)
 
     async def connect(reader, writer):
-        answers, requests = await asyncio.open_connection("127.0.0.1", URL(site.url(then if dropped else first)).port)
-        tasks.extend(map(asyncio.create_task, (upload(reader, requests), download(answers, writer))))
+        answers, requests = await asyncio.open_connection(
+            "127.0.0.1", URL(site.url(then if dropped else first)).port
+        )
+        tasks.extend(
+            map(asyncio.create_task, (upload(reader, requests), download(answers, writer)))
+        )
 
     async with await asyncio.start_server(connect, "127.0.0.1", 0) as server:
         yield server.sockets[0].getsockname()[1], dropped
@@ -75,7 +81,20 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
 
     def commit(message):
         author = "-c", "user.name=Ada", "-c", "user.email=ada@example.org"
-        return git(*author, "commit-tree", "-p", "main", "-m", message, "main^{tree}", cwd=site.client(WEB)).decode().strip()
+        return (
+            git(
+                *author,
+                "commit-tree",
+                "-p",
+                "main",
+                "-m",
+                message,
+                "main^{tree}",
+                cwd=site.client(WEB),
+            )
+            .decode()
+            .strip()
+        )
 
     async def delete_topic():
         assert (await git_push(direct, ":topic"))[0] == 0
@@ -86,9 +105,15 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
         await site.create(WEB, {"README.md": "hello\n"})
         outsider, voters = await site.places(WEB)
         direct = URL(site.url(outsider)).port
-        read = partial(site.cluster[voters[0]].service.reads.read, RepositoryName.parse(WEB), Consistency.LINEARIZABLE)
+        read = partial(
+            site.cluster[voters[0]].service.reads.read,
+            RepositoryName.parse(WEB),
+            Consistency.LINEARIZABLE,
+        )
 
-        code, said = await twice(outsider, voters[1], "main:refs/heads/topic", meanwhile=delete_topic, changes=2)
+        code, said = await twice(
+            outsider, voters[1], "main:refs/heads/topic", meanwhile=delete_topic, changes=2
+        )
         assert code == 1
         assert "outcome unknown" in said
         assert "refs/heads/topic does not exist now" in said
@@ -104,9 +129,15 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
 
         assert (await git_push(direct, "main:refs/heads/topic"))[0] == 0
         assert "refs/heads/topic" in (await read()).refs
-        assert (await twice(voters[2], outsider, "--atomic", "-o", "note", ":topic", "main:refs/tags/v1"))[0] == 0
+        assert (
+            await twice(
+                voters[2], outsider, "--atomic", "-o", "note", ":topic", "main:refs/tags/v1"
+            )
+        )[0] == 0
 
-        code, said = await twice(voters[0], voters[1], "main:refs/heads/kept", "main:refs/replace/x")
+        code, said = await twice(
+            voters[0], voters[1], "main:refs/heads/kept", "main:refs/replace/x"
+        )
         assert code == 1, said
         assert said.count("remote rejected") == 1, said
         assert said.count("new branch") == 1, said
@@ -118,10 +149,17 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
 
         await site.edit({"bob": {"kind": "user"}})
         protect = partial(restrict, {"protect": {"refs/heads/frozen*": {"push": ["bob"]}}})
-        assert (await twice(voters[0], voters[1], "main:refs/heads/frozen", meanwhile=protect))[0] == 0
+        assert (await twice(voters[0], voters[1], "main:refs/heads/frozen", meanwhile=protect))[
+            0
+        ] == 0
         fill = partial(restrict, {"quota_bytes": 1})
-        assert (await twice(voters[1], voters[2], f"{commit('fits')}:refs/heads/fits", meanwhile=fill))[0] == 0
-        for refspec, reason in (("main:refs/heads/frozen2", "protected"), (f"{commit('more')}:refs/heads/more", "quota")):
+        assert (
+            await twice(voters[1], voters[2], f"{commit('fits')}:refs/heads/fits", meanwhile=fill)
+        )[0] == 0
+        for refspec, reason in (
+            ("main:refs/heads/frozen2", "protected"),
+            (f"{commit('more')}:refs/heads/more", "quota"),
+        ):
             said = (await git_push(direct, refspec))[1]
             assert "[remote rejected]" in said, said
             assert reason in said
@@ -158,5 +196,9 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
             for box in site.cluster.boxes.values():
                 await box.service.access.refresh()
 
-        assert (await twice(voters[1], outsider, "main:refs/heads/last", meanwhile=rename_and_archive, changes=2))[0] == 0
+        assert (
+            await twice(
+                voters[1], outsider, "main:refs/heads/last", meanwhile=rename_and_archive, changes=2
+            )
+        )[0] == 0
         assert "archived" in (await git_push(direct, "main:refs/heads/late"))[1]

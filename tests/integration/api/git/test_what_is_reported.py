@@ -1,4 +1,5 @@
-"""Tests what the log records about stock git's reads, and what git prints when one of its later requests is refused."""
+"""Tests what the log records about stock git's reads, and what git prints when one of its later
+requests is refused."""
 
 import asyncio
 import hashlib
@@ -30,7 +31,8 @@ LIMIT_BYTES = 8192
 
 @pytest.fixture
 async def site(tmp_path):
-    """Yields a cluster and the URLs of a private repository: on a voter, and over HTTP and SSH on a node that forwards."""
+    """Yields a cluster and the URLs of a private repository: on a voter, and over HTTP and SSH on a
+    node that forwards."""
     need("ssh")
     keys = tmp_path / "ssh.key"
     keys.touch(0o600)
@@ -38,22 +40,31 @@ async def site(tmp_path):
     host_keys = HostKeys(keys)
     (tmp_path / "known_hosts").write_text("".join(f"* {key}\n" for key in host_keys.public))
     settings = {"fetch_request_bytes_max": LIMIT_BYTES, "bundle_bytes_min": 10_000}
-    async with forwarding_site(tmp_path, ssh_port=free_port_range(1), ssh_host_keys=keys, **settings) as made:
+    async with forwarding_site(
+        tmp_path, ssh_port=free_port_range(1), ssh_host_keys=keys, **settings
+    ) as made:
         made.token = (await made.account("ada")).token
         await made.edit({"ada": {"keys": {"laptop": {"key": new_key(tmp_path / "ada")}}}})
         await made.create(WEB, {"noise": os.urandom(SIZE_BYTES)})
         made.outsider, made.voters = await made.places(WEB)
-        bases = [made.url(node).replace("//", f"//ada:{made.token}@") for node in (made.voters[0], made.outsider)]
+        bases = [
+            made.url(node).replace("//", f"//ada:{made.token}@")
+            for node in (made.voters[0], made.outsider)
+        ]
         made.http_urls = [f"{base}/{WEB}.git" for base in bases]
         made.ssh_url = f"{made.cluster.config(made.outsider).ssh_url}/{WEB}.git"
         states = []
-        async with SshListener(made.ssh_contexts[made.outsider], host_keys, lambda: True, states.append).open():
+        async with SshListener(
+            made.ssh_contexts[made.outsider], host_keys, lambda: True, states.append
+        ).open():
             await until(lambda: states and states[-1].word == "open", timeout_s=60, every_s=0.02)
             yield made
 
 
 def run(site, *arguments, **options):
-    return asyncio.to_thread(git, *arguments, cwd=site.folder, GIT_SSH_COMMAND=ssh_command(site.folder, "ada"), **options)
+    return asyncio.to_thread(
+        git, *arguments, cwd=site.folder, GIT_SSH_COMMAND=ssh_command(site.folder, "ada"), **options
+    )
 
 
 def events(lines, name):
@@ -61,12 +72,15 @@ def events(lines, name):
 
 
 async def downloaded(action):
-    """Returns the largest download of the action, after checking that it has a matching ``access`` event."""
+    """Returns the largest download of the action, after checking that it has a matching ``access``
+    event."""
     with capture_logs() as lines:
         await action
         await until(lambda: events(lines, "download"), every_s=0.01)
     download = max(events(lines, "download"), key=itemgetter("sent_bytes"))
-    (access,) = (line for line in events(lines, "access") if line["request_id"] == download["request_id"])
+    (access,) = (
+        line for line in events(lines, "access") if line["request_id"] == download["request_id"]
+    )
     assert access.get("kind") == download.get("kind")
     return download
 
@@ -108,7 +122,9 @@ async def test_the_log_shows_bundles_archives_and_files(site):
     assert archive["kind"] == "archive"
     headers = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
     for _ in range(2):  # A bundle is built for the second clone.
-        listed = await call("POST", f"/{WEB}.git/git-upload-pack", pkt(b"command=bundle-uri") + FLUSH_PKT, headers)
+        listed = await call(
+            "POST", f"/{WEB}.git/git-upload-pack", pkt(b"command=bundle-uri") + FLUSH_PKT, headers
+        )
     bundle = await downloaded(call("GET", re.search(rf"/{WEB}.*\.bundle", listed.body.decode())[0]))
     assert bundle["kind"] == "bundle"
     assert bundle["sent_bytes"] > SIZE_BYTES
@@ -116,11 +132,26 @@ async def test_the_log_shows_bundles_archives_and_files(site):
 
 async def test_git_prints_the_limit_of_a_fetch(site):
     await run(site, "init", "empty")
-    for url, count in product((*site.http_urls, site.ssh_url), (200, 2000)):  # The larger request is chunked.
+    # The larger request is chunked.
+    for url, count in product((*site.http_urls, site.ssh_url), (200, 2000)):
         wants = "".join(f"{os.urandom(20).hex()}\n" for _ in range(count)).encode()
         with capture_logs() as lines:
-            ran = await run(site, "-C", "empty", "-c", "http.postBuffer=65536", "fetch", "--stdin", url, stdin=wants, ok=False)
-            await until(lambda: "unknown" in [line["kind"] for line in events(lines, "access")], every_s=0.01)
+            ran = await run(
+                site,
+                "-C",
+                "empty",
+                "-c",
+                "http.postBuffer=65536",
+                "fetch",
+                "--stdin",
+                url,
+                stdin=wants,
+                ok=False,
+            )
+            await until(
+                lambda: "unknown" in [line["kind"] for line in events(lines, "access")],
+                every_s=0.01,
+            )
         assert f"{LIMIT_BYTES} bytes" in ran.err, (url, count)
 
 
@@ -137,7 +168,9 @@ async def test_git_prints_why_a_later_request_was_refused(site, monkeypatch):
         ("-C", "copy", "push", url, "main"),
     )
     for slug, command in product(("forbidden", "too-many-requests", "busy"), commands):
-        monkeypatch.setattr(SmartHttp, "_serve", AsyncMock(side_effect=problem(slug, "this is the reason")))
+        monkeypatch.setattr(
+            SmartHttp, "_serve", AsyncMock(side_effect=problem(slug, "this is the reason"))
+        )
         assert "this is the reason" in (await run(site, *command, ok=False)).err, (slug, command)
 
 

@@ -1,7 +1,8 @@
 """Runs the unmodified gh program against four nodes.
 
-gh accepts only HTTPS on the standard port. It therefore reaches the nodes through ``HTTPS_PROXY``, which acts as a load
-balancer: it terminates TLS, and passes each connection to the next node. Set ``GITQUORUM_TEST_GH`` to test another gh.
+gh accepts only HTTPS on the standard port. It therefore reaches the nodes through ``HTTPS_PROXY``,
+which acts as a load balancer: it terminates TLS, and passes each connection to the next node. Set
+``GITQUORUM_TEST_GH`` to test another gh.
 """
 
 import asyncio
@@ -47,7 +48,9 @@ async def load_balancer(site, certificate, key):
     async def relay(reader, writer):
         try:
             with suppress(OSError, EOFError):
-                if (await reader.readuntil(b"\r\n\r\n")).startswith(f"CONNECT {HOST}:443 ".encode()):
+                if (await reader.readuntil(b"\r\n\r\n")).startswith(
+                    f"CONNECT {HOST}:443 ".encode()
+                ):
                     writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
                     await writer.start_tls(context)
                     from_node, to_node = await asyncio.open_connection("127.0.0.1", next(ports))
@@ -58,7 +61,9 @@ async def load_balancer(site, certificate, key):
         finally:
             writer.close()
 
-    async with await asyncio.start_server(lambda *pair: tasks.add(asyncio.create_task(relay(*pair))), "127.0.0.1") as server:
+    async with await asyncio.start_server(
+        lambda *pair: tasks.add(asyncio.create_task(relay(*pair))), "127.0.0.1"
+    ) as server:
         try:
             yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         finally:
@@ -81,8 +86,14 @@ class Gh:
 
     async def __call__(self, command, stdin="", *, fails=False):
         """Splits the command at spaces, runs it, and returns its output and errors."""
-        pipes = {"stdin": asyncio.subprocess.PIPE, "stdout": asyncio.subprocess.PIPE, "stderr": asyncio.subprocess.STDOUT}
-        process = await asyncio.create_subprocess_exec(GH, *command.split(), cwd=self.home, env=self.environment, **pipes)
+        pipes = {
+            "stdin": asyncio.subprocess.PIPE,
+            "stdout": asyncio.subprocess.PIPE,
+            "stderr": asyncio.subprocess.STDOUT,
+        }
+        process = await asyncio.create_subprocess_exec(
+            GH, *command.split(), cwd=self.home, env=self.environment, **pipes
+        )
         try:
             output = (await asyncio.wait_for(process.communicate(stdin.encode()), 90))[0].decode()
         finally:
@@ -93,9 +104,12 @@ class Gh:
         return output
 
     async def lists(self, command, *names):
-        """Waits until the output's first column equals ``names``. Polls because lists and settings may be briefly stale."""
+        """Waits until the output's first column equals ``names``.
+        Polls because lists and settings may be briefly stale."""
         deadline = time.monotonic() + 30
-        while sorted(line.partition("\t")[0] for line in (await self(command)).splitlines()) != sorted(names):
+        while sorted(
+            line.partition("\t")[0] for line in (await self(command)).splitlines()
+        ) != sorted(names):
             assert time.monotonic() < deadline, (command, await self(command))
             await asyncio.sleep(0.1)
 
@@ -105,33 +119,54 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
     home = tmp_path / "home"
     home.mkdir()
     certificate, key = certify(tmp_path, timedelta(days=1), HOST)
-    async with forwarding_site(tmp_path, public_url=f"https://{HOST}") as here, load_balancer(here, certificate, key) as proxy:
+    async with (
+        forwarding_site(tmp_path, public_url=f"https://{HOST}") as here,
+        load_balancer(here, certificate, key) as proxy,
+    ):
         gh = Gh(home, proxy, certificate)
         accesses = [here.cluster[node].service.access for node in here.cluster.nodes]
 
         async def everywhere(condition):
             await until(lambda: all(condition(each.state) for each in accesses), every_s=0.01)
 
-        await here.edit({"ada": {"kind": "user"}, "acme": {"kind": "group", "members": {"ada": "admin"}}})
-        token = (await here.service.edits.create_token(OPERATOR, TokenRequest("ada", "gh", "all", None, False))).secret
-        assert "Bad credentials" in await gh(f"auth login --hostname {HOST} --with-token", "wrong", fails=True)
+        await here.edit(
+            {"ada": {"kind": "user"}, "acme": {"kind": "group", "members": {"ada": "admin"}}}
+        )
+        token = (
+            await here.service.edits.create_token(
+                OPERATOR, TokenRequest("ada", "gh", "all", None, False)
+            )
+        ).secret
+        assert "Bad credentials" in await gh(
+            f"auth login --hostname {HOST} --with-token", "wrong", fails=True
+        )
         await gh(f"auth login --hostname {HOST} --with-token", token)
         assert " ada " in await gh("auth status")
         await gh("auth setup-git")
 
-        assert f"https://{HOST}/acme/app" in await gh("repo create acme/app --private --add-readme --description First")
+        assert f"https://{HOST}/acme/app" in await gh(
+            "repo create acme/app --private --add-readme --description First"
+        )
         assert f"https://{HOST}/acme/lib" in await gh("repo create acme/lib --public")
         assert f"https://{HOST}/ada/own" in await gh("repo create own --private")
-        assert "needs admin on acmee" in await gh("repo create acmee/app --private --add-readme", fails=True)
-        assert "omit license_template" in await gh("repo create acme/new --private --license mit", fails=True)
-        assert "omit homepage" in await gh("repo create acme/new --private --homepage https://example.org", fails=True)
+        assert "needs admin on acmee" in await gh(
+            "repo create acmee/app --private --add-readme", fails=True
+        )
+        assert "omit license_template" in await gh(
+            "repo create acme/new --private --license mit", fails=True
+        )
+        assert "omit homepage" in await gh(
+            "repo create acme/new --private --homepage https://example.org", fails=True
+        )
         assert "exists" in await gh("repo create acme/lib --public", fails=True)
         await everywhere(lambda access: access.lists.holder("ada/own"))
         await gh.lists("repo list", "ada/own")
         await gh.lists("repo list acme --no-archived", "acme/app", "acme/lib")
         await gh.lists("repo list acme --visibility public", "acme/lib")
         await here.edit({"acme/app": {"topics": ["machine-learning"]}})
-        await asyncio.gather(*(here.cluster[node].service.access.try_refresh() for node in here.cluster.nodes))
+        await asyncio.gather(
+            *(here.cluster[node].service.access.try_refresh() for node in here.cluster.nodes)
+        )
         await gh.lists("repo list acme --topic machine-learning", "acme/app")
         viewed = await gh("repo view acme/app")
         assert "description:\tFirst" in viewed
@@ -142,10 +177,21 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
 
         await gh("repo edit acme/app --description Second")
         await everywhere(lambda access: access.named("acme/app").about == "Second")
-        shown = json.loads(await gh("repo view acme/app --json description,isPrivate,defaultBranchRef"))
-        assert shown == {"description": "Second", "isPrivate": True, "defaultBranchRef": {"name": "main"}}
+        shown = json.loads(
+            await gh("repo view acme/app --json description,isPrivate,defaultBranchRef")
+        )
+        assert shown == {
+            "description": "Second",
+            "isPrivate": True,
+            "defaultBranchRef": {"name": "main"},
+        }
 
-        public_key = Ed25519PrivateKey.generate().public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+        public_key = (
+            Ed25519PrivateKey.generate()
+            .public_key()
+            .public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+            .decode()
+        )
         await gh("repo deploy-key add - -R acme/app --title flux", public_key)
         await everywhere(lambda access: access.named("acme/app").keys)
         number, title, may, line, _ = (await gh("repo deploy-key list -R acme/app")).split("\t")
@@ -158,7 +204,9 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         (home / "app.bin").write_bytes(content := os.urandom(100_000))
         await gh("release create v1 app.bin -R acme/app --title One --notes Notes")
         await gh("release create v2 -R acme/app --draft --title Two --notes Later")
-        rows = [line.split("\t")[:3] for line in (await gh("release list -R acme/app")).splitlines()]
+        rows = [
+            line.split("\t")[:3] for line in (await gh("release list -R acme/app")).splitlines()
+        ]
         assert rows == [["Two", "Draft", "v2"], ["One", "Latest", "v1"]]
         assert "Later" in await gh("release view v2 -R acme/app")
         await gh("release download v1 -R acme/app --dir fetched")

@@ -1,4 +1,5 @@
-"""Follows every URL and URI template in the responses of ``/api/v3`` and in GitHub's ``push`` event."""
+"""Follows every URL and URI template in the responses of ``/api/v3`` and in GitHub's ``push``
+event."""
 
 import json
 import re
@@ -39,12 +40,17 @@ def links_in(value, field=""):
 
 
 def expanded(template, values):
-    """Expands the forms of RFC 6570 that GitHub uses. A variable without a value expands to nothing."""
+    """Expands the forms of RFC 6570 that GitHub uses.
+    A variable without a value expands to nothing."""
 
     def expand(found):
         operator = found[1]
         value = values.get(found[2])
-        return "" if value is None else operator.strip("+") + quote(value, safe={"+": "/", "?": "="}.get(operator, ""))
+        return (
+            ""
+            if value is None
+            else operator.strip("+") + quote(value, safe={"+": "/", "?": "="}.get(operator, ""))
+        )
 
     return re.sub(r"\{([+/?]?)([\w,]+)\}", expand, template)
 
@@ -60,14 +66,23 @@ async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monk
         client = here.client(WEB)
         library = await here.create("acme/lib", {"in-library": ""})
         await here.service.hooks.add(OPERATOR, "ci", TARGET, [WEB], "github")
-        modules = '[submodule "l"]\npath = lib\nurl = ../lib.git\n[submodule "o"]\npath = other\nurl = https://example.org/o\n'
-        gitlinks = b"".join(b"M 160000 %b %b\n" % (library.encode(), name) for name in (b"lib", b"other"))
+        modules = (
+            '[submodule "l"]\npath = lib\nurl = ../lib.git\n[submodule "o"]\npath = other\n'
+            "url = https://example.org/o\n"
+        )
+        gitlinks = b"".join(
+            b"M 160000 %b %b\n" % (library.encode(), name) for name in (b"lib", b"other")
+        )
         await here.create(WEB)
         first = await here.commit(
-            WEB, {"README": "", "d/a b": "one\n", "back\\slash": "", ".gitmodules": modules}, more=gitlinks
+            WEB,
+            {"README": "", "d/a b": "one\n", "back\\slash": "", ".gitmodules": modules},
+            more=gitlinks,
         )
         await until(lambda: len(taken) == 1, every_s=0.01)
-        tip = await here.commit(WEB, {"d/a b": "two\n", "README": None}, "Second", BRANCH, onto=first)
+        tip = await here.commit(
+            WEB, {"d/a b": "two\n", "README": None}, "Second", BRANCH, onto=first
+        )
         await until(lambda: len(taken) == 2, every_s=0.01)
         git("-c", "user.name=a", "-c", "user.email=a@b", "tag", "-m", "v1", "v1", tip, cwd=client)
         git("tag", "v2-blob", f"{first}:README", cwd=client)
@@ -79,32 +94,79 @@ async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monk
         }
         assert events[f"refs/heads/{BRANCH}"]["compare"] == f"{SITE}/{WEB}/compare/{first}...{tip}"
 
-        tag, blob = (git("rev-parse", name, cwd=client).decode().strip() for name in ("v1", "main:d/a b"))
-        paths = ["/api/v3/user", "/api/v3/orgs/acme", f"/api/v3/repos/{WEB}", "branches", f"branches/{quote(BRANCH)}"]
-        paths += ["contents", "contents/d", "contents/lib", "readme", "commits/main", "compare/main...v1", "git/refs"]
-        paths += ["git/trees/main?recursive=1", f"git/commits/{tip}", f"git/tags/{tag}", f"git/blobs/{blob}"]
-        paths += ["tags?per_page=1&page=2"]  # skips the tag that points to a blob, because that tag has no commit or archive
+        tag, blob = (
+            git("rev-parse", name, cwd=client).decode().strip() for name in ("v1", "main:d/a b")
+        )
+        paths = [
+            "/api/v3/user",
+            "/api/v3/orgs/acme",
+            f"/api/v3/repos/{WEB}",
+            "branches",
+            f"branches/{quote(BRANCH)}",
+        ]
+        paths += [
+            "contents",
+            "contents/d",
+            "contents/lib",
+            "readme",
+            "commits/main",
+            "compare/main...v1",
+            "git/refs",
+        ]
+        paths += [
+            "git/trees/main?recursive=1",
+            f"git/commits/{tip}",
+            f"git/tags/{tag}",
+            f"git/blobs/{blob}",
+        ]
+        # Skips the tag that points to a blob, because that tag has no commit or archive.
+        paths += ["tags?per_page=1&page=2"]
         restrictions = {"users": ["ada"], "teams": []}
         await api("PUT", f"branches/{quote(BRANCH)}/protection", {"restrictions": restrictions})
         await api("POST", "keys", {"key": public_line()})
         await api("POST", "hooks", {"config": {"url": f"{TARGET}/other"}, "active": False})
         await api("POST", f"statuses/{quote(BRANCH)}~0", {"state": "success"})
         release = (await api("POST", "releases", {"tag_name": "v1"})).json
-        await api("POST", f"releases/{release['id']}/assets?name=first", b"asset", content_type="text/plain")
+        await api(
+            "POST",
+            f"releases/{release['id']}/assets?name=first",
+            b"asset",
+            content_type="text/plain",
+        )
         team = (await api("POST", "/api/v3/orgs/acme/teams", {"name": "QA"})).json
-        membership = (await api("PUT", f"{team['url'].removeprefix(SITE)}/memberships/ada", {})).json
-        paths += ["/api/v3/", f"branches/{quote(BRANCH)}/protection", "keys", "hooks", "collaborators", "commits/v1/status"]
+        membership = (
+            await api("PUT", f"{team['url'].removeprefix(SITE)}/memberships/ada", {})
+        ).json
+        paths += [
+            "/api/v3/",
+            f"branches/{quote(BRANCH)}/protection",
+            "keys",
+            "hooks",
+            "collaborators",
+            "commits/v1/status",
+        ]
         answers = {path: await api.get(path) for path in (*paths, "releases", "statuses/v1")}
         written = (await api("PUT", "contents/new", file(branch=BRANCH))).json
 
-        values = {"branch": BRANCH, "base": "main", "head": "v1", "path": "d/a b", "archive_format": "zipball", "ref": BRANCH}
+        values = {
+            "branch": BRANCH,
+            "base": "main",
+            "head": "v1",
+            "path": "d/a b",
+            "archive_format": "zipball",
+            "ref": BRANCH,
+        }
         values |= {"org": "acme", "name,label": "name=second"}
         sha_of = {"blobs": blob, "git_refs": "tags/v1", "git_tags": tag}
         bodies = {}
         statuses = {}
         for field, template in sorted(set(links_in([answers, events, written, team, membership]))):
-            more = {"repository": {"owner": "acme", "repo": "web"}, "user": {"user": "ada"}}.get(field.split("_")[0], {})
-            target = expanded(template, values | more | {"sha": sha_of.get(field, tip)}).removeprefix(SITE)
+            more = {"repository": {"owner": "acme", "repo": "web"}, "user": {"user": "ada"}}.get(
+                field.split("_")[0], {}
+            )
+            target = expanded(
+                template, values | more | {"sha": sha_of.get(field, tip)}
+            ).removeprefix(SITE)
             if field == "merges":
                 answer = await api("POST", target, {"base": BRANCH, "head": "main"}, 204)
             elif field in ("ping", "upload"):
@@ -115,13 +177,20 @@ async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monk
                 assert "gitquorum" in (await api("GET", target, status=404)).json["message"], field
                 continue
             elif field in ("archive", "tarball", "zipball"):
-                answer = await api("GET", (await api("GET", target, status=302)).headers["location"].removeprefix(SITE))
+                answer = await api(
+                    "GET",
+                    (await api("GET", target, status=302)).headers["location"].removeprefix(SITE),
+                )
             else:
-                answer = await (api("GET", target) if target.startswith("/api/v3/") else ada.get(target))
+                answer = await (
+                    api("GET", target) if target.startswith("/api/v3/") else ada.get(target)
+                )
             bodies[template], statuses[template] = answer.body, answer.status
         assert {template: status for template, status in statuses.items() if status >= 300} == {}
 
-        repository, compared, module = (answers[each] for each in (f"/api/v3/repos/{WEB}", "compare/main...v1", "contents/lib"))
+        repository, compared, module = (
+            answers[each] for each in (f"/api/v3/repos/{WEB}", "compare/main...v1", "contents/lib")
+        )
         for field, key, value in (
             ("blobs", "sha", blob),
             ("branches", "name", BRANCH),
@@ -137,7 +206,9 @@ async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monk
         assert bodies[repository["archive_url"]].startswith(b"PK")
         assert b"<svg" in bodies[repository["owner"]["avatar_url"]]
         assert bodies[compared["diff_url"]] == git("diff", first, tip, cwd=client)
-        assert bodies[compared["patch_url"]] == git("format-patch", "--stdout", "--no-signature", "-1", tip, cwd=client)
+        assert bodies[compared["patch_url"]] == git(
+            "format-patch", "--stdout", "--no-signature", "-1", tip, cwd=client
+        )
         assert b"in-library" in bodies[module["git_url"]]
         assert b"in-library" in bodies[module["html_url"]]
         listed = {each["name"]: (each["type"], each["git_url"]) for each in answers["contents"]}

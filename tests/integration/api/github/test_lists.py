@@ -1,4 +1,5 @@
-"""Tests GraphQL, the root routes, organizations, and repository lists. The four nodes forward requests to each other."""
+"""Tests GraphQL, the root routes, organizations, and repository lists.
+The four nodes forward requests to each other."""
 
 import asyncio
 import re
@@ -18,7 +19,9 @@ from tests.support.waiting import until
 V3 = "/api/v3"
 
 
-async def test_rest_and_graphql_listings_respect_filters_and_read_permissions(tmp_path, monkeypatch):
+async def test_rest_and_graphql_listings_respect_filters_and_read_permissions(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(directory, "NAMES", 2)
     monkeypatch.setattr(listing, "PAGE_MAX", 2)
     async with forwarding_site(tmp_path) as here:
@@ -28,7 +31,11 @@ async def test_rest_and_graphql_listings_respect_filters_and_read_permissions(tm
         bob = Api(here, A, tokens["bob"])
         await bob("POST", f"{V3}/user/repos", {"name": "shared"})
         await bob("POST", f"{V3}/user/repos", {"name": "open", "private": False})
-        await ada("POST", f"{V3}/orgs/acme/repos", {"name": "web", "auto_init": True, "description": "The site"})
+        await ada(
+            "POST",
+            f"{V3}/orgs/acme/repos",
+            {"name": "web", "auto_init": True, "description": "The site"},
+        )
         await ada("POST", f"{V3}/orgs/acme/repos", {"name": "docs", "private": False})
         await ada("POST", "forks")
         await here.edit({"bob/shared": {"grants": {"ada": "read"}}})
@@ -43,10 +50,17 @@ async def test_rest_and_graphql_listings_respect_filters_and_read_permissions(tm
 
 
 async def check_root(here, ada, bob, guest):
-    for path, model in ("", "Root"), ("/", "Root"), ("/meta", "ApiOverview"), ("/rate_limit", "RateLimitOverview"):
+    for path, model in (
+        ("", "Root"),
+        ("/", "Root"),
+        ("/meta", "ApiOverview"),
+        ("/rate_limit", "RateLimitOverview"),
+    ):
         validate(model, await guest.get(V3 + path))
         await Api(here, A, "wrong")("GET", V3 + path, status=401)
-    assert (await ada.get(f"{V3}/rate_limit"))["rate"]["remaining"] == 3600 * here.cluster.config(A).client_requests_per_s
+    assert (await ada.get(f"{V3}/rate_limit"))["rate"]["remaining"] == 3600 * here.cluster.config(
+        A
+    ).client_requests_per_s
     groups = await ada.get(f"{V3}/user/orgs")
     validate("OrganizationSimple", groups)
     assert [each["login"] for each in groups] == ["acme"]
@@ -61,9 +75,18 @@ async def check_root(here, ada, bob, guest):
     assert web["owner"]["type"] == "Organization"
     assert await ada.get(f"{V3}/repositories/{web['id']}") == web
     for api, status in (bob, 404), (guest, 401):
-        hidden, absent = [await api("GET", f"{V3}/repositories/{number}", status=status) for number in (web["id"], 1)]
+        hidden, absent = [
+            await api("GET", f"{V3}/repositories/{number}", status=status)
+            for number in (web["id"], 1)
+        ]
         assert hidden.body == absent.body
-    for path in ("pulls", "issues/1/comments", "commits/main/pulls", f"{V3}/search/issues", f"{V3}/applications/x/token"):
+    for path in (
+        "pulls",
+        "issues/1/comments",
+        "commits/main/pulls",
+        f"{V3}/search/issues",
+        f"{V3}/applications/x/token",
+    ):
         assert EXCLUDED in (await ada("GET", path, status=404)).json["message"]
     assert EXCLUDED in (await guest("POST", "/login/device/code", status=404)).json["message"]
 
@@ -86,7 +109,8 @@ async def check_lists(ada, guest, monkeypatch):
     }
     for path, listed in expected.items():
         deadline = time.monotonic() + 30
-        while (found := await names(path)) != listed:  # a list is a local read, so it may lag behind a write
+        # A list is a local read, so it may lag behind a write.
+        while (found := await names(path)) != listed:
             assert time.monotonic() < deadline, (path, found)
             await asyncio.sleep(0.05)
     assert await names("/users/bob/repos", guest) == "bob/open"
@@ -98,11 +122,20 @@ async def check_lists(ada, guest, monkeypatch):
 
     with monkeypatch.context() as patch:
         patch.setattr(listing, "COUNTED_MAX", 2)
-        assert re.findall(r'rel="(\w+)"', (await ada("GET", f"{V3}/user/repos?per_page=1")).headers["link"]) == ["next"]
+        assert re.findall(
+            r'rel="(\w+)"', (await ada("GET", f"{V3}/user/repos?per_page=1")).headers["link"]
+        ) == ["next"]
         patch.setattr(listing, "SCAN_S", 0)
         await ada("GET", f"{V3}/repositories/1", status=503)
 
-    for query in ("type=x", "visibility=x", "affiliation=owner,x", "since=2026-01-01", "before=2026-01-01", "type=forks"):
+    for query in (
+        "type=x",
+        "visibility=x",
+        "affiliation=owner,x",
+        "since=2026-01-01",
+        "before=2026-01-01",
+        "type=forks",
+    ):
         await ada("GET", f"{V3}/user/repos?{query}", status=422)
 
 
@@ -114,7 +147,10 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
         found = (await ask(query, api))["errors"][0]
         return f"{found.get('type')}: {found['message']}"
 
-    fields = '{description viewerPermission createdAt defaultBranchRef{name} ref(qualifiedName:"refs/tags/v9"){id}}'
+    fields = (
+        "{description viewerPermission createdAt defaultBranchRef{name} "
+        'ref(qualifiedName:"refs/tags/v9"){id}}'
+    )
     one = f'{{repository(owner:"acme",name:"web"){fields}}}'
     web = await ada.get(f"{V3}/repos/acme/web")
     here.forwarded.clear()
@@ -126,27 +162,41 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
         "ref": None,
     }
     assert here.forwarded
-    assert await error(one, bob) == "NOT_FOUND: Could not resolve to a Repository with the name 'acme/web'."
+    assert (
+        await error(one, bob)
+        == "NOT_FOUND: Could not resolve to a Repository with the name 'acme/web'."
+    )
     await guest("POST", "/api/graphql", {"query": one}, 401)
 
     listed = """query($after:String){repositoryOwner(login:"acme"){repositories(first:1,after:$after){
         totalCount pageInfo{hasNextPage endCursor} nodes{name isFork}}}}"""
     first = (await ask(listed))["data"]["repositoryOwner"]["repositories"]
-    second = (await ask(listed, after=first["pageInfo"]["endCursor"]))["data"]["repositoryOwner"]["repositories"]
-    assert first["nodes"] + second["nodes"] == [{"name": name, "isFork": False} for name in ("docs", "web")]
+    second = (await ask(listed, after=first["pageInfo"]["endCursor"]))["data"]["repositoryOwner"][
+        "repositories"
+    ]
+    assert first["nodes"] + second["nodes"] == [
+        {"name": name, "isFork": False} for name in ("docs", "web")
+    ]
     assert first["totalCount"] == 2
     assert first["pageInfo"]["hasNextPage"] is True
     assert second["pageInfo"]["hasNextPage"] is False
     assert (await ask(listed, bob))["data"]["repositoryOwner"]["repositories"]["totalCount"] == 1
 
     create = 'mutation{createRepository(input:{name:"x",visibility:PRIVATE,ownerId:"%s"}){repository{id}}}'
-    assert (await error(create % web["owner"]["node_id"], bob)).startswith("FORBIDDEN: This needs admin on acme")
-    assert "must be the caller" in await error(create % (await ada.get(f"{V3}/user"))["node_id"], bob)
+    assert (await error(create % web["owner"]["node_id"], bob)).startswith(
+        "FORBIDDEN: This needs admin on acme"
+    )
+    assert "must be the caller" in await error(
+        create % (await ada.get(f"{V3}/user"))["node_id"], bob
+    )
     archive = 'mutation{archiveRepository(input:{repositoryId:"%s"}){repository{isArchived}}}'
     assert (await error(archive % web["node_id"], bob)).startswith("NOT_FOUND")
-    assert await ask(archive % web["node_id"]) == {"data": {"archiveRepository": {"repository": {"isArchived": True}}}}
+    assert await ask(archive % web["node_id"]) == {
+        "data": {"archiveRepository": {"repository": {"isArchived": True}}}
+    }
 
-    # Cookies and saved passwords are not accepted, because another site could make the browser send them.
+    # Cookies and saved passwords are not accepted, because another site could make the browser send
+    # them.
     foreign = {"origin": "https://example.org"}
     body = {"query": "{viewer{login}}"}
     token = ada.headers["Authorization"].split()[1]

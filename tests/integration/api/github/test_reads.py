@@ -1,4 +1,5 @@
-"""Tests reads through ``/api/v3``. tests/cluster/clients/test_github.py covers the usual cases with a real client."""
+"""Tests reads through ``/api/v3``. tests/cluster/clients/test_github.py covers the usual cases with
+a real client."""
 
 import re
 from base64 import b64decode
@@ -14,19 +15,41 @@ async def test_the_api_handles_unusual_files_and_paths(tmp_path):
     async with site(tmp_path, access="open") as here:
         api = Api(here)
         await here.create(WEB)
-        for path in ("commits", "commits/main", "git/refs", "git/ref/heads/main", "git/matching-refs/h", "git/trees/main"):
-            assert (await api("GET", path, status=409)).json["message"] == "Git Repository is empty."
-        assert (await api("GET", "contents/", status=404)).json["message"] == "This repository is empty."
+        for path in (
+            "commits",
+            "commits/main",
+            "git/refs",
+            "git/ref/heads/main",
+            "git/matching-refs/h",
+            "git/trees/main",
+        ):
+            assert (await api("GET", path, status=409)).json[
+                "message"
+            ] == "Git Repository is empty."
+        assert (await api("GET", "contents/", status=404)).json[
+            "message"
+        ] == "This repository is empty."
         assert await api.get("branches") == []
         large = b"\xff" * (1024**2 + 1)
         modules = '[submodule "l"]\npath = lib\nurl = ../lib.git\n'
-        more = b"M 120000 inline in\ndata 3\nd/a\nM 120000 inline out\ndata 4\n../x\nM 160000 %b lib\n" % (b"1" * 40)
-        content = {"d/a": "ä\r\n", "d/#? %ü": "odd", b"d/\xff": "", "large": large, ".gitmodules": modules}
+        more = (
+            b"M 120000 inline in\ndata 3\nd/a\nM 120000 inline out\ndata 4\n../x\nM 160000 %b lib\n"
+            % (b"1" * 40)
+        )
+        content = {
+            "d/a": "ä\r\n",
+            "d/#? %ü": "odd",
+            b"d/\xff": "",
+            "large": large,
+            ".gitmodules": modules,
+        }
         tip = await here.commit(WEB, content, more=more)
 
         listed = await api.get("contents/d")
         assert [each["name"] for each in listed] == ["#? %ü", "a", "\ufffd"]
-        assert b64decode((await api.get(listed[0]["url"].partition("3001")[2]))["content"]) == b"odd"
+        assert (
+            b64decode((await api.get(listed[0]["url"].partition("3001")[2]))["content"]) == b"odd"
+        )
         assert (await api("GET", listed[0]["download_url"].partition("3001")[2])).body == b"odd"
         assert await api.get("contents/in") == await api.get("contents/d%2Fa")
         link = await api.get("contents/out")
@@ -35,7 +58,10 @@ async def test_the_api_handles_unusual_files_and_paths(tmp_path):
         validate("ContentSubmodule", module)
         assert link["target"] == "../x"
         assert module["submodule_git_url"] == "../lib.git"
-        validate("ContentTree", (await api("GET", "contents/d", accept="application/vnd.github.object+json")).json)
+        validate(
+            "ContentTree",
+            (await api("GET", "contents/d", accept="application/vnd.github.object+json")).json,
+        )
 
         shown = await api.get("contents/large")
         assert shown["encoding"] == "none"
@@ -46,13 +72,24 @@ async def test_the_api_handles_unusual_files_and_paths(tmp_path):
             raw = await api("GET", f"contents/{path}", accept="application/vnd.github.v3.raw")
             assert raw.body == body
             assert ("utf-8" in raw.headers["content-type"]) == is_text
-        patches = {each["filename"]: each.get("patch") for each in (await api.get("commits/heads/main"))["files"]}
+        patches = {
+            each["filename"]: each.get("patch")
+            for each in (await api.get("commits/heads/main"))["files"]
+        }
         assert patches["d/a"] == "@@ -0,0 +1 @@\n+ä\r"
-        assert (await api("GET", "commits/main", accept="application/vnd.github.sha")).body.decode() == tip
+        assert (
+            await api("GET", "commits/main", accept="application/vnd.github.sha")
+        ).body.decode() == tip
         diff = await api("GET", "commits/main", accept="application/vnd.github.diff")
         assert diff.body == git("show", "--format=", tip, cwd=here.client(WEB))
 
-        for path in ("contents/../x", "contents/d/a/b", "contents/d?ref=--all", "git/blobs/main", "readme"):
+        for path in (
+            "contents/../x",
+            "contents/d/a/b",
+            "contents/d?ref=--all",
+            "git/blobs/main",
+            "readme",
+        ):
             await api("GET", path, status=404)
         for path in (
             "commits?path=%00",
@@ -75,7 +112,13 @@ async def test_reads_support_pagination_and_etags(tmp_path):
         assert [each["sha"] for each in page.json] == [made[1]]
         links = re.findall(r'per_page=1&page=(\d)>; rel="(\w+)"', page.headers["link"])
         assert links == [("1", "prev"), ("1", "first"), ("3", "next"), ("3", "last")]
-        counts = {"path=a": 1, "author=ada@example.org": 3, "author=bob": 0, "since=2024-01-01": 0, "until=9999-01-01": 3}
+        counts = {
+            "path=a": 1,
+            "author=ada@example.org": 3,
+            "author=bob": 0,
+            "since=2024-01-01": 0,
+            "until=9999-01-01": 3,
+        }
         assert {query: len(await api.get(f"commits?{query}")) for query in counts} == counts
 
         etag = (await api("GET", "contents/a")).headers["etag"]
@@ -94,7 +137,9 @@ async def test_reads_support_pagination_and_etags(tmp_path):
         assert (await api("GET", "/api/v3/raw/main:a")).body == b"mine"
         await api("GET", "/api/v3.git/info/refs?service=git-upload-pack")
         assert [each["full_name"] for each in await api.get("/api/v3/orgs/api/repos")] == ["api/v3"]
-        assert [each["full_name"] for each in await api.get("/api/v3/user/repos?per_page=1&page=2")] == ["api/v3"]
+        assert [
+            each["full_name"] for each in await api.get("/api/v3/user/repos?per_page=1&page=2")
+        ] == ["api/v3"]
 
 
 async def test_revisions_and_comparisons_follow_githubs_documentation(tmp_path, monkeypatch):
@@ -107,25 +152,66 @@ async def test_revisions_and_comparisons_follow_githubs_documentation(tmp_path, 
 
         async def commits(path):
             answer = await api("GET", path)
-            return [made.index(each["sha"]) for each in answer.json["commits"]], "link" in answer.headers
+            return [
+                made.index(each["sha"]) for each in answer.json["commits"]
+            ], "link" in answer.headers
 
         assert await commits("compare/main~3...main") == ([2, 3], False)
         assert await commits("compare/main~3...main?page=1") == ([1, 2], True)
         assert await commits("compare/ACME:main^^...acme:web:HEAD~") == ([2], False)
-        assert "different repositories" in (await api("GET", "compare/main...eve:main", status=404)).json["message"]
-        for word, number in {"HEAD^": 2, "heads/main~2": 1, f"{made[2][:8]}^1~1": 0, "main^{commit}": 3}.items():
-            assert (await api.get(f"commits/{word}"))["sha"] == (await api.get(f"commits?sha={word}"))[0]["sha"] == made[number]
+        assert (
+            "different repositories"
+            in (await api("GET", "compare/main...eve:main", status=404)).json["message"]
+        )
+        for word, number in {
+            "HEAD^": 2,
+            "heads/main~2": 1,
+            f"{made[2][:8]}^1~1": 0,
+            "main^{commit}": 3,
+        }.items():
+            assert (
+                (await api.get(f"commits/{word}"))["sha"]
+                == (await api.get(f"commits?sha={word}"))[0]["sha"]
+                == made[number]
+            )
             assert b64decode((await api.get(f"contents/a?ref={word}"))["content"]) == b"%d" % number
         assert await api.get("git/trees/main^{tree}") == await api.get("git/trees/main")
-        assert (await api("GET", "tarball/main~3", status=302)).headers["location"].endswith(made[0])
-        for word in ("a" * len(made[0]), "nope", "main/nope", "main~4", "main^2", "main^{tree}~1", "main^{/0}", "main@{1}"):
-            assert (await api("GET", f"commits/{word}", status=422)).json["message"] == f"No commit found for SHA: {word}"
-        assert (await api("GET", "readme?ref=nope", status=404)).json["message"] == "No commit found for the ref nope"
+        assert (
+            (await api("GET", "tarball/main~3", status=302)).headers["location"].endswith(made[0])
+        )
+        for word in (
+            "a" * len(made[0]),
+            "nope",
+            "main/nope",
+            "main~4",
+            "main^2",
+            "main^{tree}~1",
+            "main^{/0}",
+            "main@{1}",
+        ):
+            assert (await api("GET", f"commits/{word}", status=422)).json[
+                "message"
+            ] == f"No commit found for SHA: {word}"
+        assert (await api("GET", "readme?ref=nope", status=404)).json[
+            "message"
+        ] == "No commit found for the ref nope"
 
-        await api("GET", "commits/main", status=304, accept="application/vnd.github.sha", if_none_match=f'"{made[3]}"')
+        await api(
+            "GET",
+            "commits/main",
+            status=304,
+            accept="application/vnd.github.sha",
+            if_none_match=f'"{made[3]}"',
+        )
         for oid in made[0], made[3]:
             patch = await api("GET", f"commits/{oid}", accept="application/vnd.github.patch")
-            assert patch.body == git("format-patch", "--stdout", "--no-signature", "-1", oid, cwd=here.client(WEB))
+            assert patch.body == git(
+                "format-patch", "--stdout", "--no-signature", "-1", oid, cwd=here.client(WEB)
+            )
         for text in ("\\E(", "a.a@example.org", "[", "ada\\"):
-            assert await api.get(f"commits?author={quote(text)}") == await api.get(f"commits?committer={quote(text)}") == []
+            assert (
+                await api.get(f"commits?author={quote(text)}")
+                == await api.get(f"commits?committer={quote(text)}")
+                == []
+            )
         assert not here.service.contents.doubt.called

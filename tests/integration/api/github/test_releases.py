@@ -1,4 +1,5 @@
-"""Tests releases and their assets: API responses, permissions, quotas, web pages, maintenance, and restoring from backup."""
+"""Tests releases and their assets: API responses, permissions, quotas, web pages, maintenance, and
+restoring from backup."""
 
 import asyncio
 import random
@@ -49,9 +50,19 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         await api("GET", "releases/latest", status=404)
 
         notes = "## Fixes\nSee [the news](NEWS). <script>alert(1)</script>"
-        draft = (await api("POST", "releases", {"tag_name": "app/v1", "body": notes, "draft": True}, 201)).json
+        draft = (
+            await api("POST", "releases", {"tag_name": "app/v1", "body": notes, "draft": True}, 201)
+        ).json
         one = f"releases/{draft['id']}"
-        asset = (await api("POST", f"{one}/assets?name=my%20app.html&label=App", b"<p>", 201, content_type="text/html")).json
+        asset = (
+            await api(
+                "POST",
+                f"{one}/assets?name=my%20app.html&label=App",
+                b"<p>",
+                201,
+                content_type="text/html",
+            )
+        ).json
         validate("Release", draft)
         validate("ReleaseAsset", asset)
         assert asset["name"] == "my.app.html"
@@ -59,7 +70,12 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         assert asset["digest"] == f"sha256:{sha256(b'<p>').hexdigest()}"
         assert await reader.get("releases") == []
         assert await api.get("tags") == []
-        for path in (one, f"{one}/assets", f"releases/assets/{asset['id']}", "releases/tags/app/v1"):
+        for path in (
+            one,
+            f"{one}/assets",
+            f"releases/assets/{asset['id']}",
+            "releases/tags/app/v1",
+        ):
             await reader("GET", path, status=404)
         download = f"/{WEB}/releases/download/untagged-{draft['id']}/my.app.html"
         assert [(await each.get(download)).status for each in (ada, eve)] == [200, 404]
@@ -74,18 +90,28 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
             served = await eve.get(f"/{WEB}/releases/{path}/my.app.html")
             assert served.body == b"<p>"
             assert served.headers["content-type"] == "application/octet-stream"
-        assert (await eve.get(f"/{WEB}/releases/latest")).headers["location"] == f"/{WEB}/releases/tag/app/v1"
+        assert (await eve.get(f"/{WEB}/releases/latest")).headers[
+            "location"
+        ] == f"/{WEB}/releases/tag/app/v1"
         assert "One latest app/v1 · ada" in await eve.reads(f"/{WEB}/releases/tag/app/v1")
         page = (await eve.get(f"/{WEB}/releases")).body
         assert b'href="/acme/web/files/refs/tags/app/v1:NEWS"' in page
         assert b"<script>alert" not in page
 
         for tag, more in ("v2-rc", {"prerelease": True}), ("v0", {"make_latest": "false"}):
-            last = (await api("POST", "releases", {"tag_name": tag, "target_commitish": tip, **more}, 201)).json
+            last = (
+                await api(
+                    "POST", "releases", {"tag_name": tag, "target_commitish": tip, **more}, 201
+                )
+            ).json
             assert (await api.get("releases/latest"))["tag_name"] == "app/v1"
         await api("PATCH", f"releases/{last['id']}", {"make_latest": "true"})
         assert (await api.get("releases/latest"))["tag_name"] == "v0"
-        assert [each["tag_name"] for each in await reader.get("releases")] == ["v0", "v2-rc", "app/v1"]
+        assert [each["tag_name"] for each in await reader.get("releases")] == [
+            "v0",
+            "v2-rc",
+            "app/v1",
+        ]
 
         for path, body, status, said in (
             ("releases", {"tag_name": "v0"}, 422, "already_exists"),
@@ -106,46 +132,61 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         await api("POST", f"statuses/{tip}", {"state": "success"}, 413)
         await api("DELETE", f"releases/{last['id']}", status=204)
         await here.edit({WEB: {"quota_bytes": None}})
-        assert [(each["name"], each["label"]) for each in await api.get(f"{one}/assets")] == [("my.app.html", "App")]
+        assert [(each["name"], each["label"]) for each in await api.get(f"{one}/assets")] == [
+            ("my.app.html", "App")
+        ]
         await api("DELETE", f"releases/assets/{asset['id']}", status=204)
         assert [each["assets"] for each in await api.get("releases")] == [[], []]
 
         await here.create("acme/empty")
-        await api("POST", "/api/v3/repos/acme/empty/releases", {"tag_name": "v1", "draft": True}, 422)
+        await api(
+            "POST", "/api/v3/repos/acme/empty/releases", {"tag_name": "v1", "draft": True}, 422
+        )
         fork = RepositoryName.parse("acme/fork")
         await here.service.forks.fork(RepositoryName.parse(WEB), fork, by=OPERATOR, key=None)
         assert await api.get("/api/v3/repos/acme/fork/releases") == []
 
 
 @pytest.mark.usefixtures("unpaced_queries")
-async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path, capsys, monkeypatch):
+async def test_statuses_and_releases_survive_maintenance_and_a_restore(
+    tmp_path, capsys, monkeypatch
+):
     for module, name in (syncer, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
     monkeypatch.setattr(rebalancer, "PASS_S", 0.2)
     monkeypatch.setattr("node.protocol.messages.INLINE_PACK_BYTES_MAX", 64 * 1024)
-    content, notes = random.randbytes(300_000), random.randbytes(60_000).hex()  # the notes exceed the inline pack limit
+    # The notes exceed the inline pack limit.
+    content, notes = random.randbytes(300_000), random.randbytes(60_000).hex()
     with capture_logs():
         async with forwarding_site(tmp_path, replaced_packs_keep_s=0.05) as here:
             tip = await here.create(WEB, {"a": "1"})
             outsider, (first, _, leaver) = await here.places(WEB)
-            shell = OperatorTerminal(here, outsider, (await here.account("ada", admin=True)).token, capsys)
+            shell = OperatorTerminal(
+                here, outsider, (await here.account("ada", admin=True)).token, capsys
+            )
             api = Api(here, outsider, shell.token)
             status = (await api("POST", f"statuses/{tip}", {"state": "success"}, 201)).json
             release = (await api("POST", "releases", {"tag_name": "v1", "body": notes}, 201)).json
             kept, deleted = [
-                (await api("POST", f"releases/{release['id']}/assets?name={name}", body, 201)).json["id"]
+                (await api("POST", f"releases/{release['id']}/assets?name={name}", body, 201)).json[
+                    "id"
+                ]
                 for name, body in (("kept", content), ("deleted", b"secret"))
             ]
             await api("DELETE", f"releases/assets/{deleted}", status=204)
 
             async def check(name):
                 path = f"/api/v3/repos/{name}"
-                assert [each["id"] for each in await api.get(f"{path}/commits/main/statuses")] == [status["id"]]
+                assert [each["id"] for each in await api.get(f"{path}/commits/main/statuses")] == [
+                    status["id"]
+                ]
                 found = await api.get(f"{path}/releases/tags/v1")
                 assert found["body"] == notes
                 assert [each["id"] for each in found["assets"]] == [kept]
-                assert (await api("GET", f"{path}/releases/assets/{kept}", **BINARY)).body == content
+                assert (
+                    await api("GET", f"{path}/releases/assets/{kept}", **BINARY)
+                ).body == content
 
             await here.cluster.drain(leaver, first)
             await here.cluster.rebalanced(first, 60)
@@ -162,7 +203,9 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path,
             await shell.run(f"backup {tmp_path / 'saved'}")
             with monkeypatch.context() as older:
                 older.setattr(Source, "level", lambda self: 2)
-                await shell.run(f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back", code=1)
+                await shell.run(
+                    f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back", code=1
+                )
             await api("GET", "/api/v3/repos/acme/back", status=404)
             for _ in range(2):
                 await shell.run(f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back")
@@ -185,17 +228,24 @@ async def test_an_outpost_forwards_statuses_and_releases_to_the_home_region(tmp_
         await until(lambda: "refs/tags/v1" in regions.refs(), 40, 0.02)
         await api("POST", "releases", {"tag_name": "v1"}, 201)
         await regions.equal("eu")
-        assert [sum(map(is_metadata, regions.register(region).refs)) for region in ("us", "eu")] == [3, 0]
+        assert [
+            sum(map(is_metadata, regions.register(region).refs)) for region in ("us", "eu")
+        ] == [3, 0]
 
 
 async def register_of(here):
     return await here.service.reads.read(RepositoryName.parse(WEB), Consistency.LINEARIZABLE)
 
 
-async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothing(tmp_path, monkeypatch):
+async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothing(
+    tmp_path, monkeypatch
+):
     program = tmp_path / "pre-receive"
     seen = tmp_path / "seen"
-    program.write_text(f"#!/bin/sh\ncut -d' ' -f3 >{seen}\n! grep -e bad -e heads/main {seen} || [ ! -e {seen}.strict ]\n")
+    program.write_text(
+        f"#!/bin/sh\ncut -d' ' -f3 >{seen}\n"
+        f"! grep -e bad -e heads/main {seen} || [ ! -e {seen}.strict ]\n"
+    )
     program.chmod(0o755)
     async with site(tmp_path, pre_receive=program) as here:
         api = Api(here, token=(await here.account("ada", admin=True)).token)
@@ -231,11 +281,15 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
         await refused(413, "exceeded", f"{one}/assets?name=a", b"the file alone would fit")
         edits = {"body": "much longer notes"}, {"body": "n"}, {"name": "a new title for it"}
         statuses = [413, 200, 413]
-        await asyncio.gather(*(api("PATCH", one, body, status) for body, status in zip(edits, statuses, strict=True)))
+        await asyncio.gather(
+            *(api("PATCH", one, body, status) for body, status in zip(edits, statuses, strict=True))
+        )
         await here.edit({WEB: {"quota_bytes": None}})
 
         path = f"/api/v3/repos/{WEB}/{one}/assets?name=a"
-        answers = await asyncio.gather(*(ask(api.app, "POST", path, body, api.headers) for body in (b"1", b"2")))
+        answers = await asyncio.gather(
+            *(ask(api.app, "POST", path, body, api.headers) for body in (b"1", b"2"))
+        )
         assert sorted(each.status for each in answers) == [201, 422]
         assert len((await register_of(here)).files) == 1
 
@@ -243,24 +297,47 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
         await here.edit({"acme": {"quota_bytes": 1}})
         await api("POST", "/api/v3/orgs/acme/repos", {"name": "full", "auto_init": True}, 413)
         with patch("node.access.edit.RECORD_BYTES_MAX", 0):
-            await api("POST", "/api/v3/orgs/acme/repos", {"name": "described", "description": "One byte too many"}, 422)
+            await api(
+                "POST",
+                "/api/v3/orgs/acme/repos",
+                {"name": "described", "description": "One byte too many"},
+                422,
+            )
         for name in "hooked", "full", "described":
             await api("GET", f"/api/v3/repos/acme/{name}", status=404)
 
 
 async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their_names(tmp_path):
-    names = {"説明.pdf": "", "Gro\u0308ßen.csv": "", "हिन्दी.txt": "", "a\u202efdp.exe": "a.fdp.exe", '../\u3164"\u0301b\\': "b"}
-    names |= {"\u0646\u0631\u0645\u200c\u0627\u0641\u0632\u0627\u0631.zip": "", "app\u200d.zip": "app.zip"}
+    names = {
+        "説明.pdf": "",
+        "Gro\u0308ßen.csv": "",
+        "हिन्दी.txt": "",
+        "a\u202efdp.exe": "a.fdp.exe",
+        '../\u3164"\u0301b\\': "b",
+    }
+    names |= {
+        "\u0646\u0631\u0645\u200c\u0627\u0641\u0632\u0627\u0631.zip": "",
+        "app\u200d.zip": "app.zip",
+    }
     async with site(tmp_path, access="open") as here:
         levels = here.cluster[A].journal.levels
         levels.current = replace(levels.current, active=3)
         api = Api(here)
         await here.create(WEB, {"a": "1"})
-        ids = [(await api("POST", "releases", {"tag_name": tag, "body": tag}, 201)).json["id"] for tag in ("v1", "v2")]
+        ids = [
+            (await api("POST", "releases", {"tag_name": tag, "body": tag}, 201)).json["id"]
+            for tag in ("v1", "v2")
+        ]
         for given, stored in names.items():
-            asset = (await api("POST", f"releases/{ids[0]}/assets?name={quote(given)}", given.encode(), 201)).json
+            asset = (
+                await api(
+                    "POST", f"releases/{ids[0]}/assets?name={quote(given)}", given.encode(), 201
+                )
+            ).json
             assert asset["name"] == (stored or given)
-            served = await here.stranger().get(f"/{WEB}/releases/download/v1/{quote(asset['name'])}")
+            served = await here.stranger().get(
+                f"/{WEB}/releases/download/v1/{quote(asset['name'])}"
+            )
             assert served.body == given.encode()
             assert served.headers["content-disposition"].isascii()
         await api("POST", f"releases/{ids[0]}/assets?name={quote('語' * 86)}", b"x", 422)
@@ -276,6 +353,8 @@ async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their
         git("fsck", "--strict", cwd=(await here.service.contents.folder(register)).path)
 
 
-@pytest.mark.parametrize("kind", [ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete, UpgradeRefused])
+@pytest.mark.parametrize(
+    "kind", [ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete, UpgradeRefused]
+)
 def test_a_refusal_that_no_retry_cures_is_a_client_error(kind):
     assert 400 <= as_problem(kind("refused")).kind.status < 500

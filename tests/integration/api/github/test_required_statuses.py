@@ -1,4 +1,5 @@
-"""A ref whose rule requires statuses moves only to a commit that has them, by every way of writing."""
+"""A ref whose rule requires statuses moves only to a commit that has them, by every way of
+writing."""
 
 import asyncio
 import json
@@ -28,8 +29,11 @@ LACKS = "lacks required statuses"
 
 
 async def furnished(here, rules):
-    """Creates ``main`` and a later commit on ``topic``, and then the owner's rules. Returns both commits."""
-    await here.edit({"ada": user("ada"), "bob": user("bob"), "acme": group(ada="admin", bob="write")})
+    """Creates ``main`` and a later commit on ``topic``, and then the owner's rules.
+    Returns both commits."""
+    await here.edit(
+        {"ada": user("ada"), "bob": user("bob"), "acme": group(ada="admin", bob="write")}
+    )
     first = await here.create(WEB, {"a": "1"})
     second = await here.commit(WEB, {"a": "2"}, branch="topic", onto=first)
     await here.edit({"acme": {"protect": rules}})
@@ -44,7 +48,10 @@ async def report(api, commit, **states):
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
     async with site(tmp_path) as here:
-        rules = {pattern: {"statuses": ["ci"]} for pattern in ("HEAD", "refs/heads/release/*", "refs/tags/v*")}
+        rules = {
+            pattern: {"statuses": ["ci"]}
+            for pattern in ("HEAD", "refs/heads/release/*", "refs/tags/v*")
+        }
         first, second = await furnished(here, rules)
         ada = Api(here, token="ada-all")
         bob = Api(here, token="bob-all")
@@ -60,7 +67,11 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
             ("POST", "git/refs", {"ref": "refs/heads/release/1", "sha": second}),
             ("POST", "git/refs", {"ref": "refs/tags/v2", "sha": tag}),
             ("POST", "releases", {"tag_name": "v3", "target_commitish": "topic"}),
-            ("POST", f"/repos/{WEB}/restore-ref", {"ref": "refs/heads/release/2", "to": second, "expected": None}),
+            (
+                "POST",
+                f"/repos/{WEB}/restore-ref",
+                {"ref": "refs/heads/release/2", "to": second, "expected": None},
+            ),
             ("PATCH", "git/refs/heads/main", {"sha": second}),
             ("PATCH", f"/repos/{WEB}", {"head": "refs/heads/topic"}),
         ]
@@ -69,24 +80,57 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
         for method, path, body in [*new_commits, *moves, default_branch]:
             answer = await ada(method, path, body, 409 if "restore-ref" in path else 422)
             assert f"{LACKS}: ci is missing" in answer.body.decode(), path
-        assert LACKS in (await bob("POST", "git/refs", {"ref": "refs/tags/main", "sha": second}, 422)).json["message"]
-        for name, commit in ("origin/main", first), ("origin/release/9", second), ("origin", second):
-            assert LACKS in (await bob("POST", "git/refs", {"ref": f"refs/tags/{name}", "sha": commit}, 422)).json["message"]
-        assert LACKS in (await bob("POST", "releases", {"tag_name": "origin/HEAD"}, 422)).body.decode()
-        assert "default branch first" in (await ada("DELETE", "git/refs/heads/main", None, 422)).json["message"]
+        assert (
+            LACKS
+            in (await bob("POST", "git/refs", {"ref": "refs/tags/main", "sha": second}, 422)).json[
+                "message"
+            ]
+        )
+        for name, commit in (
+            ("origin/main", first),
+            ("origin/release/9", second),
+            ("origin", second),
+        ):
+            assert (
+                LACKS
+                in (
+                    await bob("POST", "git/refs", {"ref": f"refs/tags/{name}", "sha": commit}, 422)
+                ).json["message"]
+            )
+        assert (
+            LACKS in (await bob("POST", "releases", {"tag_name": "origin/HEAD"}, 422)).body.decode()
+        )
+        assert (
+            "default branch first"
+            in (await ada("DELETE", "git/refs/heads/main", None, 422)).json["message"]
+        )
         assert await ada.get(f"/repos/{WEB}/refs") == before
         assert await ada.get("releases") == []
-        assert LACKS in (await ada("POST", "/api/v3/orgs/acme/repos", {"name": "new", "auto_init": True}, 422)).json["message"]
+        assert (
+            LACKS
+            in (
+                await ada(
+                    "POST", "/api/v3/orgs/acme/repos", {"name": "new", "auto_init": True}, 422
+                )
+            ).json["message"]
+        )
 
         await report(bob, second, ci="success")
         for method, path, body in moves:
             await ada(method, path, body)
         assert (await ada.get(f"/repos/{WEB}"))["head"] == "refs/heads/topic"
-        assert LACKS in (await ada("PATCH", "git/refs/heads/release/1", {"sha": first, "force": True}, 422)).json["message"]
+        assert (
+            LACKS
+            in (
+                await ada("PATCH", "git/refs/heads/release/1", {"sha": first, "force": True}, 422)
+            ).json["message"]
+        )
         await ada("DELETE", "git/refs/heads/release/1")
 
 
-async def test_a_branch_that_moves_while_it_is_checked_does_not_become_the_default(tmp_path, monkeypatch):
+async def test_a_branch_that_moves_while_it_is_checked_does_not_become_the_default(
+    tmp_path, monkeypatch
+):
     async with site(tmp_path) as here:
         _, second = await furnished(here, {"HEAD": {"statuses": ["ci"]}})
         ada = Api(here, token="ada-all")
@@ -99,18 +143,27 @@ async def test_a_branch_that_moves_while_it_is_checked_does_not_become_the_defau
             return found
 
         monkeypatch.setattr(RequiredStatuses, "unmet", then_moved)
-        assert "try again" in (await ada("PATCH", f"/repos/{WEB}", {"head": "refs/heads/topic"}, 422)).json["detail"]
+        assert (
+            "try again"
+            in (await ada("PATCH", f"/repos/{WEB}", {"head": "refs/heads/topic"}, 422)).json[
+                "detail"
+            ]
+        )
         assert (await ada.get(f"/repos/{WEB}"))["head"] == MAIN
 
 
-async def test_statuses_are_read_with_a_majority_and_only_where_a_rule_requires_them(tmp_path, monkeypatch):
+async def test_statuses_are_read_with_a_majority_and_only_where_a_rule_requires_them(
+    tmp_path, monkeypatch
+):
     async with site(tmp_path, (A, B, C), suspect_after_s=60) as here:
         _, second = await furnished(here, {"HEAD": {"statuses": ["ci"]}})
         near = Api(here, A, "bob-all")
         far = Api(here, C, "bob-all")
         move = ("PATCH", "git/refs/heads/main", {"sha": second})
         await report(far, second, ci="success")
-        here.cluster.network.rule = lambda _, to, sent: None if to == C and isinstance(sent, Prepare | Commit | Pong) else 0.001
+        here.cluster.network.rule = lambda _, to, sent: (
+            None if to == C and isinstance(sent, Prepare | Commit | Pong) else 0.001
+        )
         await report(near, second, ci="failure")
         service = here.cluster[C].service
         assert "ci has failed" in dict((await _push_main(service, second)).rejections)[MAIN]
@@ -130,7 +183,9 @@ async def _push_main(service, commit):
     """Pushes without the read with which a client begins, and which would let the node catch up."""
     name = RepositoryName.parse(WEB)
     old = (await service.reads.read(name, Consistency.LOCAL)).refs[MAIN].oid
-    return await push_to(service, name, [Command(MAIN, old, commit)], EMPTY_PACK, by=Credential.of("bob-all"))
+    return await push_to(
+        service, name, [Command(MAIN, old, commit)], EMPTY_PACK, by=Credential.of("bob-all")
+    )
 
 
 @pytest.mark.usefixtures("unpaced_queries")
@@ -141,16 +196,33 @@ async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys)
         client = here.client(WEB)
 
         async def push(who, *refs, to=WEB):
-            return await asyncio.to_thread(git, "-C", client, "push", shell.remote(to, f"{who}-all"), *refs, check=False)
+            return await asyncio.to_thread(
+                git, "-C", client, "push", shell.remote(to, f"{who}-all"), *refs, check=False
+            )
 
-        await shell.run("repo protect acme HEAD --status build --status lint --status test", token="ada-all")
+        await shell.run(
+            "repo protect acme HEAD --status build --status lint --status test", token="ada-all"
+        )
         await shell.run("repo protect acme HEAD --no-status", token="bob-all", code=3)
         warned = await shell.run(f"repo protect {WEB} main --status docs --strict --bypass ada")
         assert "the rule of acme for HEAD applies too" in warned.err
         shown = (await shell.run(f"repo protect {WEB}")).out
         assert "docs; strict; bypass: ada" in shown
-        assert shown.splitlines()[-1].split() == ["HEAD", "write", "admin", "build,", "lint,", "test", "acme"]
-        assert json.loads((await shell.run(f"repo protect {WEB} --json")).out)["acme:HEAD"]["statuses"][0] == "build"
+        assert shown.splitlines()[-1].split() == [
+            "HEAD",
+            "write",
+            "admin",
+            "build,",
+            "lint,",
+            "test",
+            "acme",
+        ]
+        assert (
+            json.loads((await shell.run(f"repo protect {WEB} --json")).out)["acme:HEAD"][
+                "statuses"
+            ][0]
+            == "build"
+        )
         assert "statuses docs, strict, bypass by ada" in (await shell.run("access log")).out
 
         await report(ada, second, BUILD="success", lint="pending", test="failure")
@@ -167,18 +239,28 @@ async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys)
         await shell.run(f"repo protect {WEB} main --no-status")
         assert "forced update" in await push("bob", "--force", "main")
 
-        # Any first branch would become the default branch, so a new repository gets its first commit through another ref.
+        # Any first branch would become the default branch, so a new repository gets its first
+        # commit through another ref.
         assert LACKS in (await shell.run(f"repo import {client} acme/new", code=1)).err
         await shell.run("repo create acme/new")
         assert LACKS in await push("bob", "topic", to="acme/new")
         assert "rejected" not in await push("bob", "main:refs/ci/first", to="acme/new")
         for context in ("build", "lint", "test"):
-            await ada("POST", f"/api/v3/repos/acme/new/statuses/{first}", {"context": context, "state": "success"})
+            await ada(
+                "POST",
+                f"/api/v3/repos/acme/new/statuses/{first}",
+                {"context": context, "state": "success"},
+            )
         assert "rejected" not in await push("bob", "main", to="acme/new")
         await shell.run("repo protect 'acme/*' HEAD --status build --bypass root")
         await shell.run(f"repo import {client} acme/imported")
 
-        for wrong in ("main --strict", "--status ci", "main --status ci --off", "main --status ci --no-status"):
+        for wrong in (
+            "main --strict",
+            "--status ci",
+            "main --status ci --off",
+            "main --status ci --no-status",
+        ):
             await shell.run(f"repo protect acme {wrong}", code=2)
 
 
@@ -241,7 +323,13 @@ async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path
         bob = await here.account("bob")
         await here.edit({"acme": group(ada="admin", bob="write")})
         await here.create(WEB, grants={"bob": "admin"})
-        rule = {"do": "protect", "pattern": "HEAD", "statuses": "ci/build, <b>lint", "strict": "yes", "sure": "yes"}
+        rule = {
+            "do": "protect",
+            "pattern": "HEAD",
+            "statuses": "ci/build, <b>lint",
+            "strict": "yes",
+            "sure": "yes",
+        }
         assert (await bob.post("/-/admin/groups/acme", rule | {"token": bob.token})).status == 404
         for page in ("/-/admin/groups/acme", "/-/account"):
             assert (await ada.post(page, rule)).status == 403
@@ -249,12 +337,20 @@ async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path
             assert (await ada.post(page, rule | {"token": ada.token})).status == 303
             assert "statuses: ci/build, <b>lint · strict Remove" in await ada.reads(page)
         own = rule | {"pattern": "main", "token": bob.token}
-        assert "reports count" in words(await bob.post(f"/{WEB}/settings", {"do": "protect", "pattern": "a", "statuses": "ci"}))
-        assert "names no token" in words(await bob.post(f"/{WEB}/settings", own | {"reporters": "token:CI"}))
+        assert "reports count" in words(
+            await bob.post(f"/{WEB}/settings", {"do": "protect", "pattern": "a", "statuses": "ci"})
+        )
+        assert "names no token" in words(
+            await bob.post(f"/{WEB}/settings", own | {"reporters": "token:CI"})
+        )
         await here.edit({WEB: {"tokens": {"CI": tokens("web", "write")["write"]}}})
-        assert (await bob.post(f"/{WEB}/settings", own | {"reporters": "Ada token:CI"})).status == 303
+        assert (
+            await bob.post(f"/{WEB}/settings", own | {"reporters": "Ada token:CI"})
+        ).status == 303
         assert "reported by: ada, token:CI" in await bob.reads(f"/{WEB}/settings")
-        assert "<b>lint · strict · inherited from acme Only an admin of acme" in await bob.reads(f"/{WEB}/settings")
+        assert "<b>lint · strict · inherited from acme Only an admin of acme" in await bob.reads(
+            f"/{WEB}/settings"
+        )
         removal = {"do": "unprotect", "pattern": "HEAD", "sure": "yes"}
         await bob.post(f"/{WEB}/settings", removal | {"token": bob.token})
         assert "inherited" in await bob.reads(f"/{WEB}/settings")
@@ -276,7 +372,10 @@ async def test_only_the_reports_of_the_named_reporters_count(tmp_path, capsys):
         await shell.run("repo protect acme main --status ci --reporter token:write", code=2)
         await shell.run(f"repo protect {WEB} main --status ci --reporter nobody", code=2)
         await shell.run(f"repo protect {WEB} main --status ci --reporter token:typo", code=2)
-        assert "every writer's reports count" in (await shell.run(f"repo protect {WEB} main --status ci")).err
+        assert (
+            "every writer's reports count"
+            in (await shell.run(f"repo protect {WEB} main --status ci")).err
+        )
         await report(bob, second, ci="failure")
         await report(job, second, ci="pending")
         await report(ada, second, ci="success")
@@ -293,7 +392,11 @@ async def test_only_the_reports_of_the_named_reporters_count(tmp_path, capsys):
         # Neither the command nor GitHub's API resets the reporters in passing.
         await shell.run(f"repo protect {WEB} main --reporter token:write --reporter rob")
         assert "every writer" not in (await shell.run(f"repo protect {WEB} main --status ci")).err
-        await ada("PUT", "branches/main/protection", {"required_status_checks": {"contexts": ["ci"]}, "enforce_admins": True})
+        await ada(
+            "PUT",
+            "branches/main/protection",
+            {"required_status_checks": {"contexts": ["ci"]}, "enforce_admins": True},
+        )
         assert "reported by: token:write, rob" in (await shell.run(f"repo protect {WEB}")).out
         await report(job, second, ci="success")
         await report(ada, second, ci="failure")
@@ -311,7 +414,9 @@ async def refusal_of(api, commit):
 
 @pytest.mark.usefixtures("unpaced_queries")
 @pytest.mark.parametrize("reporter", ["qa", "admin"])
-async def test_a_failure_without_stored_rights_counts_until_a_reporter_replaces_it(tmp_path, monkeypatch, reporter):
+async def test_a_failure_without_stored_rights_counts_until_a_reporter_replaces_it(
+    tmp_path, monkeypatch, reporter
+):
     monkeypatch.setattr(Feature.REPORTED_RIGHTS, "level", 1000)
     async with site(tmp_path) as here:
         _, commit = await furnished(here, {})
@@ -328,7 +433,9 @@ async def test_a_failure_without_stored_rights_counts_until_a_reporter_replaces_
 
 
 @pytest.mark.usefixtures("unpaced_queries")
-async def test_a_status_has_the_role_of_its_token_and_a_limited_number_of_groups(tmp_path, monkeypatch):
+async def test_a_status_has_the_role_of_its_token_and_a_limited_number_of_groups(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(reporters, "GROUPS_MAX", 1)
     async with site(tmp_path) as here:
         _, commit = await furnished(here, {"HEAD": {"statuses": ["ci"], "reporters": ["admin"]}})

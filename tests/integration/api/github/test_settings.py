@@ -1,4 +1,5 @@
-"""Tests the settings in GitHub's API. Every successful response is validated against githubkit's models."""
+"""Tests the settings in GitHub's API. Every successful response is validated against githubkit's
+models."""
 
 import asyncio
 import json
@@ -47,7 +48,8 @@ FROM_TERRAFORM = {
 
 
 class Client(Api):
-    """An API client that validates responses. It removes each route that it calls from ``unused``."""
+    """An API client that validates responses.
+    It removes each route that it calls from ``unused``."""
 
     def __init__(self, here, account, unused):
         super().__init__(here, token=f"{account}-all")
@@ -55,7 +57,11 @@ class Client(Api):
 
     async def __call__(self, method, path, body=None, status=None, **headers):
         target = (path if path.startswith("/") else f"{REPOSITORY}/{path}").removeprefix("/api/v3")
-        self._unused -= {each for each in self._unused if each[0] == method and each[2].match(target.partition("?")[0])}
+        self._unused -= {
+            each
+            for each in self._unused
+            if each[0] == method and each[2].match(target.partition("?")[0])
+        }
         return await super().__call__(method, path, body, status, **headers)
 
     async def shows(self, model, method, path, body=None, status=200, **headers):
@@ -72,7 +78,9 @@ async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
     unused = {(method, path, compile_path(path)[0]) for method, path, _, _ in ROUTES}
     async with site(tmp_path, hook_targets=(TARGET,)) as here:
-        accounts = {name: user(name, admin=name == "root") for name in ("root", "ada", "bob", "eve")}
+        accounts = {
+            name: user(name, admin=name == "root") for name in ("root", "ada", "bob", "eve")
+        }
         await here.edit({**accounts, "acme": group(ada="admin"), "qa": group(bob="read")})
         first = await here.create(WEB, {"a": "1"})
         await here.commit(WEB, {"a": "2"}, branch="next", onto=first)
@@ -84,7 +92,12 @@ async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch)
         await check_collaborators(ada, bob)
         await check_teams(here, root, ada, eve)
         await check_protection(here, ada, bob, eve)
-        await ada.shows("OrganizationFull", "PATCH", "/api/v3/orgs/acme", {"members_can_create_repositories": True})
+        await ada.shows(
+            "OrganizationFull",
+            "PATCH",
+            "/api/v3/orgs/acme",
+            {"members_can_create_repositories": True},
+        )
         for path, login in (("users/bob", "rob"), ("organizations/qa", "testers")):
             await root("PATCH", f"/api/v3/admin/{path}", {"login": login}, 202)
         log = json.dumps((await root("GET", "/access/log?limit=256")).json)
@@ -101,7 +114,10 @@ async def check_refusals(here, ada):
         ({"has_wiki": True}, "set has_wiki to false"),
         ({"allow_squash_merge": False}, "set allow_squash_merge to true"),
         ({"homepage": "https://example.org"}, "omit homepage"),
-        ({"security_and_analysis": {"secret_scanning": {"status": "enabled"}}}, "omit security_and_analysis"),
+        (
+            {"security_and_analysis": {"secret_scanning": {"status": "enabled"}}},
+            "omit security_and_analysis",
+        ),
         ({"visibility": "secret"}, "secret"),
         ({"visibility": "public", "private": True}, "contradict"),
         ({"default_branch": "absent", "name": "shop"}, "does not exist"),
@@ -128,7 +144,12 @@ async def check_refusals(here, ada):
         ("GET", "collaborators?affiliation=some", None, "affiliation"),
         ("POST", TEAMS, {"name": "Web"}, "admin on the cluster", 403),
         ("PUT", RULE, {"required_pull_request_reviews": {}}, "required_pull_request_reviews"),
-        ("PUT", RULE, {"required_status_checks": {"checks": [{"context": "ci", "app_id": 7}]}}, "omit app_id"),
+        (
+            "PUT",
+            RULE,
+            {"required_status_checks": {"checks": [{"context": "ci", "app_id": 7}]}},
+            "omit app_id",
+        ),
         ("PUT", RULE, {"required_status_checks": {"contexts": ["a\nb"]}}, "printable"),
         ("PUT", RULE, {"required_linear_history": True}, "required_linear_history"),
         ("PUT", RULE, {"allow_deletions": True}, "must be equal"),
@@ -140,9 +161,18 @@ async def check_refusals(here, ada):
         ("POST", f"{RULE}/required_signatures", None, "required signatures"),
     ]:
         await ada.refuses(*case)
-    await ada("POST", "/api/v3/orgs/acme/repos", {"name": "new", "has_issues": True}, 422, accept=TERRAFORM)
+    await ada(
+        "POST",
+        "/api/v3/orgs/acme/repos",
+        {"name": "new", "has_issues": True},
+        422,
+        accept=TERRAFORM,
+    )
     for method, path, status in (("POST", "pages", 404), ("PUT", "vulnerability-alerts", 422)):
-        assert "terraform untaint" in (await ada(method, path, {}, status, accept=TERRAFORM)).json["message"]
+        assert (
+            "terraform untaint"
+            in (await ada(method, path, {}, status, accept=TERRAFORM)).json["message"]
+        )
     assert here.service.access.state.records == before
     shown = await ada.get(REPOSITORY)
     assert shown["name"] == "web"
@@ -155,13 +185,29 @@ async def check_repository(here, ada):
     assert shown["has_issues"] is False
     assert shown["allow_merge_commit"] is True
     assert shown["merge_commit_title"] == "MERGE_MESSAGE"
-    body = {"name": "Shop", "description": "The shop", "visibility": "public", "default_branch": "next", "archived": True}
+    body = {
+        "name": "Shop",
+        "description": "The shop",
+        "visibility": "public",
+        "default_branch": "next",
+        "archived": True,
+    }
     assert body.items() <= (await ada.shows("FullRepository", "PATCH", REPOSITORY, body)).items()
     assert here.service.access.state.named("acme/shop").archived
-    body = {"name": "web", "description": None, "private": True, "default_branch": "main", "archived": False}
+    body = {
+        "name": "web",
+        "description": None,
+        "private": True,
+        "default_branch": "main",
+        "archived": False,
+    }
     assert body.items() <= (await ada("PATCH", "/api/v3/repos/acme/shop", body)).json.items()
     for given, names in ((["Shop", "go", "go"], ["go", "shop"]), ([], [])):
-        assert await ada.shows("Topic", "PUT", "topics", {"names": given}) == await ada.get("topics") == {"names": names}
+        assert (
+            await ada.shows("Topic", "PUT", "topics", {"names": given})
+            == await ada.get("topics")
+            == {"names": names}
+        )
         assert (await ada.get(REPOSITORY))["topics"] == names
     await ada("DELETE", "vulnerability-alerts", status=204)
     tag = (await ada("GET", REPOSITORY)).headers["etag"]
@@ -171,11 +217,19 @@ async def check_repository(here, ada):
 
 async def check_keys(here, ada):
     titles = ["ci", "ci", "flux-system-main-./clusters/production", ""]
-    bodies = [{"title": title, "key": f"{public_line()} ada@laptop\n", "read_only": title == "ci"} for title in titles]
+    bodies = [
+        {"title": title, "key": f"{public_line()} ada@laptop\n", "read_only": title == "ci"}
+        for title in titles
+    ]
     made = [await ada.shows("DeployKey", "POST", "keys", body, 201) for body in bodies]
     assert [each["title"] for each in made] == [*titles[:3], "ada-laptop"]
     stored = {name: key.may for name, key in here.service.access.state.named(WEB).keys.items()}
-    assert stored == {"ci": "read", "ci-2": "read", "flux-system-main-.-clusters-production": "write", "ada-laptop": "write"}
+    assert stored == {
+        "ci": "read",
+        "ci-2": "read",
+        "flux-system-main-.-clusters-production": "write",
+        "ada-laptop": "write",
+    }
     await ada.refuses("POST", "keys", bodies[0], "already")
     assert await ada.get(f"keys/{made[1]['id']}") == made[1]
     await ada("DELETE", f"keys/{made[0]['id']}", status=204)
@@ -190,17 +244,32 @@ async def check_hooks(here, ada, root):
     async def event(secret, *, form=False):
         await until(lambda: taken, every_s=0.01)
         posted = taken.pop(0)
-        assert all(verify(secret, posted.body, posted.headers[f"X-Hub-Signature{each}"]) for each in ("", "-256"))
+        assert all(
+            verify(secret, posted.body, posted.headers[f"X-Hub-Signature{each}"])
+            for each in ("", "-256")
+        )
         assert ("Content-Type" in posted.headers) == form
-        return parse(posted.headers["X-GitHub-Event"], parse_qs(posted.body.decode())["payload"][0] if form else posted.body)
+        return parse(
+            posted.headers["X-GitHub-Event"],
+            parse_qs(posted.body.decode())["payload"][0] if form else posted.body,
+        )
 
     def use(*keys):
         object.__setattr__(sender.delivery._edges, "keys", lambda: keys)
 
-    body = {"name": "web", "events": ["push"], "config": {"url": URL, "secret": "first sécret", "insecure_ssl": 0}}
+    body = {
+        "name": "web",
+        "events": ["push"],
+        "config": {"url": URL, "secret": "first sécret", "insecure_ssl": 0},
+    }
     made = await ada.shows("Hook", "POST", "hooks", body, 201)
     path = f"hooks/{made['id']}"
-    assert made["config"] == {"url": URL, "secret": "********", "content_type": "form", "insecure_ssl": "0"}
+    assert made["config"] == {
+        "url": URL,
+        "secret": "********",
+        "content_type": "form",
+        "insecure_ssl": "0",
+    }
     assert await ada.shows("Hook", "GET", "hooks") == [made] == [await root.get(path)]
     await ada.refuses("POST", "hooks", body, "already exists")
     await ada("POST", f"{path}/pings", status=204)
@@ -226,7 +295,8 @@ async def check_hooks(here, ada, root):
     tip = await here.commit(WEB, {"a": "4"})
     assert [each.id for each in (await event("first sécret")).commits] == [tip]
 
-    # Restores a record from two key rotations ago, as a backup would. Its secret must still be readable.
+    # Restores a record from two key rotations ago, as a backup would. Its secret must still be
+    # readable.
     use(new_hook_key([new_hook_key([KEY])]))
     await ada("DELETE", path, status=204)
     await here.edit({name: exported | {"active": False}})
@@ -255,7 +325,10 @@ async def check_hooks(here, ada, root):
 
 async def check_collaborators(ada, bob):
     async def listed(query=""):
-        return {each["login"]: each["role_name"] for each in await ada.shows("Collaborator", "GET", f"collaborators?{query}")}
+        return {
+            each["login"]: each["role_name"]
+            for each in await ada.shows("Collaborator", "GET", f"collaborators?{query}")
+        }
 
     await ada("GET", "collaborators/bob", status=404)
     await ada("PUT", "collaborators/Bob", status=204)
@@ -265,7 +338,9 @@ async def check_collaborators(ada, bob):
     assert await listed("affiliation=outside") == {"bob": "write"}
     assert await listed("permission=admin") == {"ada": "admin", "root": "admin"}
     for account, role in (("bob", "write"), ("eve", "none"), ("root", "admin")):
-        shown = await ada.shows("RepositoryCollaboratorPermission", "GET", f"collaborators/{account}/permission")
+        shown = await ada.shows(
+            "RepositoryCollaboratorPermission", "GET", f"collaborators/{account}/permission"
+        )
         assert shown["permission"] == role
     assert await ada.get("invitations") == []
     await ada("DELETE", "collaborators/bob", status=204)
@@ -280,7 +355,8 @@ async def check_teams(here, root, ada, eve):
     await root.refuses("POST", TEAMS, {"name": "…"}, "Invalid name")
     await root.refuses("DELETE", f"{TEAMS}/qa", None, "not a team")
     await here.create("acme-web-team-2/secret")  # makes the group name acme-web-team-2 unavailable
-    for number in ("", "-3"):  # the second team reuses the deleted team's slug, but does not inherit its grants
+    # The second team reuses the deleted team's slug, but does not inherit its grants.
+    for number in ("", "-3"):
         made = await root.shows("TeamFull", "POST", TEAMS, body, 201)
         team = "/api/v3" + made["url"].partition("/api/v3")[2] if number else f"{TEAMS}/web-team"
         grant = f"{team}/repos/{WEB}"
@@ -288,7 +364,10 @@ async def check_teams(here, root, ada, eve):
         assert made["slug"] == "web-team"
         assert made["repos_count"] == 0
         assert await root.get(team) == made
-        assert [each["slug"] for each in await root.shows("Team", "GET", TEAMS)] == ["qa", "web-team"]
+        assert [each["slug"] for each in await root.shows("Team", "GET", TEAMS)] == [
+            "qa",
+            "web-team",
+        ]
         await root.refuses("POST", TEAMS, body, "unique")
         await ada("GET", team, status=404)
         await ada("PUT", f"{team}/memberships/ada", status=404)
@@ -296,13 +375,20 @@ async def check_teams(here, root, ada, eve):
         await root.shows("TeamMembership", "PUT", f"{team}/memberships/eve", {"role": "maintainer"})
         await eve("PUT", f"{team}/memberships/bob")
         assert here.service.access.state.members(stored) == {"eve": "admin", "bob": "read"}
-        assert (await eve.shows("TeamMembership", "GET", f"{team}/memberships/bob"))["role"] == "member"
-        assert [each["login"] for each in await eve.shows("SimpleUser", "GET", f"{team}/members?role=member")] == ["bob"]
+        assert (await eve.shows("TeamMembership", "GET", f"{team}/memberships/bob"))[
+            "role"
+        ] == "member"
+        assert [
+            each["login"]
+            for each in await eve.shows("SimpleUser", "GET", f"{team}/members?role=member")
+        ] == ["bob"]
         await eve("DELETE", f"{team}/memberships/bob", status=204)
         await eve("GET", f"{team}/memberships/bob", status=404)
         await eve("PATCH", team, {"name": "Admins"}, 403)
         with pytest.raises(AccessRefused):
-            await here.service.edits.edit(Credential.of("eve-all"), {stored: {"team": {"organization": "qa"}}})
+            await here.service.edits.edit(
+                Credential.of("eve-all"), {stored: {"team": {"organization": "qa"}}}
+            )
         assert await eve.get("/api/v3/user/orgs") == []
         query = '{organization(login:"acme"){team(slug:"web-team"){members{nodes{login}}}}}'
         answer = (await eve("POST", "/api/graphql", {"query": query})).json
@@ -311,16 +397,23 @@ async def check_teams(here, root, ada, eve):
         await ada("GET", grant, status=404)
         await ada("PUT", grant, {"permission": "push"}, 204)
         await ada("GET", grant, status=204)
-        shown = await ada.shows("TeamRepository", "GET", grant, accept="application/vnd.github.v3.repository+json")
+        shown = await ada.shows(
+            "TeamRepository", "GET", grant, accept="application/vnd.github.v3.repository+json"
+        )
         assert shown["role_name"] == "write"
         assert shown["permissions"]["admin"] is False
-        assert [each["full_name"] for each in await eve.shows("MinimalRepository", "GET", f"{team}/repos")] == [WEB]
+        assert [
+            each["full_name"]
+            for each in await eve.shows("MinimalRepository", "GET", f"{team}/repos")
+        ] == [WEB]
         (shown,) = await ada.shows("Team", "GET", "teams")
         assert shown["slug"] == "web-team"
         assert shown["permission"] == "push"
         assert shown["description"] is None
         assert (await eve.get(team))["description"] == body["description"]
-        assert (await eve.shows("TeamFull", "PATCH", team, {"description": None}))["description"] is None
+        assert (await eve.shows("TeamFull", "PATCH", team, {"description": None}))[
+            "description"
+        ] is None
         await ada("DELETE", grant, status=204)
         await eve("GET", REPOSITORY, status=404)
         await ada("PUT", grant)
@@ -335,57 +428,95 @@ async def check_protection(here, ada, bob, eve):
     async def protect(branch="main", **rule):
         shown = await ada.shows("ProtectedBranch", "PUT", f"branches/{branch}/protection", rule)
         assert await ada.shows("BranchProtection", "GET", f"branches/{branch}/protection") == shown
-        assert all(shown[name]["enabled"] == value for name, value in rule.items() if isinstance(value, bool))
+        assert all(
+            shown[name]["enabled"] == value
+            for name, value in rule.items()
+            if isinstance(value, bool)
+        )
         return shown
 
     async def only_these_may_push(*allowed):
         for name, client in (("ada", ada), ("bob", bob), ("eve", eve)):
-            await client("PUT", f"contents/{name}-{next(numbers)}", file(), 201 if name in allowed else 422)
+            await client(
+                "PUT", f"contents/{name}-{next(numbers)}", file(), 201 if name in allowed else 422
+            )
 
     await ada("PUT", f"{TEAMS}/qa/repos/{WEB}", {"permission": "push"})
     await ada("PUT", "collaborators/eve")
     await ada.refuses("GET", RULE, None, "the rule for HEAD", 404)
     await ada.refuses("GET", "branches/next/protection", None, "Branch not protected", 404)
-    shown = await protect(enforce_admins=False, restrictions={"users": [], "teams": ["qa"], "apps": []})
+    shown = await protect(
+        enforce_admins=False, restrictions={"users": [], "teams": ["qa"], "apps": []}
+    )
     assert [each["slug"] for each in shown["restrictions"]["teams"]] == ["qa"]
     await only_these_may_push("ada", "bob")
     await protect(enforce_admins=True, restrictions={"users": ["eve"], "teams": []})
     await only_these_may_push("eve")
-    assert (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/enforce_admins"))["enabled"]
+    assert (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/enforce_admins"))[
+        "enabled"
+    ]
     assert [each["login"] for each in await ada.get(f"{RULE}/restrictions/users")] == ["eve"]
-    assert (await ada.get(f"{RULE}/restrictions"))["users"] == await ada.get(f"{RULE}/restrictions/users")
+    assert (await ada.get(f"{RULE}/restrictions"))["users"] == await ada.get(
+        f"{RULE}/restrictions/users"
+    )
     await protect(enforce_admins=True, lock_branch=True)
     await ada.refuses("PUT", "contents/locked", file(), "protected")
     await bob("GET", RULE, status=403)
 
     checks = f"{RULE}/required_status_checks"
     await ada.refuses("PATCH", checks, {"strict": True}, "not enabled", 404)
-    asked = {"strict": True, "contexts": ["ci"], "checks": [{"context": "CI", "app_id": -1}, {"context": "lint"}]}
-    shown = (await protect(enforce_admins=False, required_status_checks=asked))["required_status_checks"]
+    asked = {
+        "strict": True,
+        "contexts": ["ci"],
+        "checks": [{"context": "CI", "app_id": -1}, {"context": "lint"}],
+    }
+    shown = (await protect(enforce_admins=False, required_status_checks=asked))[
+        "required_status_checks"
+    ]
     assert shown["strict"] is True
     assert shown["contexts"] == ["CI", "lint"]
     assert shown["checks"][1] == {"context": "lint", "app_id": None}
     assert shown == await ada.shows("StatusCheckPolicy", "GET", checks)
-    assert (await bob.get("branches/main"))["protection"]["required_status_checks"]["enforcement_level"] == "non_admins"
+    assert (await bob.get("branches/main"))["protection"]["required_status_checks"][
+        "enforcement_level"
+    ] == "non_admins"
     await only_these_may_push("ada")
     await protect(enforce_admins=True, required_status_checks=asked)
     await only_these_may_push()
-    assert await ada.shows("StatusCheckPolicy", "PATCH", checks, {"strict": False}) == shown | {"strict": False}
-    for method, body, left in [("PUT", ["a", "b"], "ab"), ("POST", {"contexts": ["c"]}, "abc"), ("DELETE", ["B"], "ac")]:
-        assert (await ada(method, f"{checks}/contexts", body, 200)).json == await ada.get(f"{checks}/contexts") == list(left)
+    assert await ada.shows("StatusCheckPolicy", "PATCH", checks, {"strict": False}) == shown | {
+        "strict": False
+    }
+    for method, body, left in [
+        ("PUT", ["a", "b"], "ab"),
+        ("POST", {"contexts": ["c"]}, "abc"),
+        ("DELETE", ["B"], "ac"),
+    ]:
+        assert (
+            (await ada(method, f"{checks}/contexts", body, 200)).json
+            == await ada.get(f"{checks}/contexts")
+            == list(left)
+        )
     await ada("DELETE", checks, status=204)
     await only_these_may_push("ada", "bob", "eve")
 
-    assert "restrictions" not in await protect("next", enforce_admins=True, restrictions=None, required_status_checks=None)
+    assert "restrictions" not in await protect(
+        "next", enforce_admins=True, restrictions=None, required_status_checks=None
+    )
     await ada.refuses("DELETE", "git/refs/heads/next", None, "protected")
     await protect("next", enforce_admins=False, allow_force_pushes=True, allow_deletions=True)
     await bob("DELETE", "git/refs/heads/next")
 
-    assert not (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/required_signatures"))["enabled"]
+    assert not (
+        await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/required_signatures")
+    )["enabled"]
     for part in ("/required_signatures", "/required_pull_request_reviews", ""):
         await ada("DELETE", RULE + part, status=204)
     assert here.service.access.state.named(WEB).protect.keys() == {"refs/heads/next"}
-    await ada.create("refs", ref="refs/heads/data/protection", sha=(await ada.get("branches/main"))["commit"]["sha"])
+    await ada.create(
+        "refs",
+        ref="refs/heads/data/protection",
+        sha=(await ada.get("branches/main"))["commit"]["sha"],
+    )
     assert (await bob.get("branches/data/protection"))["name"] == "data/protection"
 
 
@@ -393,11 +524,21 @@ async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_pat
     async with site(tmp_path, access="open") as here:
         api = Client(here, "anyone", set())
         api.headers = {}
-        await api("POST", "/api/v3/orgs/acme/repos", {"name": "web", "description": "new"}, 422, accept=TERRAFORM)
+        await api(
+            "POST",
+            "/api/v3/orgs/acme/repos",
+            {"name": "web", "description": "new"},
+            422,
+            accept=TERRAFORM,
+        )
         await here.create(WEB)
-        await api.refuses("PATCH", REPOSITORY, {"name": "shop", "description": "new"}, "access control")
+        await api.refuses(
+            "PATCH", REPOSITORY, {"name": "shop", "description": "new"}, "access control"
+        )
         await api.refuses("POST", "keys", {"key": public_line()}, "access control")
-        assert (await api("PATCH", REPOSITORY, FROM_TERRAFORM, accept=TERRAFORM)).json["name"] == "web"
+        assert (await api("PATCH", REPOSITORY, FROM_TERRAFORM, accept=TERRAFORM)).json[
+            "name"
+        ] == "web"
 
 
 @pytest.mark.parametrize(
@@ -407,7 +548,18 @@ async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_pat
         (WEB, {"topics": ["shop"]}),
         (WEB, {"keys": {"a-b": {"key": "ssh-ed25519 AAAA", "title": "a b"}}}),
         *(
-            ("hook:ci", {"kind": "hook", "url": URL, "repos": [WEB], "by": "ada", "since": 0, "format": "github", **field})
+            (
+                "hook:ci",
+                {
+                    "kind": "hook",
+                    "url": URL,
+                    "repos": [WEB],
+                    "by": "ada",
+                    "since": 0,
+                    "format": "github",
+                    **field,
+                },
+            )
             for field in ({"secret": "box"}, {"content_type": "form"}, {"active": False})
         ),
     ],
@@ -423,4 +575,6 @@ def test_optional_fields_with_default_values_are_omitted_from_records():
     hook = {"kind": "hook", "url": URL, "repos": [WEB], "by": "ada", "since": 0, "format": "github"}
     defaults = json.loads('{"secret": "", "content_type": "json", "active": true}')
     assert json.loads(encode(msgspec.convert(hook | defaults, Hook))) == hook
-    assert json.loads(encode(decode(WEB, b'{"keys": {"ci": {"key": "k", "title": ""}}}'))) == {"keys": {"ci": {"key": "k"}}}
+    assert json.loads(encode(decode(WEB, b'{"keys": {"ci": {"key": "k", "title": ""}}}'))) == {
+        "keys": {"ci": {"key": "k"}}
+    }

@@ -1,4 +1,5 @@
-"""Tests commit statuses: API responses, concurrent writers, web pages, and storage in hidden refs."""
+"""Tests commit statuses: API responses, concurrent writers, web pages, and storage in hidden
+refs."""
 
 import asyncio
 from dataclasses import replace
@@ -11,7 +12,12 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import Levels
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
-from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STATUSES_PREFIX, TREE_LEVEL_REF
+from node.protocol.model.metadata_refs import (
+    RELEASES_REF,
+    RESTORE_OPTION,
+    STATUSES_PREFIX,
+    TREE_LEVEL_REF,
+)
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Draft
@@ -56,19 +62,27 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         assert [each["context"] for each in combined["statuses"]] == ["ci/test", "default"]
         listed = await api.get(f"statuses/{tip}")
         validate("Status", listed)
-        assert [(each["state"], each["creator"]["login"]) for each in listed[::2]] == [("error", "ada"), ("pending", "ada")]
+        assert [(each["state"], each["creator"]["login"]) for each in listed[::2]] == [
+            ("error", "ada"),
+            ("pending", "ada"),
+        ]
         assert await api.get("commits/main/statuses?per_page=2&page=2") == listed[2:]
         await api("POST", f"statuses/{first[:8]}", {"state": "success"}, 201)
 
         tree = (await api.get(f"git/commits/{tip}"))["tree"]["sha"]
         for rev, body in (
             *((rev, {"state": "success"}) for rev in (tree, "1" * len(tip), "absent")),
-            *((tip, {"state": "success"} | bad) for bad in ({"state": "fine"}, {"target_url": "javascript:x"})),
+            *(
+                (tip, {"state": "success"} | bad)
+                for bad in ({"state": "fine"}, {"target_url": "javascript:x"})
+            ),
         ):
             await api("POST", f"statuses/{rev}", body, 422)
         await api("GET", "commits/absent/status", status=404)
         monkeypatch.setattr(statuses, "CONTEXTS_MAX", 2)
-        refused = await api("POST", f"statuses/{tip}", {"state": "success", "context": "third"}, 422)
+        refused = await api(
+            "POST", f"statuses/{tip}", {"state": "success", "context": "third"}, 422
+        )
         assert "at most 2 contexts" in refused.json["message"]
 
         assert "✗" in await ada.reads(f"/{WEB}")
@@ -91,10 +105,14 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
             body = (await ask(api.app, "GET", path, headers=headers)).body.decode()
             assert tip in body
             assert hidden not in body
-        assert (await ask(api.app, "GET", f"/api/v3/repos/{WEB}/commits/{ref}", headers=headers)).status in (404, 422)
+        assert (
+            await ask(api.app, "GET", f"/api/v3/repos/{WEB}/commits/{ref}", headers=headers)
+        ).status in (404, 422)
 
         async def push(command, by=OPERATOR, options=(RESTORE_OPTION,)):
-            return (await push_to(here.service, NAME, [command], EMPTY_PACK, by=by, options=options)).kind
+            return (
+                await push_to(here.service, NAME, [command], EMPTY_PACK, by=by, options=options)
+            ).kind
 
         stale = Draft(register.refs, register.head).refuses(RefUpdate(ref, tip, first))
         assert hidden[:7] not in stale
@@ -109,7 +127,9 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
 
         modern = RepositoryName.parse("acme/modern")
         path = "/api/v3/repos/acme/modern"
-        await here.service.names.create(modern, by=OPERATOR, head=None, key=None, object_format=ObjectFormat.SHA256)
+        await here.service.names.create(
+            modern, by=OPERATOR, head=None, key=None, object_format=ObjectFormat.SHA256
+        )
         commit = (await api("PUT", f"{path}/contents/a", file())).json["commit"]["sha"]
         await api("POST", f"{path}/statuses/{commit}", {"state": "success"}, 201)
         here.service.metadata.loader._cache.clear()
@@ -119,24 +139,36 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         submit = here.service.writes.submit
 
         async def undecided(*arguments, **options):
-            return replace(await submit(*arguments, **options), kind=OutcomeKind.UNKNOWN, rejections=((ref, "stale"),))
+            return replace(
+                await submit(*arguments, **options),
+                kind=OutcomeKind.UNKNOWN,
+                rejections=((ref, "stale"),),
+            )
 
         with monkeypatch.context() as slow:
             slow.setattr(type(here.service.writes), "submit", staticmethod(undecided))
             await api("POST", f"statuses/{tip}", {"state": "success"}, 504)
-        assert len(await api.get(f"statuses/{tip}")) == len(listed) + 1, "a write with an unknown outcome is not repeated"
+        assert len(await api.get(f"statuses/{tip}")) == len(listed) + 1, (
+            "a write with an unknown outcome is not repeated"
+        )
 
         levels = here.cluster[A].journal.levels
         levels.current = Levels(4, 3, 3, 3)
         assert await push(Command(TREE_LEVEL_REF, ZERO_OID, tip)) is OutcomeKind.REJECTED
         levels.current = Levels(3, 2, 2, 2)
-        assert "cluster level 3" in (await api("POST", f"statuses/{tip}", {"state": "success"}, 409)).json["message"]
+        assert (
+            "cluster level 3"
+            in (await api("POST", f"statuses/{tip}", {"state": "success"}, 409)).json["message"]
+        )
 
 
 async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "DEPTH_MAX", 3)
     async with site(tmp_path, (A, B, C), access="open") as here:
-        commits = [await here.create(WEB, {"a": "1"}), await here.commit(WEB, {"a": "2"}, branch="topic")]
+        commits = [
+            await here.create(WEB, {"a": "1"}),
+            await here.commit(WEB, {"a": "2"}, branch="topic"),
+        ]
         before = (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version
         for node in here.cluster.nodes:
             await here.cluster.read(node, NAME)  # updates the local copy, on which writes are based
@@ -145,10 +177,19 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
         async def write(number):
             api = Api(here, (A, B, C)[number % 3])
             path = f"statuses/{commits[number % 2]}"
-            return [(await api("POST", path, {"state": each, "context": str(number)})).json for each in ("pending", "success")]
+            return [
+                (await api("POST", path, {"state": each, "context": str(number)})).json
+                for each in ("pending", "success")
+            ]
 
-        written = [each["id"] for pair in await asyncio.gather(*map(write, range(30))) for each in pair]
-        listed = [each["id"] for commit in commits for each in await Api(here, C).get(f"statuses/{commit}?per_page=100")]
+        written = [
+            each["id"] for pair in await asyncio.gather(*map(write, range(30))) for each in pair
+        ]
+        listed = [
+            each["id"]
+            for commit in commits
+            for each in await Api(here, C).get(f"statuses/{commit}?per_page=100")
+        ]
         assert sorted(listed) == sorted(set(written))
         assert len(listed) == 60
         assert (await Api(here, B).get("commits/main/status"))["state"] == "success"
@@ -172,16 +213,31 @@ async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp
         async def fill():
             """Writes until the log has been compacted, and returns the combined statuses."""
             for number in range(3):
-                body = {"state": "success", "context": str(number), "description": "x" * 1000, "target_url": LONG_URL}
+                body = {
+                    "state": "success",
+                    "context": str(number),
+                    "description": "x" * 1000,
+                    "target_url": LONG_URL,
+                }
                 for _ in range(3):
                     await api("POST", f"statuses/{busy}", body, 201)
-            return [(await api.get(f"commits/{each}/status"))["state"] for each in (failed, old, tagged, tip)]
+            return [
+                (await api.get(f"commits/{each}/status"))["state"]
+                for each in (failed, old, tagged, tip)
+            ]
 
-        for commit, state in (failed, "failure"), (old, "success"), (tagged, "success"), (tip, "success"):
+        for commit, state in (
+            (failed, "failure"),
+            (old, "success"),
+            (tagged, "success"),
+            (tip, "success"),
+        ):
             await api("POST", f"statuses/{commit}", {"state": state, "context": "test"}, 201)
         monkeypatch.setattr(retention, "HISTORY_MAX", 1)
         monkeypatch.setattr(retention, "REPOSITORY_BYTES_MAX", 256 * 1000)
-        assert await fill() == ["failure", "success", "success", "success"], "one full log evicts nothing"
+        assert await fill() == ["failure", "success", "success", "success"], (
+            "one full log evicts nothing"
+        )
         monkeypatch.setattr(retention, "REPOSITORY_BYTES_MAX", 1000)
         assert await fill() == ["failure", "pending", "success", "success"]
 
@@ -194,7 +250,9 @@ async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp
         assert await fill() == ["failure", "pending", "success", "success"]
 
         monkeypatch.setattr(retention, "LOG_BYTES_MAX", 100)
-        refused = await api("POST", f"statuses/{failed}", {"state": "success", "context": "new"}, 422)
+        refused = await api(
+            "POST", f"statuses/{failed}", {"state": "success", "context": "new"}, 422
+        )
         assert "too few can expire" in refused.json["message"]
         await api("POST", f"statuses/{failed}", {"state": "success", "context": "test"}, 201)
 

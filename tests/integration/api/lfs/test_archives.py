@@ -21,7 +21,13 @@ from tests.support.values.ssh import need
 
 FILM = os.urandom(300_001)
 LONG = "ü" * 120 + "/" + "n" * 200
-FILES = {"film": pointer(FILM), LONG: pointer(FILM), "lost": pointer(b"lost"), "empty": b"", "plain": os.urandom(300_000)}
+FILES = {
+    "film": pointer(FILM),
+    LONG: pointer(FILM),
+    "lost": pointer(b"lost"),
+    "empty": b"",
+    "plain": os.urandom(300_000),
+}
 FILLED = FILES | {"film": FILM, LONG: FILM}
 SPECIAL = b'M 120000 inline link\ndata 4\nfilm\nM 100755 inline "\\377run"\ndata 1\nx\n'
 
@@ -41,7 +47,11 @@ def contents(archive: bytes) -> dict[str, bytes]:
     else:
         with tarfile.open(fileobj=BytesIO(archive)) as opened:
             found = {each.name: opened.extractfile(each).read() for each in opened if each.isfile()}
-    return {path: content for name, content in found.items() if (path := name.partition("/")[2]) in FILES}
+    return {
+        path: content
+        for name, content in found.items()
+        if (path := name.partition("/")[2]) in FILES
+    }
 
 
 async def test_archives_include_large_files_only_while_the_setting_is_on(tmp_path: Path) -> None:
@@ -54,7 +64,10 @@ async def test_archives_include_large_files_only_while_the_setting_is_on(tmp_pat
 
         await web.edit({WEB: {"archive_lfs": True}})
         after = {
-            form: await ada.get(f"/{WEB}/archive/main.{form}", If_None_Match=before[form].headers["etag"]) for form in before
+            form: await ada.get(
+                f"/{WEB}/archive/main.{form}", If_None_Match=before[form].headers["etag"]
+            )
+            for form in before
         }
         assert [contents(answer.body) for answer in after.values()] == [FILLED] * 2
         with (
@@ -65,14 +78,32 @@ async def test_archives_include_large_files_only_while_the_setting_is_on(tmp_pat
                 (each.name, each.mode, each.linkname) for each in old
             ]
             assert new.pax_headers["comment"] == tip
-        with zipfile.ZipFile(BytesIO(after["zip"].body)) as new, zipfile.ZipFile(BytesIO(before["zip"].body)) as old:
+        with (
+            zipfile.ZipFile(BytesIO(after["zip"].body)) as new,
+            zipfile.ZipFile(BytesIO(before["zip"].body)) as old,
+        ):
             assert new.namelist() == old.namelist()
             assert new.comment == old.comment
             assert new.read("web-main/link") == b"film"
-            assert {each.external_attr >> 16 for each in new.infolist()} == {0o40755, 0o100644, 0o100755, 0o120777}
+            assert {each.external_attr >> 16 for each in new.infolist()} == {
+                0o40755,
+                0o100644,
+                0o100755,
+                0o120777,
+            }
         headers = {"Host": "localhost", "Authorization": f"Bearer {ada.token}"}
         assert (
-            contents((await ask(web.apps[A], "GET", f"/api/v3/repos/{WEB}/archive/zip/{tip}", headers=headers)).body) == FILLED
+            contents(
+                (
+                    await ask(
+                        web.apps[A],
+                        "GET",
+                        f"/api/v3/repos/{WEB}/archive/zip/{tip}",
+                        headers=headers,
+                    )
+                ).body
+            )
+            == FILLED
         )
 
         await web.edit({WEB: {"archive_lfs": False}})
@@ -88,9 +119,14 @@ async def test_archives_fetched_over_ssh_include_large_files(tmp_path: Path) -> 
         await fill(here.site)
         await here.site.edit({WEB: {"archive_lfs": True}})
         for name, *options in (("web.tar", "-v"), ("web.zip", "-0")):
-            await here.git("archive", f"--remote={here.url}", "--prefix", "web/", *options, "-o", name, "main")
+            await here.git(
+                "archive", f"--remote={here.url}", "--prefix", "web/", *options, "-o", name, "main"
+            )
             assert contents((tmp_path / name).read_bytes()) == FILLED
-        assert "no such ref" in (await here.git("archive", f"--remote={here.url}", "absent", ok=False)).err
+        assert (
+            "no such ref"
+            in (await here.git("archive", f"--remote={here.url}", "absent", ok=False)).err
+        )
 
 
 def test_a_file_of_8_gib_or_more_has_a_valid_tar_header() -> None:

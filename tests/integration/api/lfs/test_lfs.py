@@ -27,14 +27,28 @@ OID = file_of(LOGO).sha256
 
 @dataclass
 class LfsNode:
-    """A node on which ada may write to acme/web and acme/other, bob may read acme/web, and eve has no rights."""
+    """A node on which ada may write to acme/web and acme/other, bob may read acme/web, and eve has
+    no rights."""
 
     app: Any
     service: Any
     tokens: dict[str, str]
 
-    async def ask(self, who: str, method: str, path: str, body: Any = b"", *, on: str = "acme/web", **more: str) -> Answer:
-        headers = {"Host": "localhost:7", **({"Authorization": f"Bearer {self.tokens.get(who, who)}"} if who else {}), **more}
+    async def ask(
+        self,
+        who: str,
+        method: str,
+        path: str,
+        body: Any = b"",
+        *,
+        on: str = "acme/web",
+        **more: str,
+    ) -> Answer:
+        headers = {
+            "Host": "localhost:7",
+            **({"Authorization": f"Bearer {self.tokens.get(who, who)}"} if who else {}),
+            **more,
+        }
         if not isinstance(body, bytes):
             body = json.dumps(body).encode()
             headers = {"Content-Type": "application/vnd.git-lfs+json; charset=utf-8", **headers}
@@ -44,13 +58,21 @@ class LfsNode:
         await self.service.edits.edit(OPERATOR, patch)
         await self.service.access.try_refresh()
 
-    async def batch(self, who: str, operation: str, on: str = "acme/web", size: int = len(LOGO)) -> Answer:
+    async def batch(
+        self, who: str, operation: str, on: str = "acme/web", size: int = len(LOGO)
+    ) -> Answer:
         return await self.ask(
-            who, "POST", "objects/batch", {"operation": operation, "objects": [{"oid": OID, "size": size}]}, on=on
+            who,
+            "POST",
+            "objects/batch",
+            {"operation": operation, "objects": [{"oid": OID, "size": size}]},
+            on=on,
         )
 
     async def ticket(self, who: str, operation: str, on: str = "acme/web") -> str:
-        action: Mapping[str, Any] = (await self.batch(who, operation, on)).json["objects"][0]["actions"][operation]
+        action: Mapping[str, Any] = (await self.batch(who, operation, on)).json["objects"][0][
+            "actions"
+        ][operation]
         return str(action["header"]["Authorization"].removeprefix("Bearer "))
 
 
@@ -58,7 +80,10 @@ class LfsNode:
 async def site(tmp_path: Path) -> AsyncIterator[LfsNode]:
     async with git_node(tmp_path, access="tokens") as node:
         await node.edits.edit(OPERATOR, {name: {"kind": "user"} for name in ("ada", "bob", "eve")})
-        for name, grants in (("acme/web", {"ada": "write", "bob": "read"}), ("acme/other", {"ada": "write"})):
+        for name, grants in (
+            ("acme/web", {"ada": "write", "bob": "read"}),
+            ("acme/other", {"ada": "write"}),
+        ):
             await node.make(name)
             await node.edits.edit(OPERATOR, {name: {"grants": grants}})
         made = {
@@ -83,16 +108,25 @@ REQUESTS = [
     ("POST", "locks/verify", {}, 403, 401),
     ("POST", "locks/1/unlock", {}, 403, 401),
 ]
-"""Each entry ends with two expected statuses: for a reader, and for an anonymous client of a public repository."""
+"""Each entry ends with two expected statuses: for a reader, and for an anonymous client of a public
+repository."""
 
 
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_every_route_checks_the_required_permission(site: LfsNode) -> None:
     assert len({request[:2] for request in REQUESTS}) == sum(map(len, ROUTES.values()))
     for method, path, body, reader, _ in REQUESTS:
-        assert [(await site.ask(who, method, path, body)).status for who in ("", "eve", "bob")] == [401, 404, reader], path
-        hidden, absent = [await site.ask("eve", method, path, body, on=on) for on in ("acme/web", "acme/wee")]
-        assert method == "HEAD" or hidden.json["message"] == absent.json["message"].replace("wee", "web")
+        assert [(await site.ask(who, method, path, body)).status for who in ("", "eve", "bob")] == [
+            401,
+            404,
+            reader,
+        ], path
+        hidden, absent = [
+            await site.ask("eve", method, path, body, on=on) for on in ("acme/web", "acme/wee")
+        ]
+        assert method == "HEAD" or hidden.json["message"] == absent.json["message"].replace(
+            "wee", "web"
+        )
     await site.edit({"acme/web": {"public": True}})
     for method, path, body, _, stranger in REQUESTS:
         answer = await site.ask("", method, path, body)
@@ -103,13 +137,19 @@ async def test_every_route_checks_the_required_permission(site: LfsNode) -> None
 
 async def test_knowing_a_hash_gives_no_access_to_files_of_other_repositories(site: LfsNode) -> None:
     """A repository serves only the files that were uploaded to it (L3)."""
-    assert (await site.batch("ada", "download", "acme/other")).json["objects"][0]["error"]["code"] == 404
+    assert (await site.batch("ada", "download", "acme/other")).json["objects"][0]["error"][
+        "code"
+    ] == 404
     assert (await site.ask("ada", "GET", f"objects/{OID}", on="acme/other")).status == 404
-    assert (await site.ask("ada", "PUT", f"objects/{OID}", LOGO[::-1], on="acme/other")).status == 400
+    assert (
+        await site.ask("ada", "PUT", f"objects/{OID}", LOGO[::-1], on="acme/other")
+    ).status == 400
     assert "actions" not in (await site.batch("ada", "upload")).json["objects"][0]
 
 
-async def test_a_ticket_is_limited_to_one_repository_and_one_operation(site: LfsNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_ticket_is_limited_to_one_repository_and_one_operation(
+    site: LfsNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     down = await site.ticket("ada", "download")
     up = await site.ticket("ada", "upload", "acme/other")
     assert (await site.ask(down, "GET", f"objects/{OID}")).body == LOGO
@@ -118,7 +158,12 @@ async def test_a_ticket_is_limited_to_one_repository_and_one_operation(site: Lfs
     assert await site.ticket(down, "download") == down, "it gets no newer one"
     for path in ("/acme/web.git/info/refs?service=git-upload-pack", "/repos/acme/web"):
         assert (
-            await ask(site.app, "GET", path, headers={"Host": "localhost", "Authorization": f"Bearer {down}"})
+            await ask(
+                site.app,
+                "GET",
+                path,
+                headers={"Host": "localhost", "Authorization": f"Bearer {down}"},
+            )
         ).status == 401
     assert site.service.access.session(down.removeprefix(tickets.PREFIX)) == Credential()
     long_ago_s = site.service.access.time.earliest_ms // 1000 - tickets.LIFETIME_S - 2
@@ -129,10 +174,16 @@ async def test_a_ticket_is_limited_to_one_repository_and_one_operation(site: Lfs
     assert (await site.ask(down, "GET", f"objects/{OID}")).status == 401
 
 
-async def test_links_use_the_requests_host_also_if_public_url_is_set(site: LfsNode, tmp_path: Path) -> None:
+async def test_links_use_the_requests_host_also_if_public_url_is_set(
+    site: LfsNode, tmp_path: Path
+) -> None:
     """Links must point to an address that the client can reach (L7)."""
     config = site.app.state.config.model_copy(update={"public_url": "https://localhost/git"})
-    behind = LfsNode(create_app(site.service, config, smart_http=SmartHttp(site.service, config)), site.service, site.tokens)
+    behind = LfsNode(
+        create_app(site.service, config, smart_http=SmartHttp(site.service, config)),
+        site.service,
+        site.tokens,
+    )
     for each, url in ((site, "http://localhost:7"), (behind, "http://localhost:7/git")):
         action = (await each.batch("bob", "download")).json["objects"][0]["actions"]["download"]
         assert action["href"] == f"{url}/acme/web.git/info/lfs/objects/{OID}"
@@ -161,12 +212,21 @@ async def test_a_long_file_is_served_in_ranges_and_not_read_for_a_client_that_ha
     content = os.urandom(3_000_000)
     path = f"objects/{file_of(content).sha256}"
     assert (await site.ask("ada", "PUT", path, content)).status == 200
-    for first, last in ((0, 2_999_999), (0, 0), (0, 299_999), (299_999, 300_000), (7, 1_000_000), (2_999_999, 2_999_999)):
+    for first, last in (
+        (0, 2_999_999),
+        (0, 0),
+        (0, 299_999),
+        (299_999, 300_000),
+        (7, 1_000_000),
+        (2_999_999, 2_999_999),
+    ):
         answer = await site.ask("bob", "GET", path, Range=f"bytes={first}-{last}")
         assert answer.body == content[first : last + 1]
         assert answer.complete is True
     headers = {"Host": "localhost:7", "Authorization": f"Bearer {site.tokens['bob']}"}
-    left = await ask(site.app, "GET", f"/acme/web.git/info/lfs/{path}", b"", headers, then="hang up")
+    left = await ask(
+        site.app, "GET", f"/acme/web.git/info/lfs/{path}", b"", headers, then="hang up"
+    )
     assert len(left.body) < len(content)
     assert left.complete is False
 
@@ -190,9 +250,13 @@ async def test_bad_requests_get_a_status_and_a_message(site: LfsNode) -> None:
         answer = await site.ask("ada", method, path, body)
         assert answer.status == status, (path, answer.json)
         assert answer.json["message"], (path, answer.json)
-    assert (await site.batch("ada", "upload", "acme/other", 5 * 1024**3)).json["objects"][0]["error"]["code"] == 413
+    assert (await site.batch("ada", "upload", "acme/other", 5 * 1024**3)).json["objects"][0][
+        "error"
+    ]["code"] == 413
     site.service.files._storage.store.free_bytes = lambda: 0
-    assert (await site.batch("ada", "upload", "acme/other")).json["objects"][0]["error"]["code"] == 507
+    assert (await site.batch("ada", "upload", "acme/other")).json["objects"][0]["error"][
+        "code"
+    ] == 507
 
 
 async def test_locks_are_paginated_and_only_an_admin_can_break_a_lock(site: LfsNode) -> None:
@@ -203,7 +267,11 @@ async def test_locks_are_paginated_and_only_an_admin_can_break_a_lock(site: LfsN
     ]
     first = (await site.ask("bob", "POST", "locks/verify", {"limit": 2})).json
     rest = (await site.ask("bob", "POST", "locks/verify", {"cursor": first["next_cursor"]})).json
-    assert [[lock["path"] for lock in page[whose]] for page in (first, rest) for whose in ("ours", "theirs")] == [
+    assert [
+        [lock["path"] for lock in page[whose]]
+        for page in (first, rest)
+        for whose in ("ours", "theirs")
+    ] == [
         [],
         ["a", "b"],
         ["c"],
@@ -216,20 +284,36 @@ async def test_locks_are_paginated_and_only_an_admin_can_break_a_lock(site: LfsN
         ("eve", True, 200),
         ("ada", False, 404),
     ):
-        assert (await site.ask(who, "POST", f"locks/{ids[0]}/unlock", {"force": force})).status == status
+        assert (
+            await site.ask(who, "POST", f"locks/{ids[0]}/unlock", {"force": force})
+        ).status == status
     assert (await site.ask("ada", "POST", f"locks/{ids[1]}/unlock", {})).status == 200
-    assert [lock["id"] for lock in (await site.ask("ada", "GET", "locks?path=c")).json["locks"]] == ids[2:]
+    assert [
+        lock["id"] for lock in (await site.ask("ada", "GET", "locks?path=c")).json["locks"]
+    ] == ids[2:]
 
 
 async def test_forking_requires_write_access_to_the_parent(site: LfsNode) -> None:
     async def fork(who: str, name: str) -> Answer:
         headers = {"Host": "localhost", "Authorization": f"Bearer {site.tokens[who]}"}
-        return await ask(site.app, "POST", "/repos", headers=headers, json_body={"repo_id": name, "from": "acme/web"})
+        return await ask(
+            site.app,
+            "POST",
+            "/repos",
+            headers=headers,
+            json_body={"repo_id": name, "from": "acme/web"},
+        )
 
-    assert [(await fork(who, f"{owner}/web")).status for who, owner in (("eve", "eve"), ("bob", "bob"), ("ada", "bob"))] == [
+    assert [
+        (await fork(who, f"{owner}/web")).status
+        for who, owner in (("eve", "eve"), ("bob", "bob"), ("ada", "bob"))
+    ] == [
         404,
         403,
         404,
     ]
     assert (await fork("ada", "ada/web")).json["parent"]["large_files"] == 1
-    assert [(await site.ask(who, "GET", f"objects/{OID}", on="ada/web")).status for who in ("ada", "bob")] == [200, 404]
+    assert [
+        (await site.ask(who, "GET", f"objects/{OID}", on="ada/web")).status
+        for who in ("ada", "bob")
+    ] == [200, 404]

@@ -1,4 +1,5 @@
-"""Tests LFS pointers whose files were never uploaded. A push warns about them, and a user can mark them as lost (L4)."""
+"""Tests LFS pointers whose files were never uploaded.
+A push warns about them, and a user can mark them as lost (L4)."""
 
 import asyncio
 import json
@@ -34,20 +35,33 @@ async def upload(web, content: bytes) -> None:
     await web.service.files.upload(register, file_of(content), stream(content), by=OPERATOR)
 
 
-async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferenced(tmp_path: Path) -> None:
+async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferenced(
+    tmp_path: Path,
+) -> None:
     async with site(tmp_path, (A, B, "node-3"), access="open") as web:
 
         async def reported() -> list[set[str]]:
-            """Returns the missing files according to node A, node B, and a new service instance that simulates a restart."""
-            restarted = MissingFiles(web.cluster[A].runtime.storage, web.service.contents, web.service.access)
+            """Returns the missing files according to node A, node B, and a new service instance
+            that simulates a restart."""
+            restarted = MissingFiles(
+                web.cluster[A].runtime.storage, web.service.contents, web.service.access
+            )
             found = []
-            for node, service in ((A, web.service.missing_files), (B, web.cluster[B].service.missing_files), (A, restarted)):
-                missing = await service.of(await web.cluster[node].service.reads.read(NAME, Consistency.LINEARIZABLE), 60)
+            for node, service in (
+                (A, web.service.missing_files),
+                (B, web.cluster[B].service.missing_files),
+                (A, restarted),
+            ):
+                missing = await service.of(
+                    await web.cluster[node].service.reads.read(NAME, Consistency.LINEARIZABLE), 60
+                )
                 assert missing.complete
                 found.append(set(missing.files))
             return found
 
-        await web.create(WEB, {"a": pointer(b"a"), **{f"filler{n}": os.urandom(200) for n in range(70)}})
+        await web.create(
+            WEB, {"a": pointer(b"a"), **{f"filler{n}": os.urandom(200) for n in range(70)}}
+        )
         assert await reported() == [{file_of(b"a").sha256}] * 3
         first = await web.commit(WEB, {"README": "hello"})
         await web.commit(WEB, {"b": pointer(b"b")})
@@ -62,13 +76,17 @@ async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferen
 
 
 @pytest.mark.slow
-async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(tmp_path: Path, capsys) -> None:
+async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(
+    tmp_path: Path, capsys
+) -> None:
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
         ada = await web.account("ada")
         bob = await web.account("bob")
         await web.create("ada/old", {"a": pointer(b"a"), "b": pointer(b"b")})
         await web.create(WEB, grants={"bob": "write"})
-        pushed = await asyncio.to_thread(git, "push", "-q", "--mirror", shell.remote(WEB), cwd=web.client("ada/old"))
+        pushed = await asyncio.to_thread(
+            git, "push", "-q", "--mirror", shell.remote(WEB), cwd=web.client("ada/old")
+        )
         assert "and 1 more were not uploaded" in pushed.err
         assert f"gitquorum lfs missing {WEB}" in pushed.err
 
@@ -78,21 +96,34 @@ async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(tmp_pa
         assert f"2; see: gitquorum lfs missing {WEB}" in (await shell.run(f"repo show {WEB}")).out
         assert "lacks 2 large files" in await ada.reads(f"/{WEB}")
         first = (await shell.rest("GET", f"/repos/{WEB}/missing-files?limit=1")).body
-        second = (await shell.rest("GET", f"/repos/{WEB}/missing-files?limit=1&cursor={first['next']}")).body
+        second = (
+            await shell.rest("GET", f"/repos/{WEB}/missing-files?limit=1&cursor={first['next']}")
+        ).body
         assert first["files"] + second["files"] == listed.out.split()
         assert second["next"] is None
-        assert (await ask(web.apps[A], "GET", f"/repos/{WEB}/missing-files", headers={"Host": "localhost"})).status == 401
+        assert (
+            await ask(
+                web.apps[A], "GET", f"/repos/{WEB}/missing-files", headers={"Host": "localhost"}
+            )
+        ).status == 401
 
         findings = json.loads((await shell.run("doctor --json")).out)
-        finding = next(each for each in findings if each["detail"].startswith(f"{WEB} lacks 2 large files"))
+        finding = next(
+            each for each in findings if each["detail"].startswith(f"{WEB} lacks 2 large files")
+        )
         assert finding["state"] == "note"
         (command,) = finding["commands"]
-        assert "needs admin" in (await shell.run(command.removeprefix("gitquorum "), token=bob.token, code=1)).err
+        assert (
+            "needs admin"
+            in (await shell.run(command.removeprefix("gitquorum "), token=bob.token, code=1)).err
+        )
         await shell.run(command.removeprefix("gitquorum "), token=ada.token)
         assert "except 2" in (await shell.run(f"lfs missing {WEB}")).out
         assert "lacks" not in await ada.reads(f"/{WEB}")
         await web.commit("ada/old", {"c": pointer(b"c")})
-        pushed = await asyncio.to_thread(git, "push", "-q", shell.remote(WEB), "main", cwd=web.client("ada/old"))
+        pushed = await asyncio.to_thread(
+            git, "push", "-q", shell.remote(WEB), "main", cwd=web.client("ada/old")
+        )
         assert f"{file_of(b'c').sha256[:10]} was not uploaded" in pushed.err
         assert (await shell.run(f"lfs missing {WEB}", code=1)).out.split() == [file_of(b"c").sha256]
 
@@ -102,12 +133,16 @@ async def test_a_push_over_ssh_warns_about_missing_files(tmp_path: Path) -> None
     need("ssh")
     async with ssh_site(tmp_path) as here:
         await here.site.create("ada/old", {"a": pointer(b"a")})
-        pushed = await here.git("push", "-q", here.url, "main:moved", cwd=here.site.client("ada/old"))
+        pushed = await here.git(
+            "push", "-q", here.url, "main:moved", cwd=here.site.client("ada/old")
+        )
         assert f"gitquorum lfs missing {WEB}" in pushed.err
 
 
 @pytest.mark.slow
-async def test_the_documented_steps_move_large_files_even_if_an_lfsconfig_is_committed(tmp_path: Path, capsys) -> None:
+async def test_the_documented_steps_move_large_files_even_if_an_lfsconfig_is_committed(
+    tmp_path: Path, capsys
+) -> None:
     if not shutil.which("git-lfs"):
         pytest.skip("git-lfs is not installed")
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
@@ -115,12 +150,19 @@ async def test_the_documented_steps_move_large_files_even_if_an_lfsconfig_is_com
         old = shell.remote("ada/old")
         new = shell.remote(WEB)
         settings = f"[lfs]\nurl = {old}/info/lfs\npushurl = {old}/info/lfs\n"
-        await web.create("ada/old", {".lfsconfig": settings, ".gitattributes": "a filter=lfs\n", "a": pointer(b"a")})
-        register = await web.service.reads.read(RepositoryName.parse("ada/old"), Consistency.LINEARIZABLE)
+        await web.create(
+            "ada/old",
+            {".lfsconfig": settings, ".gitattributes": "a filter=lfs\n", "a": pointer(b"a")},
+        )
+        register = await web.service.reads.read(
+            RepositoryName.parse("ada/old"), Consistency.LINEARIZABLE
+        )
         await web.service.files.upload(register, file_of(b"a"), stream(b"a"), by=OPERATOR)
         await web.create(WEB)
         manual = (ROOT / "docs/use/migrate.md").read_text()
-        recipe = re.search(r"```\n(git clone --mirror OLD .*?)\ngitquorum lfs missing", manual, re.DOTALL)[1]
+        recipe = re.search(
+            r"```\n(git clone --mirror OLD .*?)\ngitquorum lfs missing", manual, re.DOTALL
+        )[1]
         folder = tmp_path
         for step in re.split(r" && |\n", recipe.replace("OLD", old).replace("NEW", new)):
             if step.startswith("cd "):
@@ -140,7 +182,9 @@ def test_marking_many_files_as_lost_stores_a_single_entry() -> None:
     assert names[0] in _missing(register, names, acceptance, True).files
 
 
-@pytest.mark.parametrize("record", [RepositoryRecord(archive_lfs=True), RepositoryRecord(lost_files=("0" * 16,))])
+@pytest.mark.parametrize(
+    "record", [RepositoryRecord(archive_lfs=True), RepositoryRecord(lost_files=("0" * 16,))]
+)
 def test_the_large_file_settings_require_cluster_level_3(record: RepositoryRecord) -> None:
     check_level(record, 3)
     with pytest.raises(RecordRefused, match="needs cluster level 3"):

@@ -1,4 +1,5 @@
-"""A fork and its parent serve each other's large files, provided that the caller may read the other repository (L3)."""
+"""A fork and its parent serve each other's large files, provided that the caller may read the other
+repository (L3)."""
 
 import json
 import tarfile
@@ -27,8 +28,8 @@ UNRELATED = "ada/other"
 
 
 class Family:
-    """ada owns the parent, and may read the fork. bob owns the fork, and may not read the parent. Each repository has a file
-    whose content is the repository's name."""
+    """ada owns the parent, and may read the fork. bob owns the fork, and may not read the parent.
+    Each repository has a file whose content is the repository's name."""
 
     def __init__(self, web: WebSite, tokens: dict[str, str]) -> None:
         self.web = web
@@ -37,27 +38,41 @@ class Family:
     async def ask(self, who: str, method: str, name: str, path: str, body: bytes = b""):
         headers = {"Host": "localhost", "Authorization": f"Bearer {self.tokens.get(who, who)}"}
         headers["Content-Type"] = "application/vnd.git-lfs+json"
-        return await ask(self.web.apps[A], method, f"/{name}.git/info/lfs/objects/{path}", body, headers)
+        return await ask(
+            self.web.apps[A], method, f"/{name}.git/info/lfs/objects/{path}", body, headers
+        )
 
     async def batch(self, who: str, operation: str, name: str, content: str):
         objects = [{"oid": file_of(content.encode()).sha256, "size": len(content)}]
-        answer = await self.ask(who, "POST", name, "batch", json.dumps({"operation": operation, "objects": objects}).encode())
+        answer = await self.ask(
+            who,
+            "POST",
+            name,
+            "batch",
+            json.dumps({"operation": operation, "objects": objects}).encode(),
+        )
         return answer.json["objects"][0]
 
     async def download(self, who: str, name: str, content: str):
         return await self.ask(who, "GET", name, file_of(content.encode()).sha256)
 
-    async def push(self, who: str, name: str, content: str, *options: bytes, ref: str = "refs/heads/topic"):
+    async def push(
+        self, who: str, name: str, content: str, *options: bytes, ref: str = "refs/heads/topic"
+    ):
         file = blob(pointer(content.encode()))
         root = tree((b"100644", b"a", file))
         tip = commit(root)
         command = Command(ref, ZERO_OID, tip.oid)
         pack = stream(pack_of(file, root, tip))
         by = Credential.of(self.tokens[who])
-        return await push_to(self.web.service, RepositoryName.parse(name), [command], pack, by=by, options=options)
+        return await push_to(
+            self.web.service, RepositoryName.parse(name), [command], pack, by=by, options=options
+        )
 
     async def register(self, name: str):
-        return await self.web.service.reads.read(RepositoryName.parse(name), Consistency.LINEARIZABLE)
+        return await self.web.service.reads.read(
+            RepositoryName.parse(name), Consistency.LINEARIZABLE
+        )
 
 
 @pytest.fixture
@@ -66,10 +81,14 @@ async def family(tmp_path: Path) -> AsyncIterator[Family]:
         made = Family(web, {who: (await web.account(who)).token for who in ("ada", "bob")})
         await web.create(PARENT, {"README": "hello"})
         await web.create(UNRELATED)
-        await web.service.forks.fork(RepositoryName.parse(PARENT), RepositoryName.parse(FORK), by=OPERATOR, key=None)
+        await web.service.forks.fork(
+            RepositoryName.parse(PARENT), RepositoryName.parse(FORK), by=OPERATOR, key=None
+        )
         await web.edit({FORK: {"grants": {"ada": "write"}}})
         for name in (PARENT, FORK, UNRELATED):
-            assert (await made.ask("ada", "PUT", name, file_of(name.encode()).sha256, name.encode())).status == 200
+            assert (
+                await made.ask("ada", "PUT", name, file_of(name.encode()).sha256, name.encode())
+            ).status == 200
         yield made
 
 
@@ -81,15 +100,21 @@ async def test_a_fork_and_its_parent_serve_each_others_large_files(family: Famil
     assert (await family.download("ada", PARENT, UNRELATED)).status == 404
 
 
-async def test_reusing_the_name_of_a_deleted_fork_gives_no_access_to_the_parents_files(family: Family) -> None:
+async def test_reusing_the_name_of_a_deleted_fork_gives_no_access_to_the_parents_files(
+    family: Family,
+) -> None:
     assert (await family.download("ada", FORK, PARENT)).status == 200
-    await family.web.service.names.delete(RepositoryName.parse(FORK), by=OPERATOR, key=None, permanent=True)
+    await family.web.service.names.delete(
+        RepositoryName.parse(FORK), by=OPERATOR, key=None, permanent=True
+    )
     await family.web.create(FORK, public=True)
     assert (await family.download("ada", FORK, PARENT)).status == 404
 
 
 async def test_files_of_an_unreadable_fork_or_parent_are_not_found(family: Family) -> None:
-    hidden, absent = [await family.batch("bob", "download", FORK, content) for content in (PARENT, "nowhere")]
+    hidden, absent = [
+        await family.batch("bob", "download", FORK, content) for content in (PARENT, "nowhere")
+    ]
     assert hidden["error"] == absent["error"]
     assert (await family.download("bob", FORK, PARENT)).status == 404
     assert "upload" in (await family.batch("bob", "upload", FORK, PARENT))["actions"]
@@ -97,11 +122,15 @@ async def test_files_of_an_unreadable_fork_or_parent_are_not_found(family: Famil
     assert len((await family.register(FORK)).files) == 1
 
 
-async def test_a_file_copied_from_the_parent_survives_the_deletion_of_the_parent(family: Family) -> None:
+async def test_a_file_copied_from_the_parent_survives_the_deletion_of_the_parent(
+    family: Family,
+) -> None:
     assert "actions" not in await family.batch("ada", "upload", PARENT, FORK)
     assert file_of(FORK.encode()).sha256 in (await family.register(PARENT)).files
     assert (await family.push("ada", FORK, PARENT)).kind is OutcomeKind.COMMITTED
-    await family.web.service.names.delete(RepositoryName.parse(PARENT), by=OPERATOR, key=None, permanent=True)
+    await family.web.service.names.delete(
+        RepositoryName.parse(PARENT), by=OPERATOR, key=None, permanent=True
+    )
     assert (await family.download("bob", FORK, PARENT)).body == PARENT.encode()
 
 
@@ -113,35 +142,56 @@ async def test_a_file_that_would_exceed_the_quota_is_reported_as_missing(family:
     assert missing.files == (file_of(PARENT.encode()).sha256,)
 
 
-async def test_credentials_for_a_fork_cannot_download_files_of_its_private_parent(family: Family) -> None:
+async def test_credentials_for_a_fork_cannot_download_files_of_its_private_parent(
+    family: Family,
+) -> None:
     family.tokens["ci"] = secret = new_secret(bytes(RANDOM_BYTES))
     await family.web.edit({FORK: {"tokens": {"ci": {"sha256": sha256_of(secret), "may": "write"}}}})
     header = (await family.batch("ci", "upload", FORK, PARENT))["actions"]["upload"]["header"]
     for who in ("ci", header["Authorization"].removeprefix("Bearer ")):
-        assert [(await family.download(who, FORK, holder)).status for holder in (FORK, PARENT)] == [200, 404]
+        assert [(await family.download(who, FORK, holder)).status for holder in (FORK, PARENT)] == [
+            200,
+            404,
+        ]
 
 
-async def test_a_push_does_not_copy_a_private_file_that_another_user_referenced(family: Family) -> None:
+async def test_a_push_does_not_copy_a_private_file_that_another_user_referenced(
+    family: Family,
+) -> None:
     assert (await family.push("bob", FORK, PARENT, b"missing-files")).kind is OutcomeKind.COMMITTED
-    assert (await family.push("ada", FORK, PARENT, ref="refs/heads/other")).kind is OutcomeKind.COMMITTED
+    assert (
+        await family.push("ada", FORK, PARENT, ref="refs/heads/other")
+    ).kind is OutcomeKind.COMMITTED
     assert (await family.download("bob", FORK, PARENT)).status == 404
 
 
-async def test_archiving_a_fork_reads_its_parent_only_once(family: Family, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_archiving_a_fork_reads_its_parent_only_once(
+    family: Family, monkeypatch: pytest.MonkeyPatch
+) -> None:
     service = family.web.service
     contents = [b"lost", PARENT.encode(), b"also lost"]
     register = await family.register(FORK)
     read = service.reads.read
     names = []
-    monkeypatch.setattr(service.reads, "read", lambda name, *rest: names.append(name.key) or read(name, *rest))
+    monkeypatch.setattr(
+        service.reads, "read", lambda name, *rest: names.append(name.key) or read(name, *rest)
+    )
     source = BytesIO()
     with tarfile.open(fileobj=source, mode="w") as archive:
         for content in map(pointer, contents):
             (member := tarfile.TarInfo("file")).size = len(content)
             archive.addfile(member, BytesIO(content))
     pieces = service.archives.filled(
-        register, stream(source.getvalue()), "tar", by=Credential.of(family.tokens["ada"]), client="ada"
+        register,
+        stream(source.getvalue()),
+        "tar",
+        by=Credential.of(family.tokens["ada"]),
+        client="ada",
     )
     with tarfile.open(fileobj=BytesIO(b"".join([piece async for piece in pieces]))) as archive:
-        assert [archive.extractfile(each).read() for each in archive] == [pointer(b"lost"), contents[1], pointer(b"also lost")]
+        assert [archive.extractfile(each).read() for each in archive] == [
+            pointer(b"lost"),
+            contents[1],
+            pointer(b"also lost"),
+        ]
     assert names == [PARENT]

@@ -1,4 +1,5 @@
-"""Tests a real uvicorn on loopback with raw sockets: framing, sizes, slow and vanishing clients, overload, and draining."""
+"""Tests a real uvicorn on loopback with raw sockets: framing, sizes, slow and vanishing clients,
+overload, and draining."""
 
 import asyncio
 import contextlib
@@ -42,7 +43,14 @@ def now() -> float:
 
 
 def post(body: bytes, *headers: bytes) -> bytes:
-    lines = [b"POST /repos HTTP/1.1", b"Host: a", b"Content-Type: application/json", *headers, b"", body]
+    lines = [
+        b"POST /repos HTTP/1.1",
+        b"Host: a",
+        b"Content-Type: application/json",
+        *headers,
+        b"",
+        body,
+    ]
     return b"\r\n".join(lines)
 
 
@@ -124,20 +132,31 @@ async def test_well_framed_requests_share_a_connection(server: Server) -> None:
     assert (await client.answer())[0] == 200
     await client.send(post(BODY, LENGTH))
     assert (await client.answer())[0] == 201
-    await client.send(post(b"6;ext=1\r\n%b\r\nc\r\n%b\r\n0\r\nX-Trailer: 1\r\n\r\n" % (BODY[:6], BODY[6:]), CHUNKED))
+    await client.send(
+        post(
+            b"6;ext=1\r\n%b\r\nc\r\n%b\r\n0\r\nX-Trailer: 1\r\n\r\n" % (BODY[:6], BODY[6:]), CHUNKED
+        )
+    )
     assert (await client.answer())[0] == 409
     client.writer.close()
 
 
-async def test_headers_and_body_of_a_response_are_sent_in_one_write(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_headers_and_body_of_a_response_are_sent_in_one_write(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A single write takes one system call and one packet, and wakes the client only once."""
     client = await server.connect()
-    transport = type(client.writer.transport)  # the server uses this class too, so the patch below affects it
+    # The server uses this class too, so the patch below affects it.
+    transport = type(client.writer.transport)
     plain = transport.write
     alone = []
 
     def write(self: Any, data: Any) -> None:
-        alone.extend([data] if bytes(data).startswith(b"HTTP/1.1 ") and bytes(data).endswith(b"\r\n\r\n") else [])
+        alone.extend(
+            [data]
+            if bytes(data).startswith(b"HTTP/1.1 ") and bytes(data).endswith(b"\r\n\r\n")
+            else []
+        )
         plain(self, data)
 
     monkeypatch.setattr(transport, "write", write)
@@ -167,10 +186,15 @@ async def test_a_late_response_does_not_register_a_closed_socket_with_the_event_
 async def test_closing_after_a_reset_is_not_an_error() -> None:
     """An error would be logged with a traceback, so any client could trigger the Fault alert."""
     loop = asyncio.get_running_loop()
-    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as theirs:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as theirs,
+    ):
         inner, _ = await loop.connect_accepted_socket(asyncio.Protocol, listener.accept()[0])
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    assert select.select([inner.get_extra_info("socket")], [], [], 10)[0], "the reset has come, and the loop has not seen it"
+    assert select.select([inner.get_extra_info("socket")], [], [], 10)[0], (
+        "the reset has come, and the loop has not seen it"
+    )
     transport = ClientTransport(inner, loop, Limits())
     transport.expects_input = True
     transport.close()
@@ -187,11 +211,15 @@ async def test_the_headers_of_a_response_without_a_body_are_not_delayed(server: 
     client.writer.close()
 
 
-async def test_headers_are_not_delayed_while_the_application_waits_for_the_client(tmp_path: Path) -> None:
+async def test_headers_are_not_delayed_while_the_application_waits_for_the_client(
+    tmp_path: Path,
+) -> None:
     async def early(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
-        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"2")]})
+        await send(
+            {"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"2")]}
+        )
         await receive()
         await send({"type": "http.response.body", "body": b"ok"})
 
@@ -203,11 +231,15 @@ async def test_headers_are_not_delayed_while_the_application_waits_for_the_clien
         client.writer.close()
 
 
-async def test_an_application_error_after_the_headers_truncates_the_response(tmp_path: Path) -> None:
+async def test_an_application_error_after_the_headers_truncates_the_response(
+    tmp_path: Path,
+) -> None:
     async def failing(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
-        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"6")]})
+        await send(
+            {"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"6")]}
+        )
         raise ValueError("half way")
 
     async with serving(tmp_path, app=failing) as server:
@@ -221,7 +253,9 @@ async def test_streamed_responses_do_not_wait_for_delayed_acknowledgements(tmp_p
     async def pieces(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
-        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"6")]})
+        await send(
+            {"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"6")]}
+        )
         await send({"type": "http.response.body", "body": b"one", "more_body": True})
         await send({"type": "http.response.body", "body": b"two"})
 
@@ -245,7 +279,9 @@ async def test_a_request_sent_byte_by_byte_is_parsed(server: Server) -> None:
 
 async def test_chunks_that_arrive_together_form_one_body(server: Server) -> None:
     client = await server.connect()
-    await client.send(post(b"".join(b"1\r\n%c\r\n" % byte for byte in BODY) + b"0\r\n\r\n", CHUNKED))
+    await client.send(
+        post(b"".join(b"1\r\n%c\r\n" % byte for byte in BODY) + b"0\r\n\r\n", CHUNKED)
+    )
     assert (await client.answer())[0] == 201
     client.writer.close()
 
@@ -320,7 +356,9 @@ async def test_a_browser_that_half_closes_counts_as_disconnected(tmp_path: Path)
     ids=["headers", "long header", "endless header", "endless name", "target", "endless target", "body", "absurd body",
          "chunked body", "endless chunk extension", "endless trailer", "endless trailers", "extension after chunks"],
 )  # fmt: skip
-async def test_oversized_requests_are_refused_with_a_readable_error(server: Server, data: bytes, status: int) -> None:
+async def test_oversized_requests_are_refused_with_a_readable_error(
+    server: Server, data: bytes, status: int
+) -> None:
     answered, received = await server.say(data)
     assert answered == status, received[:400]
     assert server.service.calls == []
@@ -334,11 +372,14 @@ async def test_a_client_receives_the_error_even_while_it_is_still_sending(server
         await client.send(b"x" * 50_000)
         await asyncio.sleep(0.01)
     client.writer.transport.resume_reading()  # type: ignore[attr-defined]
-    assert (await client.until_closed())[0] == 413  # a TCP reset would have discarded the unread response
+    # A TCP reset would have discarded the unread response.
+    assert (await client.until_closed())[0] == 413
 
 
 async def test_an_oversized_body_is_refused_without_100_continue(server: Server) -> None:
-    status, received = await server.say(post(b"", b"Content-Length: 2000000", b"Expect: 100-continue"))
+    status, received = await server.say(
+        post(b"", b"Content-Length: 2000000", b"Expect: 100-continue")
+    )
     assert status == 413
     assert received.count(b"HTTP/1.1 ") == 1
 
@@ -416,14 +457,17 @@ async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path:
     async def late(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
-        await asyncio.sleep(1.5)  # simulates a wait in a queue that is much longer than body_stall_s
+        # Simulates a wait in a queue that is much longer than body_stall_s.
+        await asyncio.sleep(1.5)
         size = 0
         more = True
         while more:
             message = await receive()
             size = size + len(message["body"])
             more = message["more_body"]
-        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"6")]})
+        await send(
+            {"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"6")]}
+        )
         await send({"type": "http.response.body", "body": b"%06d" % size})
 
     async with serving(tmp_path, app=late) as server:
@@ -466,7 +510,8 @@ async def test_the_server_limits_buffering_for_a_client_that_does_not_read(tmp_p
         await asyncio.sleep(2.0)
         gone.set()
         async with asyncio.timeout(5):
-            await ended.wait()  # only the server can end this wait, since the client never closes the connection
+            # Only the server can end this wait, since the client never closes the connection.
+            await ended.wait()
         client.writer.transport.abort()
 
 
@@ -474,7 +519,9 @@ async def test_the_server_limits_buffering_for_a_client_that_does_not_read(tmp_p
 
 
 async def test_clients_beyond_the_connection_limit_get_an_immediate_503(tmp_path: Path) -> None:
-    limits = replace(QUICK, connections_max=20, header_timeout_s=5, crowded_patience_s=5, keep_alive_s=5)
+    limits = replace(
+        QUICK, connections_max=20, header_timeout_s=5, crowded_patience_s=5, keep_alive_s=5
+    )
     async with serving(tmp_path, limits) as server:
         served = [await server.connect() for _ in range(20)]
         for client in served:
@@ -499,7 +546,9 @@ async def test_clients_beyond_the_connection_limit_get_an_immediate_503(tmp_path
 
 async def test_a_crowded_server_closes_only_its_longest_idle_connections(tmp_path: Path) -> None:
     request = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
-    async with serving(tmp_path, replace(QUICK, connections_max=8, header_timeout_s=2, keep_alive_s=60)) as server:
+    async with serving(
+        tmp_path, replace(QUICK, connections_max=8, header_timeout_s=2, keep_alive_s=60)
+    ) as server:
         clients = []
         for _ in range(6):
             client = await server.connect()
@@ -517,7 +566,8 @@ async def test_a_crowded_server_closes_only_its_longest_idle_connections(tmp_pat
 
 
 def test_idle_connections_outlast_the_pools_of_load_balancers_and_peers(tmp_path: Path) -> None:
-    assert Limits.of(make_config(tmp_path)).keep_alive_s > 600  # Google's load balancer, which cannot be set lower
+    # Google's load balancer, which cannot be set lower.
+    assert Limits.of(make_config(tmp_path)).keep_alive_s > 600
     assert Limits.of(make_config(tmp_path, idle_timeout_s=3700)).keep_alive_s == 3700
     with pytest.raises(ValueError, match="idle_timeout_s"):
         make_config(tmp_path, idle_timeout_s=max(http_peer.IDLE_S, upstream.IDLE_S))
@@ -545,7 +595,9 @@ async def test_clients_that_disconnect_in_mid_request_have_no_effect(tmp_path: P
             client.writer.transport.abort()
         await asyncio.sleep(0.3)
         assert server.service.calls == []
-        assert (await server.say(b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"))[0] == 200
+        assert (await server.say(b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"))[
+            0
+        ] == 200
 
 
 # ---------------------------------------------------------------- draining
@@ -554,15 +606,21 @@ async def test_clients_that_disconnect_in_mid_request_have_no_effect(tmp_path: P
 class SlowService(FakeService):
     """A fake service with slow reads."""
 
-    async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
+    async def read(
+        self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = ""
+    ) -> Register:
         await asyncio.sleep(0.5)
         return await super().read(name, consistency)
 
 
-async def test_draining_finishes_running_requests_and_closes_idle_connections(tmp_path: Path) -> None:
+async def test_draining_finishes_running_requests_and_closes_idle_connections(
+    tmp_path: Path,
+) -> None:
     service = SlowService()
     app = create_app(service, make_config(tmp_path))
-    async with serving(tmp_path, replace(QUICK, keep_alive_s=30, header_timeout_s=30), app=app) as server:
+    async with serving(
+        tmp_path, replace(QUICK, keep_alive_s=30, header_timeout_s=30), app=app
+    ) as server:
         busy = await server.connect()
         idle = await server.connect()
         await busy.send(b"GET /repos/a/b HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -574,7 +632,9 @@ async def test_draining_finishes_running_requests_and_closes_idle_connections(tm
     assert now() - began < 2.5
 
 
-async def test_a_draining_server_accepts_peers_until_its_last_client_finishes(tmp_path: Path) -> None:
+async def test_a_draining_server_accepts_peers_until_its_last_client_finishes(
+    tmp_path: Path,
+) -> None:
     """Like a large push, the client's request can finish only after a peer has connected."""
     begun = asyncio.Event()
     fetched = asyncio.Event()
@@ -585,12 +645,16 @@ async def test_a_draining_server_accepts_peers_until_its_last_client_finishes(tm
         if scope["path"] == "/push":
             begun.set()
             await fetched.wait()
-        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"0")]})
+        await send(
+            {"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"0")]}
+        )
         await send({"type": "http.response.body"})
 
     async def meanwhile(server: Server) -> None:
         await asyncio.sleep(0.3)
-        assert (await server.say(b"GET /new HTTP/1.1\r\nHost: a\r\n\r\n"))[0] == 200, "served, and not kept alive"
+        assert (await server.say(b"GET /new HTTP/1.1\r\nHost: a\r\n\r\n"))[0] == 200, (
+            "served, and not kept alive"
+        )
         peer = await server.connect()
         late = await server.connect()
         for _ in range(2):
@@ -599,7 +663,9 @@ async def test_a_draining_server_accepts_peers_until_its_last_client_finishes(tm
         fetched.set()
         await asyncio.sleep(0.3)
         await late.send(b"GET /late HTTP/1.1\r\nHost: a\r\n\r\n")
-        assert (await late.until_closed())[0] == 200, "a connection that was made gets its first request answered"
+        assert (await late.until_closed())[0] == 200, (
+            "a connection that was made gets its first request answered"
+        )
         await peer.until_closed()
 
     limits = replace(QUICK, keep_alive_s=30, header_timeout_s=30, drain_s=10, first_request_s=10)
@@ -635,8 +701,14 @@ async def test_a_response_that_outlasts_draining_is_aborted_without_a_traceback(
             await client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
             await begun.wait()
         await ended.wait()
-    assert not (await client.until_closed())[1].endswith(b"0\r\n\r\n"), "half an answer must not look whole"
-    assert [record.getMessage() for record in caplog.records if record.exc_info or "ASGI" in record.getMessage()] == []
+    assert not (await client.until_closed())[1].endswith(b"0\r\n\r\n"), (
+        "half an answer must not look whole"
+    )
+    assert [
+        record.getMessage()
+        for record in caplog.records
+        if record.exc_info or "ASGI" in record.getMessage()
+    ] == []
 
 
 PROGRAM = """
@@ -668,7 +740,8 @@ async def test_sigterm_shuts_the_process_down_cleanly(tmp_path: Path) -> None:
         async with asyncio.timeout(120):
             assert int(await process.stdout.readline()) > 0
             process.send_signal(signal.SIGTERM)
-            assert (await process.stdout.read()).splitlines()[-1] == b"closed in order"  # earlier lines are logs
+            # Earlier lines are logs.
+            assert (await process.stdout.read()).splitlines()[-1] == b"closed in order"
             assert await process.wait() == 0
     finally:
         if process.returncode is None:
@@ -684,7 +757,8 @@ async def test_an_address_in_use_raises_an_os_error(tmp_path: Path) -> None:
 
 
 async def test_the_server_can_be_stopped_immediately_without_draining(tmp_path: Path) -> None:
-    """``serve`` must return False here. True would mean that a signal arrived, and that the caller must not restart."""
+    """``serve`` must return False here.
+    True would mean that a signal arrived, and that the caller must not restart."""
 
     async def never(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
@@ -702,7 +776,9 @@ async def test_the_server_can_be_stopped_immediately_without_draining(tmp_path: 
     cut = asyncio.Event()
     asked = asyncio.Event()
     port = listener.getsockname()[1]
-    task = asyncio.create_task(serve(never, config, sockets=[listener], on_started=started.set, cut=cut))
+    task = asyncio.create_task(
+        serve(never, config, sockets=[listener], on_started=started.set, cut=cut)
+    )
     async with asyncio.timeout(10):
         await started.wait()
         reader, writer = await asyncio.open_connection("127.0.0.1", port)

@@ -1,4 +1,5 @@
-"""Tests responses that combine in-memory bytes with file ranges. They must arrive complete, in order, at the client's pace."""
+"""Tests responses that combine in-memory bytes with file ranges.
+They must arrive complete, in order, at the client's pace."""
 
 import asyncio
 import os
@@ -28,9 +29,12 @@ def file(tmp_path: Path) -> Iterator[IO[bytes]]:
 
 
 class Sender:
-    """A test application. Its response has three parts: some bytes, the first ``size`` bytes of a file, and more bytes."""
+    """A test application.
+    Its response has three parts: some bytes, the first ``size`` bytes of a file, and more bytes."""
 
-    def __init__(self, file: IO[bytes], size: int = len(CONTENT), piece_bytes: int = 256 * 1024) -> None:
+    def __init__(
+        self, file: IO[bytes], size: int = len(CONTENT), piece_bytes: int = 256 * 1024
+    ) -> None:
         self.file = file
         self.size = size
         self.piece_bytes = piece_bytes
@@ -56,7 +60,11 @@ async def slow(server: Server) -> Client:
     connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
     connected.connect(("127.0.0.1", server.port))
     named = "localhost" if server.tls else None
-    return Client(*await asyncio.open_connection(sock=connected, limit=16 * 1024, ssl=server.tls, server_hostname=named))
+    return Client(
+        *await asyncio.open_connection(
+            sock=connected, limit=16 * 1024, ssl=server.tls, server_hostname=named
+        )
+    )
 
 
 async def body(client: Client) -> bytes:
@@ -72,12 +80,16 @@ async def body(client: Client) -> bytes:
 
 @pytest.mark.parametrize("tls", [False, True])
 @pytest.mark.parametrize(
-    ("size", "piece_bytes"), [(100, 1), (100_000, 16 * 1024), (len(CONTENT), 256 * 1024), (len(CONTENT),) * 2]
+    ("size", "piece_bytes"),
+    [(100, 1), (100_000, 16 * 1024), (len(CONTENT), 256 * 1024), (len(CONTENT),) * 2],
 )
 async def test_fast_and_slow_clients_get_the_whole_body_and_can_reuse_the_connection(
     tmp_path: Path, file: IO[bytes], size: int, piece_bytes: int, tls: bool
 ) -> None:
-    async with asyncio.timeout(30), serving(tmp_path, app=Sender(file, size, piece_bytes), tls=tls) as server:
+    async with (
+        asyncio.timeout(30),
+        serving(tmp_path, app=Sender(file, size, piece_bytes), tls=tls) as server,
+    ):
         for client in (await server.connect(), await slow(server)):
             for _ in range(2):
                 await client.send(ASK)
@@ -106,16 +118,22 @@ async def test_a_client_that_stops_reading_is_cut_off_without_affecting_others(
         await other.send(ASK)
         assert await body(other) == b"first" + CONTENT + b"last"
         other.writer.close()
-        for _ in (other, stuck):  # filling the kernel's buffers counts as progress, so this may take several timeouts
+        # Filling the kernel's buffers counts as progress, so this may take several timeouts.
+        for _ in (other, stuck):
             await answers_ended.acquire()
         with pytest.raises(BROKEN_OFF):
             await body(stuck)
         stuck.writer.close()
 
 
-async def test_closing_the_file_during_a_response_aborts_the_response(tmp_path: Path, file: IO[bytes]) -> None:
+async def test_closing_the_file_during_a_response_aborts_the_response(
+    tmp_path: Path, file: IO[bytes]
+) -> None:
     """If another file reuses the descriptor number, that file must not be sent."""
-    async with asyncio.timeout(30), serving(tmp_path, app=Sender(file, piece_bytes=len(CONTENT))) as server:
+    async with (
+        asyncio.timeout(30),
+        serving(tmp_path, app=Sender(file, piece_bytes=len(CONTENT))) as server,
+    ):
         client = await slow(server)
         await client.send(ASK)
         await asyncio.sleep(0.2)
@@ -140,7 +158,9 @@ async def test_a_client_disconnect_ends_the_response(tmp_path: Path, file: IO[by
         await app.ended.wait()
 
 
-async def test_data_that_is_not_in_the_page_cache_is_read_on_a_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_data_that_is_not_in_the_page_cache_is_read_on_a_thread(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def on_disk(*_: object) -> int:
         raise BlockingIOError
 

@@ -1,4 +1,5 @@
-"""Tests the TLS-specific behavior of the HTTP server. Other client behavior is tested in ``test_connection.py``."""
+"""Tests the TLS-specific behavior of the HTTP server.
+Other client behavior is tested in ``test_connection.py``."""
 
 import asyncio
 import ssl
@@ -17,7 +18,9 @@ from tests.support.values.certificates import certify
 ASK = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
 
 
-async def test_new_connections_use_a_new_certificate_and_old_connections_stay_open(tmp_path: Path) -> None:
+async def test_new_connections_use_a_new_certificate_and_old_connections_stay_open(
+    tmp_path: Path,
+) -> None:
     async with serving(tmp_path, replace(QUICK, keep_alive_s=60), tls=True) as server:
         old = await server.connect()
         await old.send(ASK)
@@ -41,9 +44,13 @@ async def test_a_plain_http_client_is_told_to_use_https(tmp_path: Path) -> None:
     assert b"use https://" in received
 
 
-async def test_an_unfinished_handshake_holds_a_connection_slot_until_it_times_out(tmp_path: Path) -> None:
+async def test_an_unfinished_handshake_holds_a_connection_slot_until_it_times_out(
+    tmp_path: Path,
+) -> None:
     async with serving(tmp_path, replace(QUICK, connections_max=8), tls=True) as server:
-        silent = [Client(*await asyncio.open_connection("127.0.0.1", server.port)) for _ in range(8)]
+        silent = [
+            Client(*await asyncio.open_connection("127.0.0.1", server.port)) for _ in range(8)
+        ]
         for each in silent:
             await each.send(b"\x16\x03\x01")
         assert (await server.say(ASK))[0] == 503

@@ -1,4 +1,5 @@
-"""Build tools pin the checksums of archives. Never update the values here: they are those of release 0.6.0 in UTC."""
+"""Build tools pin the checksums of archives.
+Never update the values here: they are those of release 0.6.0 in UTC."""
 
 import hashlib
 import io
@@ -47,7 +48,15 @@ async def over_http(here, form):
 
 
 async def over_ssh(here, options, revision="main"):
-    await here.git("archive", f"--remote={here.url}", "--prefix=web-main/", "-oout", "--format", *options.split(), revision)
+    await here.git(
+        "archive",
+        f"--remote={here.url}",
+        "--prefix=web-main/",
+        "-oout",
+        "--format",
+        *options.split(),
+        revision,
+    )
     return (here.folder / "out").read_bytes()
 
 
@@ -70,7 +79,10 @@ async def test_archives_keep_their_checksums(here, monkeypatch, gzip):
     if gzip == "external":
         monkeypatch.setattr(archives, "BUILT_IN_GZIP_SINCE", (99, 0))
     await publish(here)
-    found = {options: checksum(await over_ssh(here, options)) for options in ("tar", "tar.gz", "tgz -0", "tgz -9", "zip")}
+    found = {
+        options: checksum(await over_ssh(here, options))
+        for options in ("tar", "tar.gz", "tgz -0", "tgz -9", "zip")
+    }
     for form in ("tar.gz", "zip"):
         assert checksum(await over_http(here, form)) == found[form]
     await here.site.edit({WEB: {"archive_lfs": True}})
@@ -90,7 +102,11 @@ async def test_the_archive_of_a_tree_is_not_dated_by_the_clock(here):
     await publish(here)
     git("tag", "tree", "main:docs", cwd=here.site.client(WEB))
     await here.site.push(WEB)
-    for revision, expected in (("main:docs", 1_700_000_000), ("HEAD:", 1_700_000_000), ("tree", 315_532_800)):
+    for revision, expected in (
+        ("main:docs", 1_700_000_000),
+        ("HEAD:", 1_700_000_000),
+        ("tree", 315_532_800),
+    ):
         with tarfile.open(fileobj=io.BytesIO(await over_ssh(here, "tgz", revision))) as archive:
             assert {member.mtime for member in archive} == {expected}
     with zipfile.ZipFile(io.BytesIO(await over_ssh(here, "zip", "main:docs"))) as archive:
@@ -102,7 +118,9 @@ async def test_the_archive_of_a_tree_is_not_dated_by_the_clock(here):
 
 async def test_an_abbreviation_does_not_grow_with_the_packs(here):
     tip = await publish(here)
-    await here.site.commit(WEB, {f"{number // 100}/{number}": str(number) for number in range(17_000)}, branch="other")
+    await here.site.commit(
+        WEB, {f"{number // 100}/{number}": str(number) for number in range(17_000)}, branch="other"
+    )
     assert (await version_file(here)).split()[0] == tip[:7]
 
 
@@ -122,7 +140,9 @@ async def test_an_archive_does_not_name_the_hidden_refs_of_an_outpost(here):
     store = here.site.cluster[A].store
     hidden = common_ref(register.head)
     git("update-ref", hidden, tip, cwd=store.path(register.name))
-    outpost = replace(register, refs=RefTable({**register.refs, hidden: register.refs[register.head]}))
+    outpost = replace(
+        register, refs=RefTable({**register.refs, hidden: register.refs[register.head]})
+    )
     request = pkt(b"argument main\n") + pkt(b"argument version\n") + FLUSH_PKT
     for wanted in (Export("tar", tip, "", outpost), RemoteArchive(request, outpost)):
         archive = b"".join([piece async for piece in store.reader.export(register.name, wanted)])

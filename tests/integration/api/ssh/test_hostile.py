@@ -1,4 +1,5 @@
-"""Tests each rule and limit of the SSH server with a client that is not git. Legitimate clients must keep working."""
+"""Tests each rule and limit of the SSH server with a client that is not git.
+Legitimate clients must keep working."""
 
 import asyncio
 import os
@@ -25,7 +26,14 @@ from node.common.text.hosts import network_of
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.ssh import ipc
 from node.ssh.fork_server import ForkServer
-from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, wait_for
+from tests.support.in_process.ssh_listener import (
+    WEB,
+    SshSite,
+    children,
+    ssh_site,
+    started,
+    wait_for,
+)
 from tests.support.values.git import pack_of
 from tests.support.values.ssh import new_key
 
@@ -44,17 +52,25 @@ async def closed(reader: asyncio.StreamReader) -> None:
 
 
 async def test_a_client_is_identified_only_by_the_key_it_signs_with(here: SshSite) -> None:
-    """A key that is offered but never used to sign must not determine the identity. That flaw was CVE-2024-45337 (S1)."""
-    ada, bob, forged = (asyncssh.load_keypairs(str(here.folder / name))[0] for name in ("ada", "bob", "bob"))
+    """A key that is offered but never used to sign must not determine the identity.
+    That flaw was CVE-2024-45337 (S1)."""
+    ada, bob, forged = (
+        asyncssh.load_keypairs(str(here.folder / name))[0] for name in ("ada", "bob", "bob")
+    )
     forged.public_data = ada.public_data
     with pytest.raises(asyncssh.PermissionDenied):
         await here.connect(forged)
     async with here.connect(forged, bob, username="ada") as connection:
         assert await greeting(connection) == b"Hello bob"
-        assert b"Repository not found: no ada/web here, or bob may" in (await connection.run(f"git-upload-pack '{WEB}'")).stderr
+        assert (
+            b"Repository not found: no ada/web here, or bob may"
+            in (await connection.run(f"git-upload-pack '{WEB}'")).stderr
+        )
 
 
-async def test_no_command_runs_before_authentication(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_command_runs_before_authentication(
+    here: SshSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A channel must not open before authentication (S1). CVE-2018-7749 was a bug of this kind."""
 
     def opening(self: Any, **_: Any) -> None:
@@ -75,7 +91,11 @@ async def test_a_removed_key_stops_working_on_an_open_connection(here: SshSite) 
         await here.site.edit({"ada": {"keys": None}})
         fetch.stdin.write(LS_REFS)
         old.stdin.write(pkt(f"want {here.tip}".encode()) + FLUSH_PKT + pkt(b"done"))
-        push.stdin.write(pkt(f"{ZERO_OID} {here.tip} refs/heads/new\0report-status".encode()) + FLUSH_PKT + pack_of())
+        push.stdin.write(
+            pkt(f"{ZERO_OID} {here.tip} refs/heads/new\0report-status".encode())
+            + FLUSH_PKT
+            + pack_of()
+        )
         later = [await connection.run(command) for command in (None, f"git-upload-archive '{WEB}'")]
         for ran in (await fetch.wait(), await old.wait(), await push.wait(), *later):
             assert ran.exit_status == 1
@@ -87,20 +107,61 @@ async def test_a_client_can_run_only_git_commands(here: SshSite) -> None:
     """A command must match a fixed pattern, and never reaches a shell (S4)."""
     mark = here.folder / "mark"
     async with here.connect("ada") as connection:
-        for command in ("id", "git-lfs-transfer ada/web upload", f"git-upload-pack 'ada/web'; touch {mark}", "x" * 100_000):
+        for command in (
+            "id",
+            "git-lfs-transfer ada/web upload",
+            f"git-upload-pack 'ada/web'; touch {mark}",
+            "x" * 100_000,
+        ):
             assert (await connection.run(command)).exit_status == 127
-        for path in ("../../etc", "--help", f"$(touch {mark})", "ada/web/../web", "ada/web\n", "", "gitquorum/access"):
+        for path in (
+            "../../etc",
+            "--help",
+            f"$(touch {mark})",
+            "ada/web/../web",
+            "ada/web\n",
+            "",
+            "gitquorum/access",
+        ):
             ran = await connection.run(f"git-upload-pack '{path}'")
             assert ran.exit_status == 1, path
             assert ran.stdout == b"", path
             assert ran.stderr[:27] == b"ERROR: Repository not found", path
-        hostile = {"GIT_PROTOCOL": f"version=2:x=$(touch {mark})", "GIT_TRACE": str(mark), "LD_PRELOAD": str(mark)}
-        fetch = pkt(b"command=fetch") + b"0001" + pkt(f"want {here.tip}".encode()) + pkt(b"done") + FLUSH_PKT
-        assert b"PACK" in (await connection.run(f"git upload-pack {WEB}", env=hostile, input=fetch)).stdout
-        for option in ("--add-file=/etc/passwd", f"--output={mark}", "--exec=id", "--remote=x", "--worktree-attributes"):
+        hostile = {
+            "GIT_PROTOCOL": f"version=2:x=$(touch {mark})",
+            "GIT_TRACE": str(mark),
+            "LD_PRELOAD": str(mark),
+        }
+        fetch = (
+            pkt(b"command=fetch")
+            + b"0001"
+            + pkt(f"want {here.tip}".encode())
+            + pkt(b"done")
+            + FLUSH_PKT
+        )
+        assert (
+            b"PACK"
+            in (await connection.run(f"git upload-pack {WEB}", env=hostile, input=fetch)).stdout
+        )
+        for option in (
+            "--add-file=/etc/passwd",
+            f"--output={mark}",
+            "--exec=id",
+            "--remote=x",
+            "--worktree-attributes",
+        ):
             asked = pkt(f"argument {option}".encode()) + pkt(b"argument HEAD") + FLUSH_PKT
-            assert b"takes only --format" in (await connection.run(f"git-upload-archive '{WEB}'", input=asked)).stderr
-        for garbage in (b"zzzz", b"0003", pkt(b"want x") + FLUSH_PKT + pkt(b"done"), pkt(b"deepen 1") + FLUSH_PKT, b"0001"):
+            assert (
+                b"takes only --format"
+                in (await connection.run(f"git-upload-archive '{WEB}'", input=asked)).stderr
+            )
+        for garbage in (
+            b"zzzz",
+            b"0003",
+            pkt(b"want x") + FLUSH_PKT + pkt(b"done"),
+            pkt(b"deepen 1") + FLUSH_PKT,
+            b"0001",
+        ):
             for program in ("upload-pack", "receive-pack"):
                 ran = await connection.run(f"git-{program} '{WEB}'", input=garbage)
                 assert ran.exit_status == 1, (program, garbage)
@@ -122,10 +183,14 @@ async def test_a_client_can_run_only_git_commands(here: SshSite) -> None:
 
 
 async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
-    """ChaCha20-Poly1305 and encrypt-then-MAC are also disabled, to protect unpatched clients from Terrapin (S11)."""
+    """ChaCha20-Poly1305 and encrypt-then-MAC are also disabled, to protect unpatched clients from
+    Terrapin (S11)."""
     for options in (
         {"encryption_algs": ["chacha20-poly1305@openssh.com", "aes128-cbc"]},
-        {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com", "hmac-sha1"]},
+        {
+            "encryption_algs": ["aes128-ctr"],
+            "mac_algs": ["hmac-sha2-256-etm@openssh.com", "hmac-sha1"],
+        },
         {"kex_algs": ["diffie-hellman-group14-sha256", "diffie-hellman-group-exchange-sha256"]},
         {"compression_algs": ["zlib@openssh.com", "zlib"]},
     ):
@@ -141,7 +206,9 @@ async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
         await here.connect(sha1)
 
 
-async def test_offering_twenty_keys_causes_only_one_quorum_read(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_offering_twenty_keys_causes_only_one_quorum_read(
+    here: SshSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     strangers = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(ipc.KEYS_MAX + 1)]
     access = here.site.service.access
     asked = []
@@ -163,13 +230,17 @@ async def test_offering_twenty_keys_causes_only_one_quorum_read(here: SshSite, m
     assert not isinstance(ended.value, asyncssh.PermissionDenied)
 
 
-async def test_connections_that_never_sign_in_block_no_client(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_connections_that_never_sign_in_block_no_client(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(listener, "SIGNING_IN_MAX", 4)
     monkeypatch.setattr(listener, "SIGN_IN_SURE_S", 600)
     async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
 
         async def knock() -> asyncio.StreamReader:
-            reader, writer = await asyncio.open_connection("127.0.0.1", here.config.ssh_port, local_addr=("127.0.0.2", 0))
+            reader, writer = await asyncio.open_connection(
+                "127.0.0.1", here.config.ssh_port, local_addr=("127.0.0.2", 0)
+            )
             stack.callback(writer.close)
             return reader
 
@@ -186,7 +257,9 @@ async def test_connections_that_never_sign_in_block_no_client(tmp_path: Path, mo
         assert here.listener.load.refused == 2
 
 
-async def test_one_account_cannot_occupy_all_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_account_cannot_occupy_all_connections(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(listener, "SIGNED_IN_MAX", 3)
     async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
         await here.site.create("bob/own")
@@ -197,13 +270,17 @@ async def test_one_account_cannot_occupy_all_connections(tmp_path: Path, monkeyp
             bobs.append(await stack.enter_async_context(here.connect(key)))
             await wait_for(lambda: here.listener.load.running == len(bobs))
         with suppress(asyncssh.Error):
-            await asyncio.wait_for((await stack.enter_async_context(here.connect("bob"))).wait_closed(), 60)
+            await asyncio.wait_for(
+                (await stack.enter_async_context(here.connect("bob"))).wait_closed(), 60
+            )
         assert here.tip in (await here.git("ls-remote", here.url)).out
         await asyncio.wait_for(bobs[0].wait_closed(), 60)
         assert await greeting(bobs[1]) == b"Hello bob"
 
 
-async def test_a_connection_is_limited_in_command_count_and_idle_time(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_is_limited_in_command_count_and_idle_time(
+    here: SshSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with here.connect("ada") as connection:
         running = [await started(connection, "receive-pack") for _ in range(ipc.COMMANDS_MAX)]
         with pytest.raises(asyncssh.ChannelOpenError):
@@ -219,14 +296,17 @@ async def test_a_connection_is_limited_in_command_count_and_idle_time(here: SshS
 
 
 async def test_a_stalled_reader_uses_bounded_memory_and_holds_no_fetch_slot(tmp_path: Path) -> None:
-    """The node must also notice when the client disconnects (S10). The client advertises a 2 GB window, as PuTTY does."""
+    """The node must also notice when the client disconnects (S10).
+    The client advertises a 2 GB window, as PuTTY does."""
     async with ssh_site(tmp_path, fetches_max=1, body_timeout_s=600) as here:
         tip = await here.site.commit(WEB, {"large": os.urandom(16 * 1024**2)})
         async with here.connect("ada") as connection:
             process = await started(connection, "upload-pack", window=2**31 - 1)
             (child,) = children()
             before = child.memory_info().rss
-            process.stdin.write(pkt(f"want {tip} side-band-64k".encode()) + FLUSH_PKT + pkt(b"done"))
+            process.stdin.write(
+                pkt(f"want {tip} side-band-64k".encode()) + FLUSH_PKT + pkt(b"done")
+            )
             connection._transport.pause_reading()
             await here.git("clone", "--bare", here.url, "copy")
             assert child.memory_info().rss - before < 6 * 1024**2
@@ -250,12 +330,19 @@ async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> 
     assert here.tip in (await here.git("ls-remote", here.url)).out
 
 
-async def test_the_port_stays_closed_until_the_node_is_ready_and_its_keys_are_shared(here: SshSite) -> None:
-    """The port opens only when a peer knows the node's host keys (S8) and the node is ready to serve clients (S9)."""
+async def test_the_port_stays_closed_until_the_node_is_ready_and_its_keys_are_shared(
+    here: SshSite,
+) -> None:
+    """The port opens only when a peer knows the node's host keys (S8) and the node is ready to
+    serve clients (S9)."""
 
     async def expect(word: str, problem: str = "") -> None:
         await wait_for(
-            lambda: here.state.word == word and problem in here.state.problem and (problem or not here.state.problem)
+            lambda: (
+                here.state.word == word
+                and problem in here.state.problem
+                and (problem or not here.state.problem)
+            )
         )
         with socket.socket() as probe:
             assert (probe.connect_ex(("127.0.0.1", here.config.ssh_port)) == 0) == (word == "open")
@@ -272,8 +359,11 @@ async def test_the_port_stays_closed_until_the_node_is_ready_and_its_keys_are_sh
     assert here.tip in (await here.git("ls-remote", here.url)).out, "with the keys from before"
 
 
-async def test_closing_a_channel_cancels_even_a_waiting_command(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a client could open and close channels, and leave any number of commands running in the node (S10)."""
+async def test_closing_a_channel_cancels_even_a_waiting_command(
+    here: SshSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a client could open and close channels, and leave any number of commands running in
+    the node (S10)."""
     waits = asyncio.Event()
 
     async def wait_for_room(*_: object) -> None:
@@ -290,11 +380,15 @@ async def test_closing_a_channel_cancels_even_a_waiting_command(here: SshSite, m
     assert here.request_log.counts["clone", "left"] == 1
 
 
-async def test_the_number_of_have_lines_passed_to_git_is_bounded(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_have_lines_passed_to_git_is_bounded(
+    here: SshSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     service = here.site.service
     sizes = []
 
-    def upload_pack(register: Any, wanted: Any, ask: Any = service.fetches.upload_pack, **options: Any) -> Any:
+    def upload_pack(
+        register: Any, wanted: Any, ask: Any = service.fetches.upload_pack, **options: Any
+    ) -> Any:
         sizes.append(len(wanted.body))
         return ask(register, wanted, **options)
 
@@ -303,8 +397,16 @@ async def test_the_number_of_have_lines_passed_to_git_is_bounded(here: SshSite, 
     command = f"git-upload-pack '{WEB}'"
     haves = b"".join(pkt(b"have %040x" % number) for number in range(1, 20_000))
     async with here.connect("ada") as connection:
-        assert b"PACK" in (await connection.run(command, input=wants + haves + FLUSH_PKT + pkt(b"done"))).stdout
-        assert b"unexpected line" in (await connection.run(command, input=wants + pkt(b"have "))).stderr
+        assert (
+            b"PACK"
+            in (
+                await connection.run(command, input=wants + haves + FLUSH_PKT + pkt(b"done"))
+            ).stdout
+        )
+        assert (
+            b"unexpected line"
+            in (await connection.run(command, input=wants + pkt(b"have "))).stderr
+        )
     assert max(sizes) < 50 * negotiation.HAVES_MAX
 
 

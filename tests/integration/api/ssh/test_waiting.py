@@ -1,4 +1,5 @@
-"""Stock git is told what its push waits for, and a git that is killed loses its place. HTTP is tested beside SSH."""
+"""Stock git is told what its push waits for, and a git that is killed loses its place.
+HTTP is tested beside SSH."""
 
 import asyncio
 import os
@@ -35,12 +36,18 @@ async def http_url(here):
 
 
 @pytest.mark.parametrize("transport", ["http", "ssh"])
-async def test_a_waiting_push_shows_progress_unless_quiet_and_ends_with_its_client(tmp_path, monkeypatch, transport):
+async def test_a_waiting_push_shows_progress_unless_quiet_and_ends_with_its_client(
+    tmp_path, monkeypatch, transport
+):
     async def push(branch, option):
         git = await asyncio.create_subprocess_exec(
             *("git", "push", option, url, f"main:{branch}"),
             cwd=here.site.client(WEB),
-            env={**os.environ, **CLIENT_ENVIRONMENT, "GIT_SSH_COMMAND": ssh_command(here.folder, "ada")},
+            env={
+                **os.environ,
+                **CLIENT_ENVIRONMENT,
+                "GIT_SSH_COMMAND": ssh_command(here.folder, "ada"),
+            },
             stderr=asyncio.subprocess.PIPE,
             start_new_session=True,
         )

@@ -41,17 +41,28 @@ async def entries(viewer: Visitor, query: str = "") -> list[tuple[str, str]]:
     return found
 
 
-async def test_each_viewer_sees_the_entries_of_rest_and_no_secret(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    boss, ada, eve = [await here.account(name, admin=name == "boss") for name in ("boss", "ada", "eve")]
+async def test_each_viewer_sees_the_entries_of_rest_and_no_secret(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    boss, ada, eve = [
+        await here.account(name, admin=name == "boss") for name in ("boss", "ada", "eve")
+    ]
     await here.edit({"acme": {"kind": "group", "members": {"ada": "admin", "eve": "write"}}})
     await here.create("acme/web", about="of the earlier repository")
     await here.service.names.delete(RepositoryName.parse("acme/web"), by=OPERATOR, key=None)
     await here.create("acme/web", about="<b>new</b>")
     await here.create("boss/plans", grants={"ada": "read"})
-    hook = await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/hush", ["acme/web"], None)
+    hook = await here.service.hooks.add(
+        Credential.of(ada.token), "ci", "https://ci.example.org/hush", ["acme/web"], None
+    )
     seen = {}
     for viewer in (boss, ada, eve):
-        rest = await ask(viewer.app, "GET", "/access/log?limit=256", headers={"Authorization": f"Bearer {viewer.token}"})
+        rest = await ask(
+            viewer.app,
+            "GET",
+            "/access/log?limit=256",
+            headers={"Authorization": f"Bearer {viewer.token}"},
+        )
         seen[viewer] = [(each["actor"], each["record"]) for each in reversed(rest.json["changes"])]
         assert await entries(viewer) == seen[viewer]
         body = (await viewer.get("/-/admin/log")).body.decode()
@@ -64,7 +75,9 @@ async def test_each_viewer_sees_the_entries_of_rest_and_no_secret(here: WebSite,
     assert {viewer: await entries(viewer) for viewer in seen} == seen
 
 
-async def test_filters_select_by_account_record_text_and_day(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_filters_select_by_account_record_text_and_day(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     boss = await here.account("boss", admin=True)
     await here.edit({"bob": {"kind": "user"}, "acme": {"kind": "group"}})
     await here.create("acme/web", grants={"bob": "read"}, public=True)
@@ -78,14 +91,22 @@ async def test_filters_select_by_account_record_text_and_day(here: WebSite, monk
     assert await records("record=acme&account=bob") == await records("q=PUBLIC") == ["acme/web"]
     assert "grant bob" not in await boss.reads("/-/admin/log?q=public")
     assert await records(f"from={today - timedelta(1)}&to={today}") == await records("")
-    assert await records(f"from={today + timedelta(1)}") == await records(f"to={today - timedelta(2)}") == []
+    assert (
+        await records(f"from={today + timedelta(1)}")
+        == await records(f"to={today - timedelta(2)}")
+        == []
+    )
     assert "YYYY-MM-DD" in await boss.reads("/-/admin/log?from=yesterday", 400)
-    assert "after the last day" in await boss.reads("/-/admin/log?from=9999-12-31&to=0001-01-01", 400)
+    assert "after the last day" in await boss.reads(
+        "/-/admin/log?from=9999-12-31&to=0001-01-01", 400
+    )
     monkeypatch.setattr(log, "LINES_SHOWN", 1)
     assert "and 2 more" in await boss.reads("/-/admin/log?record=acme/web")
 
 
-async def test_a_time_leads_to_its_version_and_a_gap_is_reported(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_time_leads_to_its_version_and_a_gap_is_reported(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     boss = await here.account("boss", admin=True)
     reader = here.service.access_log
     journal = here.cluster[A].journal
@@ -94,7 +115,9 @@ async def test_a_time_leads_to_its_version_and_a_gap_is_reported(here: WebSite, 
     register = await here.service.reads.read(ACCESS_REPOSITORY, Consistency.LOCAL)
     changes = (await reader.backward(register, register.position.version)).changes
     for each in changes:
-        before, after = [await reader.version_before(register, each.at_ms + late_ms) for late_ms in (0, 1)]
+        before, after = [
+            await reader.version_before(register, each.at_ms + late_ms) for late_ms in (0, 1)
+        ]
         assert before < each.version <= after
     gap = changes[-2].version
     history = journal.history
@@ -102,7 +125,9 @@ async def test_a_time_leads_to_its_version_and_a_gap_is_reported(here: WebSite, 
     async def with_gap(repository, since, limit):
         if since + 1 == gap:
             raise HistorySkipped(repository, gap)
-        return await history(repository, since, min(limit, gap - since - 1) if since < gap else limit)
+        return await history(
+            repository, since, min(limit, gap - since - 1) if since < gap else limit
+        )
 
     monkeypatch.setattr(journal, "history", with_gap)
     monkeypatch.setattr(journal, "skipped", AsyncMock(return_value=range(gap, gap + 1)))
@@ -122,16 +147,34 @@ async def test_the_log_follows_renames_but_a_transfer_reveals_nothing(here: WebS
     await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
     await here.create("acme/web")
     await here.service.edits.edit(Credential.of(ada.token), {"acme/web": {"about": "first"}})
-    await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/", ["acme/web"], None)
+    await here.service.hooks.add(
+        Credential.of(ada.token), "ci", "https://ci.example.org/", ["acme/web"], None
+    )
     await rename("acme/web", "acme/site")
     await here.create("acme/web", about="of a namesake")
     await here.service.owners.rename("acme", "corp", by=OPERATOR)
     await here.service.owners.rename("ada", "adele", by=OPERATOR)
-    for query in ("account=adele", "account=ada", "record=corp/site", "record=acme/site", "record=corp", "record=acme"):
-        assert {("ada/browser", "acme/web"), ("ada/browser", "hook:ci")} <= {*await entries(ada, query)}, query
+    for query in (
+        "account=adele",
+        "account=ada",
+        "record=corp/site",
+        "record=acme/site",
+        "record=corp",
+        "record=acme",
+    ):
+        assert {("ada/browser", "acme/web"), ("ada/browser", "hook:ci")} <= {
+            *await entries(ada, query)
+        }, query
     assert "namesake" not in await ada.reads("/-/admin/log?record=corp/site")
-    rest = await ask(ada.app, "GET", "/access/log?account=adele", headers={"Authorization": f"Bearer {ada.token}"})
-    assert ("ada/browser", "acme/web") in [(each["actor"], each["record"]) for each in rest.json["changes"]]
+    rest = await ask(
+        ada.app,
+        "GET",
+        "/access/log?account=adele",
+        headers={"Authorization": f"Bearer {ada.token}"},
+    )
+    assert ("ada/browser", "acme/web") in [
+        (each["actor"], each["record"]) for each in rest.json["changes"]
+    ]
 
     await rename("corp/site", "eve/site")
     assert {record for _, record in await entries(eve)} == {"eve", "eve/site"}

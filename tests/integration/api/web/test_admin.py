@@ -50,21 +50,66 @@ STEPS = (
     Step(BOB, {"do": "demote"}, False, lambda now: not now.user("bob").admin),
     Step(BOB, {"do": "disable"}, False, lambda now: now.user("bob").disabled),
     Step(BOB, {"do": "enable"}, True, lambda now: not now.user("bob").disabled),
-    Step(BOB, {"do": "link", "issuer": "corp", "subject": "<b>"}, True, lambda now: now.user("bob").links == {"corp": "<b>"}),
+    Step(
+        BOB,
+        {"do": "link", "issuer": "corp", "subject": "<b>"},
+        True,
+        lambda now: now.user("bob").links == {"corp": "<b>"},
+    ),
     Step(BOB, {"do": "unlink", "issuer": "corp"}, False, lambda now: not now.user("bob").links),
-    Step(BOB, {"do": "make", "name": "browser", "may": "all", "days": "7"}, True, lambda now: now.user("bob").tokens),
+    Step(
+        BOB,
+        {"do": "make", "name": "browser", "may": "all", "days": "7"},
+        True,
+        lambda now: now.user("bob").tokens,
+    ),
     Step(BOB, {"do": "revoke", "name": "browser"}, False, lambda now: not now.user("bob").tokens),
     Step(BOB, {"do": "key", "name": "laptop", "key": KEY}, True, lambda now: now.user("bob").keys),
     Step(BOB, {"do": "unkey", "name": "laptop"}, False, lambda now: not now.user("bob").keys),
     Step(GROUPS, {"do": "add", "name": "acme"}, True, lambda now: "acme" in now.records),
-    Step(ACME, {"do": "grant", "name": "bob", "role": "write"}, True, lambda now: now.members("acme") == {"bob": "write"}),
+    Step(
+        ACME,
+        {"do": "grant", "name": "bob", "role": "write"},
+        True,
+        lambda now: now.members("acme") == {"bob": "write"},
+    ),
     Step(ACME, {"do": "withdraw", "name": "bob"}, False, lambda now: not now.members("acme")),
-    Step(ACME, {"do": "creators", "to": "writers"}, True, lambda now: now.records["acme"].writers_create),
-    Step(SETTINGS, {"do": "grant", "name": "acme", "role": "read"}, True, lambda now: now.named("ada/web").grants),
-    Step(SETTINGS, {"do": "withdraw", "name": "acme"}, False, lambda now: not now.named("ada/web").grants),
-    Step(SETTINGS, {"do": "visibility", "to": "public"}, True, lambda now: now.named("ada/web").public),
-    Step(SETTINGS, {"do": "visibility", "to": "internal"}, True, lambda now: now.named("ada/web").internal),
-    Step(SETTINGS, {"do": "visibility", "to": "private"}, False, lambda now: now.named("ada/web").visibility == "private"),
+    Step(
+        ACME,
+        {"do": "creators", "to": "writers"},
+        True,
+        lambda now: now.records["acme"].writers_create,
+    ),
+    Step(
+        SETTINGS,
+        {"do": "grant", "name": "acme", "role": "read"},
+        True,
+        lambda now: now.named("ada/web").grants,
+    ),
+    Step(
+        SETTINGS,
+        {"do": "withdraw", "name": "acme"},
+        False,
+        lambda now: not now.named("ada/web").grants,
+    ),
+    Step(
+        SETTINGS,
+        {"do": "visibility", "to": "public"},
+        True,
+        lambda now: now.named("ada/web").public,
+    ),
+    Step(
+        SETTINGS,
+        {"do": "visibility", "to": "internal"},
+        True,
+        lambda now: now.named("ada/web").internal,
+    ),
+    Step(
+        SETTINGS,
+        {"do": "visibility", "to": "private"},
+        False,
+        lambda now: now.named("ada/web").visibility == "private",
+    ),
     Step(HOOKS, HOOK, True, lambda now: [each.format for each in now.hooks.values()] == ["slack"]),
     Step(HOOKS, {"do": "hook", "name": "ci"}, False, lambda now: not now.hooks),
     Step(ACME, {"do": "remove"}, True, lambda now: now.records["acme"] == Removed()),
@@ -83,16 +128,25 @@ async def test_each_form_checks_permission_origin_and_confirmation(here: WebSite
     weak = await here.account("boss", admin=True, may="write", token="weak")
     for step in STEPS:
         before = here.service.access.state.records
-        assert (await confirm(boss, step.path, step.fields, origin="http://127.0.0.1:3002")).status == 403
+        assert (
+            await confirm(boss, step.path, step.fields, origin="http://127.0.0.1:3002")
+        ).status == 403
         for other in (here.stranger(), eve, weak):
-            assert (await confirm(other, step.path, step.fields)).status in (401, 403, 404, 422), step
+            assert (await confirm(other, step.path, step.fields)).status in (401, 403, 404, 422), (
+                step
+            )
         asked = await boss.post(step.path, step.fields)
         assert f'action="{step.path}#{step.fields["do"]}"' in asked.body.decode(), step
         assert (b'name="token"' in asked.body) == step.needs_token, step
         if step.needs_token:
-            assert (await boss.post(step.path, {**step.fields, "sure": "yes", "token": weak.token})).status == 403, step
+            assert (
+                await boss.post(step.path, {**step.fields, "sure": "yes", "token": weak.token})
+            ).status == 403, step
         assert (await records(here)).records == before, step
-        answer = await boss.post(step.path, {**step.fields, "sure": "yes", "token": boss.token if step.needs_token else ""})
+        answer = await boss.post(
+            step.path,
+            {**step.fields, "sure": "yes", "token": boss.token if step.needs_token else ""},
+        )
         assert answer.status in (201, 303), (step, words(answer))
         assert step.done(await records(here)), step
         if answer.status == 303:
@@ -104,7 +158,9 @@ async def test_each_form_checks_permission_origin_and_confirmation(here: WebSite
 
 async def test_a_refused_form_shows_the_reason_and_keeps_the_input(here: WebSite) -> None:
     boss = await here.account("boss", admin=True)
-    await here.edit({"bob": {"kind": "user"}, "acme": {"kind": "group"}, "ada": {"links": {"corp": "taken"}}})
+    await here.edit(
+        {"bob": {"kind": "user"}, "acme": {"kind": "group"}, "ada": {"links": {"corp": "taken"}}}
+    )
     before = here.service.access.state.records
     for path, fields, typed, said in (
         (ACCOUNTS, {"do": "add"}, {"name": "bob"}, "already exists"),
@@ -119,20 +175,30 @@ async def test_a_refused_form_shows_the_reason_and_keeps_the_input(here: WebSite
     ):
         answer = await confirm(boss, path, fields | typed)
         values = {unescape(each) for each in re.findall(r'value="([^"]*)"', answer.body.decode())}
-        assert (answer.status in (409, 422), said in words(answer), {*typed.values()} <= values) == (True,) * 3, words(answer)
+        assert (
+            answer.status in (409, 422),
+            said in words(answer),
+            {*typed.values()} <= values,
+        ) == (True,) * 3, words(answer)
     assert (await confirm(boss, f"{ACCOUNTS}/acme", {"do": "remove"})).status == 404
     assert (await records(here)).records == before
 
 
 async def test_a_group_admin_manages_only_the_members_of_that_group(here: WebSite) -> None:
     ada = await here.account("ada")
-    await here.edit({"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"ada": "admin"}}})
+    await here.edit(
+        {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"ada": "admin"}}}
+    )
     await here.edit({"hidden": {"kind": "group", "members": {"ada": "write"}}})
     assert re.search(r"1 group.* acme 1 member$", await ada.reads(GROUPS))
     assert (await confirm(ada, ACME, {"do": "grant", "name": "bob", "role": "read"})).status == 303
-    assert (await confirm(ada, f"{GROUPS}/hidden", {"do": "grant", "name": "ada", "role": "admin"})).status == 404
+    assert (
+        await confirm(ada, f"{GROUPS}/hidden", {"do": "grant", "name": "ada", "role": "admin"})
+    ).status == 404
     assert (await confirm(ada, ACME, {"do": "remove"})).status == 403
-    assert (await confirm(ada, ACME, {"do": "withdraw", "name": "ada"})).headers["location"] == GROUPS
+    assert (await confirm(ada, ACME, {"do": "withdraw", "name": "ada"})).headers[
+        "location"
+    ] == GROUPS
     assert (await records(here)).members("acme") == {"bob": "read"}
 
 
@@ -162,26 +228,48 @@ async def test_long_lists_are_paged(here: WebSite, monkeypatch: pytest.MonkeyPat
     for path, query in ((ACCOUNTS, "?q=item"), (ACME, ""), (SETTINGS, ""), (HOOKS, "")):
         first = (await boss.get(path + query)).body.decode()
         second = (await boss.get(path + unescape(following.findall(first)[0]))).body.decode()
-        listed = [sorted({*re.findall(r'(?:value="|accounts/)(item\d)', page)}) for page in (first, second)]
+        listed = [
+            sorted({*re.findall(r'(?:value="|accounts/)(item\d)', page)})
+            for page in (first, second)
+        ]
         assert listed == [["item1", "item2"], ["item3"]], path
         assert not re.search(r'rel="next" href="\?(?!permissions)', second), path
 
 
-async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(owners, "EXAMINED_MAX", 100)
     boss = await here.account("boss", admin=True)
     roles = {f"item{number:03}": "read" for number in range(120)}
     await here.edit({name: {"kind": "user"} for name in roles})
     await here.edit({"acme": {"kind": "group", "members": roles}, "ada/web": {"grants": roles}})
     for number in range(3):
-        await here.service.edits.create_token(OPERATOR, TokenRequest("ada/web", f"Job{number}", "read", None, False))
+        await here.service.edits.create_token(
+            OPERATOR, TokenRequest("ada/web", f"Job{number}", "read", None, False)
+        )
     for page, name in ((ACME, "members"), (SETTINGS, "grants"), (ACCOUNTS, "names")):
-        for start, first in (("", 0), ("item050", 50), ("ITEM1", 100), ("%25%20%00/%C3%BC", 0), ("z", 120)):
-            shown = re.findall(r'(?:value="|accounts/)(item\d+)', (await boss.get(f"{page}?{name}_from={start}")).body.decode())
+        for start, first in (
+            ("", 0),
+            ("item050", 50),
+            ("ITEM1", 100),
+            ("%25%20%00/%C3%BC", 0),
+            ("z", 120),
+        ):
+            shown = re.findall(
+                r'(?:value="|accounts/)(item\d+)',
+                (await boss.get(f"{page}?{name}_from={start}")).body.decode(),
+            )
             assert shown[:40] == [*roles][first:][:40], (page, start)
             assert len(shown) <= page_request.PAGE_ROWS
-    assert re.findall(r"Job\d(?= read ·)", await boss.reads(f"{SETTINGS}?tokens_from=Job1")) == ["Job1", "Job2"]
-    for start, expected in (("item119", ["item119", "Job0", "Job1", "Job2"]), ("/2Job1", ["Job1", "Job2"])):
+    assert re.findall(r"Job\d(?= read ·)", await boss.reads(f"{SETTINGS}?tokens_from=Job1")) == [
+        "Job1",
+        "Job2",
+    ]
+    for start, expected in (
+        ("item119", ["item119", "Job0", "Job1", "Job2"]),
+        ("/2Job1", ["Job1", "Job2"]),
+    ):
         text = await boss.reads(f"{SETTINGS}?permissions_from={start}")
         assert re.findall(r"(\w+) read (?:granted|repository token)", text) == expected
     assert "No matches so far" in await boss.reads(f"{ACCOUNTS}?q=119")
@@ -190,11 +278,15 @@ async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(here: WebSi
     fields = {"do": "withdraw", "name": "item100"}
     for answer in (await boss.get(address), await boss.post(address, fields)):
         assert f'action="{address}#withdraw"' in answer.body.decode()
-    assert (await boss.post(address, {**fields, "sure": "1"})).headers["location"] == f"{address}&done=withdraw#withdraw"
+    assert (await boss.post(address, {**fields, "sure": "1"})).headers[
+        "location"
+    ] == f"{address}&done=withdraw#withdraw"
 
 
 async def test_an_open_cluster_has_no_administration_pages(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
         assert b"/-/admin" not in (await here.stranger().get("/")).body
-        assert [(await here.stranger().get(path)).status for path in (ACCOUNTS, GROUPS, HOOKS)] == [404] * 3
+        assert [(await here.stranger().get(path)).status for path in (ACCOUNTS, GROUPS, HOOKS)] == [
+            404
+        ] * 3
         assert (await here.stranger().post(ACCOUNTS, {"do": "add", "name": "bob"})).status == 404

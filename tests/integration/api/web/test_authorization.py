@@ -46,7 +46,17 @@ SIGNED_IN = {
 ADMINS = {"/settings": 200, f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
-OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/trash", "/-/account", "/-/cluster", "/-/push/20260101-0")
+OF_THE_SITE = (
+    "/",
+    "/?q=e",
+    "/acme",
+    "/-/sign-in",
+    "/-/new",
+    "/-/trash",
+    "/-/account",
+    "/-/cluster",
+    "/-/push/20260101-0",
+)
 OF_THE_SITE += ("/-/sign-in/corp", "/-/sign-in/corp/callback")
 ADMINISTRATION = {
     # Maps each page to the viewers who may see it, and to the HTTP status that other accounts get.
@@ -60,7 +70,8 @@ ADMINISTRATION = {
 }
 
 ROLES = {
-    # Maps each viewer to the pages they may see in the public repository and in the private repository.
+    # Maps each viewer to the pages they may see in the public repository and in the private
+    # repository.
     "stranger": (OPEN, {}),
     "eve": (OPEN | SIGNED_IN, {}),
     "reader": (OPEN | SIGNED_IN, OPEN | SIGNED_IN),
@@ -77,13 +88,18 @@ class SiteWithViewers:
 
 
 async def populate(here: WebSite) -> SiteWithViewers:
-    viewers = {name: await here.account(name, admin=name == "boss") for name in ("eve", "reader", "owner", "boss")}
+    viewers = {
+        name: await here.account(name, admin=name == "boss")
+        for name in ("eve", "reader", "owner", "boss")
+    }
     await here.edit({"acme": {"kind": "group", "members": {"owner": "admin"}}})
     for name, text, record in (
         ("acme/public", "the words", {"public": True}),
         ("acme/hidden", SECRET, {"grants": {"reader": "read"}}),
     ):
-        first = await here.create(name, {"README.md": text, "src/a.py": "a = 1\n"}, about=text, **record)
+        first = await here.create(
+            name, {"README.md": text, "src/a.py": "a = 1\n"}, about=text, **record
+        )
         await here.commit(name, {"b": text}, text, "topic", onto=first)
     viewers["stranger"] = here.stranger()
     viewers["operator"] = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
@@ -97,7 +113,11 @@ async def world(tmp_path: Path, unpaced_queries: None) -> AsyncIterator[SiteWith
 
 
 def whole(answer: Answer) -> tuple[object, ...]:
-    return answer.status, answer.body, {name: value for name, value in answer.headers.items() if name != "x-request-id"}
+    return (
+        answer.status,
+        answer.body,
+        {name: value for name, value in answer.headers.items() if name != "x-request-id"},
+    )
 
 
 async def check(viewer: Visitor, role: str) -> None:
@@ -109,37 +129,55 @@ async def check(viewer: Visitor, role: str) -> None:
             if not allowed:
                 assert whole(answer) == nothing, (role, path)
             else:
-                assert answer.status == (status if path in allowed else 401 if role == "stranger" else 403), (role, name, path)
+                assert answer.status == (
+                    status if path in allowed else 401 if role == "stranger" else 403
+                ), (role, name, path)
             assert whole(await viewer.get(f"/acme/absent{path}")) == nothing, (role, path)
     for path, (viewers, otherwise) in ADMINISTRATION.items():
-        assert (await viewer.get(path)).status == (200 if role in viewers else 401 if role == "stranger" else otherwise), path
+        assert (await viewer.get(path)).status == (
+            200 if role in viewers else 401 if role == "stranger" else otherwise
+        ), path
     for path in OF_THE_SITE:
         body = (await viewer.get(path)).body
-        assert ROLES[role][1] or not re.search(rb"acme/(</span>)?hidden|" + SECRET.encode(), body), (role, path)
+        assert ROLES[role][1] or not re.search(
+            rb"acme/(</span>)?hidden|" + SECRET.encode(), body
+        ), (role, path)
 
 
 def test_the_permission_table_covers_every_url() -> None:
     paths = (*(f"/acme/web{path}" for path in OF_A_REPOSITORY), *OF_THE_SITE, *ADMINISTRATION)
     met = {found[0] for path in paths if (found := addresses.find("GET", path.partition("?")[0]))}
-    assert [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in met] == []
+    assert [
+        each.pattern.pattern
+        for each in addresses.ADDRESSES
+        if each.method == "GET" and each not in met
+    ] == []
 
 
-async def test_cached_and_uncached_pages_follow_the_permission_table(world: SiteWithViewers) -> None:
+async def test_cached_and_uncached_pages_follow_the_permission_table(
+    world: SiteWithViewers,
+) -> None:
     for role in reversed(ROLES):  # privileged viewers go first and fill the cache
         await check(world.viewers[role], role)
 
 
-async def test_an_expired_or_revoked_session_is_treated_as_anonymous(world: SiteWithViewers) -> None:
+async def test_an_expired_or_revoked_session_is_treated_as_anonymous(
+    world: SiteWithViewers,
+) -> None:
     here = world.here
     reader = world.viewers["reader"]
     await check(reader, "reader")
     long_ago_s = here.cluster[A].clock.wall_ms() // 1000 - sessions.ACCOUNT_S - 1
-    old = sessions.begin(Credential.of(reader.token), "gitquorum", A, long_ago_s, here.cluster.signers[A].sign)
+    old = sessions.begin(
+        Credential.of(reader.token), "gitquorum", A, long_ago_s, here.cluster.signers[A].sign
+    )
     await check(Visitor(reader.app, old), "stranger")
     yesterday = (here.service.access.now.date() - timedelta(days=1)).isoformat()
     await here.edit({"reader": {"tokens": {"browser": None}}, "owner": {"disabled": True}})
     await here.edit({"boss": {"tokens": {"browser": {"ends": yesterday}}}})
-    await asyncio.gather(*(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss")))
+    await asyncio.gather(
+        *(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss"))
+    )
 
 
 async def test_revoking_a_token_clears_the_browsers_session_cookie(world: SiteWithViewers) -> None:
@@ -148,20 +186,33 @@ async def test_revoking_a_token_clears_the_browsers_session_cookie(world: SiteWi
         assert "set-cookie" not in (await visitor.get("/")).headers
     await world.here.edit({"reader": {"tokens": {"browser": None}}})
     for path in ("/", "/acme/hidden", "/acme/absent"):
-        assert re.match(r'gitquorum="";.* Max-Age=0; Path=/;', (await reader.get(path)).headers["set-cookie"])
+        assert re.match(
+            r'gitquorum="";.* Max-Age=0; Path=/;', (await reader.get(path)).headers["set-cookie"]
+        )
     assert (await reader.post("/-/sign-in", {"token": world.viewers["owner"].token})).status == 303
     assert (await reader.get("/acme/hidden")).status == 200
 
 
 async def test_revoking_a_permission_immediately_hides_cached_pages(world: SiteWithViewers) -> None:
     reader = world.viewers["reader"]
-    tags = {path: (await reader.get(path)).headers["etag"] for path in ("/acme/hidden/log", "/acme/hidden/raw/main:README.md")}
-    assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [304, 304]
+    tags = {
+        path: (await reader.get(path)).headers["etag"]
+        for path in ("/acme/hidden/log", "/acme/hidden/raw/main:README.md")
+    }
+    assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [
+        304,
+        304,
+    ]
     await world.here.edit({"acme/hidden": {"grants": None}})
-    assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [404, 404]
+    assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [
+        404,
+        404,
+    ]
 
 
-async def test_a_page_is_withheld_if_permission_is_revoked_during_rendering(world: SiteWithViewers) -> None:
+async def test_a_page_is_withheld_if_permission_is_revoked_during_rendering(
+    world: SiteWithViewers,
+) -> None:
     workers = world.here.workers[A]
     run = workers.run
 
@@ -173,7 +224,9 @@ async def test_a_page_is_withheld_if_permission_is_revoked_during_rendering(worl
     assert (await world.viewers["reader"].get("/acme/hidden")).status == 404
 
 
-async def test_a_reused_name_shows_no_content_of_the_deleted_repository(world: SiteWithViewers) -> None:
+async def test_a_reused_name_shows_no_content_of_the_deleted_repository(
+    world: SiteWithViewers,
+) -> None:
     here = world.here
     boss = world.viewers["boss"]
     commit = re.search(r"/commit/(\w{40})", (await boss.get("/acme/hidden")).body.decode())[1]  # type: ignore[index]
@@ -190,10 +243,18 @@ async def test_a_reused_name_shows_no_content_of_the_deleted_repository(world: S
 async def test_tokens_are_accepted_for_downloads_but_not_for_pages(world: SiteWithViewers) -> None:
     app = world.here.apps[A]
     bearer = {"Authorization": f"Bearer {world.viewers['reader'].token}"}
-    assert (await ask(app, "GET", "/acme/hidden/raw/main:README.md", headers=bearer)).body == SECRET.encode()
-    assert (await ask(app, "GET", "/acme/public/raw/main:README.md", headers={"Authorization": "Bearer x"})).status == 401
+    assert (
+        await ask(app, "GET", "/acme/hidden/raw/main:README.md", headers=bearer)
+    ).body == SECRET.encode()
+    assert (
+        await ask(
+            app, "GET", "/acme/public/raw/main:README.md", headers={"Authorization": "Bearer x"}
+        )
+    ).status == 401
     assert (await world.here.stranger().get("/acme/hidden", **bearer)).status == 404
-    assert (await ask(app, "GET", "/acme/public")).json["type"] == "/problems/no-such-path", "no browser: as before"
+    assert (await ask(app, "GET", "/acme/public")).json["type"] == "/problems/no-such-path", (
+        "no browser: as before"
+    )
 
 
 async def test_a_partitioned_node_eventually_admits_only_operators(tmp_path: Path) -> None:
@@ -205,21 +266,34 @@ async def test_a_partitioned_node_eventually_admits_only_operators(tmp_path: Pat
         assert "This node cannot reach a majority" in await viewers["reader"].reads("/acme/hidden")
         while here.service.access.known:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
-        paths = ["/", *(f"/{name}{path}" for name in ("acme/public", "acme/hidden", "acme/absent") for path in OF_A_REPOSITORY)]
+        paths = [
+            "/",
+            *(
+                f"/{name}{path}"
+                for name in ("acme/public", "acme/hidden", "acme/absent")
+                for path in OF_A_REPOSITORY
+            ),
+        ]
         for answer in await asyncio.gather(
             *(viewers[role].get(path) for role in ROLES if role != "operator" for path in paths)
         ):
             assert answer.status == 503
-            assert re.fullmatch(r".*no majority for \d+ s and cannot check permissions.*gitquorum open.*", words(answer))
+            assert re.fullmatch(
+                r".*no majority for \d+ s and cannot check permissions.*gitquorum open.*",
+                words(answer),
+            )
         assert (await viewers["stranger"].get("/-/sign-in")).status == 200
         assert SECRET in await viewers["operator"].reads("/acme/hidden")
         here.cluster.network.cut = set()
 
 
-async def test_an_open_cluster_is_labeled_as_open_and_checks_the_host_header(tmp_path: Path) -> None:
+async def test_an_open_cluster_is_labeled_as_open_and_checks_the_host_header(
+    tmp_path: Path,
+) -> None:
     async with site(tmp_path, access="open") as here:
         await here.create("acme/web", {"a": "a\n"})
-        assert "Authentication is off: anyone who can reach this port has full access" in await here.stranger().reads(
-            "/acme/web/blame/main:a"
+        assert (
+            "Authentication is off: anyone who can reach this port has full access"
+            in await here.stranger().reads("/acme/web/blame/main:a")
         )
         assert (await here.stranger().get("/acme/web", Host="evil.example")).status == 421

@@ -21,19 +21,38 @@ async def test_revision_names_resolve_as_they_do_in_git(tmp_path):
         you = here.stranger()
         first = await here.create(WEB, {"V": "tagged", "a:b": "colon"})
         refs = "".join(f"reset refs/tags/{name}\nfrom {first}\n\n" for name in ("1.0", "main"))
-        refs += "".join(f"reset refs/heads/{name}\nfrom refs/heads/main\n\n" for name in ("1.0", "tag", "refs", "tags/1.0"))
+        refs += "".join(
+            f"reset refs/heads/{name}\nfrom refs/heads/main\n\n"
+            for name in ("1.0", "tag", "refs", "tags/1.0")
+        )
         await here.commit(WEB, {"V": "later"}, more=refs.encode())
-        for name in ("1.0", "tags/1.0", "heads/1.0", "refs/tags/1.0", "refs/heads/1.0", "main", first.upper()):
-            with tarfile.open(fileobj=io.BytesIO((await you.get(f"/{WEB}/archive/{name}.tar.gz")).body)) as tar:
-                assert tar.extractfile(tar.getnames()[1]).read() == git("show", f"{name}:V", cwd=here.client(WEB)), name
+        for name in (
+            "1.0",
+            "tags/1.0",
+            "heads/1.0",
+            "refs/tags/1.0",
+            "refs/heads/1.0",
+            "main",
+            first.upper(),
+        ):
+            with tarfile.open(
+                fileobj=io.BytesIO((await you.get(f"/{WEB}/archive/{name}.tar.gz")).body)
+            ) as tar:
+                assert tar.extractfile(tar.getnames()[1]).read() == git(
+                    "show", f"{name}:V", cwd=here.client(WEB)
+                ), name
         for place in ("tag/1.0/V", "refs/tags/1.0/V", "1.0/V", f"commit/{first}/V"):
             assert (await you.get(f"/{WEB}/raw/{place}")).body == b"tagged", place
         for place in ("branch/1.0/V", "branch/main/V", "refs/heads/1.0/V", "HEAD:V", "tag/V"):
             assert (await you.get(f"/{WEB}/raw/{place}")).body == b"later", place
         assert (await you.get(f"/{WEB}/raw/branch/main/a:b")).body == b"colon"
         for kind, text in (("tag", "tagged"), ("branch", "later")):
-            assert text in await you.reads((await you.get(f"/{WEB}/src/{kind}/1.0/V")).headers["location"])
-        assert (await you.get(f"/{WEB}/src/tag/refs/V")).status == 404, "only a branch has that name"
+            assert text in await you.reads(
+                (await you.get(f"/{WEB}/src/{kind}/1.0/V")).headers["location"]
+            )
+        assert (await you.get(f"/{WEB}/src/tag/refs/V")).status == 404, (
+            "only a branch has that name"
+        )
         for page in ("", "/refs"):
             body = (await you.get(f"/{WEB}{page}")).body
             assert b"/files/refs/heads/1.0:" in body
@@ -44,19 +63,40 @@ async def test_a_token_is_accepted_in_every_authorization_format(tmp_path):
     async with site(tmp_path) as here:
         ada = await here.account("ada")
         await here.create(WEB, {"a": "1"})
-        paths = f"/{WEB}/raw/main:a", f"/{WEB}/archive/main.zip", f"/{WEB}/commit/main.patch", f"/repos/{WEB}"
-        forms = [basic(pair.format(ada.token)) for pair in ("ci:{}", ":{}", "{}:", "{}:x-oauth-basic", "{}:x")]
-        forms += [{"Authorization": f"token {ada.token}"}, [("Authorization", f"Bearer {ada.token}")] * 2]
+        paths = (
+            f"/{WEB}/raw/main:a",
+            f"/{WEB}/archive/main.zip",
+            f"/{WEB}/commit/main.patch",
+            f"/repos/{WEB}",
+        )
+        forms = [
+            basic(pair.format(ada.token))
+            for pair in ("ci:{}", ":{}", "{}:", "{}:x-oauth-basic", "{}:x")
+        ]
+        forms += [
+            {"Authorization": f"token {ada.token}"},
+            [("Authorization", f"Bearer {ada.token}")] * 2,
+        ]
         for headers in forms:
             for path in (*paths, f"/{WEB}.git/info/refs?service=git-upload-pack"):
-                assert (await ask(ada.app, "GET", path, headers=headers)).status == 200, (path, headers)
+                assert (await ask(ada.app, "GET", path, headers=headers)).status == 200, (
+                    path,
+                    headers,
+                )
         for path in paths:
-            assert (await ask(ada.app, "GET", path, headers={"PRIVATE-TOKEN": ada.token})).status == 200
+            assert (
+                await ask(ada.app, "GET", path, headers={"PRIVATE-TOKEN": ada.token})
+            ).status == 200
             assert (await ask(ada.app, "GET", path, headers=basic("ci:wrong"))).status == 401
         for browser in ({"Origin": "null"}, {"Sec-Fetch-Site": "cross-site"}):
-            assert (await ask(ada.app, "DELETE", f"/repos/{WEB}", headers=forms[0] | browser)).status == 400
+            assert (
+                await ask(ada.app, "DELETE", f"/repos/{WEB}", headers=forms[0] | browser)
+            ).status == 400
         for headers in ({}, {"Accept": "text/html, image/gif", "User-Agent": "Java/21"}):
-            private, absent = [await ask(ada.app, "GET", f"/{name}/raw/main:a", headers=headers) for name in (WEB, "ada/no")]
+            private, absent = [
+                await ask(ada.app, "GET", f"/{name}/raw/main:a", headers=headers)
+                for name in (WEB, "ada/no")
+            ]
             assert private.status == 401
             assert private.headers["www-authenticate"] == 'Basic realm="gitquorum"'
             assert absent.status == 401
@@ -79,8 +119,13 @@ async def test_anonymous_downloads_of_public_archives_are_rate_limited(tmp_path,
 async def test_the_response_to_go_get_does_not_reveal_whether_a_repository_exists(tmp_path):
     async with site(tmp_path) as here:
         for package in ("", "/v2", "/raw/sub", "/settings"):
-            answer = await ask(here.stranger().app, "GET", f"/{WEB}{package}?go-get=1", headers={"Host": HOST})
-            assert f'name="go-import" content="{HOST}/{WEB} git http://{HOST}/{WEB}.git"' in answer.body.decode()
+            answer = await ask(
+                here.stranger().app, "GET", f"/{WEB}{package}?go-get=1", headers={"Host": HOST}
+            )
+            assert (
+                f'name="go-import" content="{HOST}/{WEB} git http://{HOST}/{WEB}.git"'
+                in answer.body.decode()
+            )
 
 
 async def test_urls_stay_correct_if_an_owner_is_named_like_the_path_prefix(tmp_path):

@@ -37,10 +37,13 @@ async def listed(visitor: Visitor, path: str = "/-/cluster") -> list[str]:
 
 
 async def refuse(here: WebSite, ref: str) -> str:
-    """Makes a push that is rejected because it expects the wrong old value. Returns the URL of the push's page."""
+    """Makes a push that is rejected because it expects the wrong old value.
+    Returns the URL of the push's page."""
     pack = git("pack-objects", "--quiet", "--stdout", cwd=here.client(str(WEB)), stdin=b"")
     tip = git("rev-parse", "main", cwd=here.client(str(WEB))).decode().strip()
-    outcome = await push_to(here.service, WEB, [Command(ref, Oid("1" * 40), Oid(tip))], pack, by=OPERATOR)
+    outcome = await push_to(
+        here.service, WEB, [Command(ref, Oid("1" * 40), Oid(tip))], pack, by=OPERATOR
+    )
     assert outcome.kind is OutcomeKind.REJECTED
     return f"/-/push/{outcome.txn}"
 
@@ -55,8 +58,13 @@ async def test_the_cluster_page_shows_different_details_to_each_role(here: WebSi
     await until(lambda: bool(here.service.overview.largest()), every_s=0.05)
     assert await here.stranger().reads("/-/cluster") == "Accepting pushes. Sign in to see more."
     own, other, everything = [await each.reads("/-/cluster") for each in (ada, bob, root)]
-    assert all("1 of 1 node is reachable, 1 is needed" in each and "2 changes a minute" in each for each in (own, other))
-    assert all(words in own for words in ("ada/Web main ✓ committed", "ada/Web created", "✗ refused"))
+    assert all(
+        "1 of 1 node is reachable, 1 is needed" in each and "2 changes a minute" in each
+        for each in (own, other)
+    )
+    assert all(
+        words in own for words in ("ada/Web main ✓ committed", "ada/Web created", "✗ refused")
+    )
     assert b"ada/" not in (await bob.get("/-/cluster")).body.lower()
     for words in ("its history differs", " free", "Largest repositories"):
         assert words in everything, words
@@ -76,7 +84,10 @@ async def test_a_hidden_push_looks_like_a_nonexistent_one(here: WebSite) -> None
         assert (await ada.get(address)).status == 200
         assert (await bob.get(address)).body == nothing.body, address
     assert (await bob.get("/-/push/no%20id")).body == nothing.body
-    assert [(await here.stranger().get(address)).status for address in (addresses[0], ABSENT)] == [401, 401]
+    assert [(await here.stranger().get(address)).status for address in (addresses[0], ABSENT)] == [
+        401,
+        401,
+    ]
 
 
 async def test_pushes_are_hidden_from_a_user_whose_grant_was_revoked(here: WebSite) -> None:
@@ -131,15 +142,27 @@ async def test_every_node_shows_the_verified_details_of_a_push(tmp_path: Path) -
         assert (await elsewhere.get("/ada/Web/pushes")).status == 200
         for visitor in (ada, elsewhere):
             said = await visitor.reads(address)
-            assert all(words in said for words in ("Push to ada/Web", "committed as version 2", "node-1 ✓ yes", "prepare"))
+            assert all(
+                words in said
+                for words in (
+                    "Push to ada/Web",
+                    "committed as version 2",
+                    "node-1 ✓ yes",
+                    "prepare",
+                )
+            )
             assert b"<rect" in (await visitor.get(address)).body
         assert "Signatures verified" in await ada.reads(address)
         created, entry = await here.service.inspector.history(WEB, 0, 2)
         forged = replace(entry.certificate, decision=created.certificate.decision)
-        assert "signature of node-1 is wrong" in await here.service.overview.flaw(replace(entry, certificate=forged))
+        assert "signature of node-1 is wrong" in await here.service.overview.flaw(
+            replace(entry, certificate=forged)
+        )
 
 
-async def test_a_transaction_url_shows_the_outcome_even_if_no_node_recorded_it(here: WebSite) -> None:
+async def test_a_transaction_url_shows_the_outcome_even_if_no_node_recorded_it(
+    here: WebSite,
+) -> None:
     ada = await here.account("ada")
     await here.create("ada/Web", {"a": "1"})
     assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")
@@ -156,7 +179,10 @@ async def test_without_a_majority_the_push_page_lists_the_missing_nodes(tmp_path
         assert outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED)
         assert (await listed(operator))[0] == f"/-/push/{outcome.txn}"
         said = await operator.reads(f"/-/push/{outcome.txn}")
-        assert all(words in said for words in ("Deletion of ada/Web", "node-2 ! no answer", "node-3 ! no answer"))
+        assert all(
+            words in said
+            for words in ("Deletion of ada/Web", "node-2 ! no answer", "node-3 ! no answer")
+        )
         assert ("outcome unknown" in said) == (outcome.kind is OutcomeKind.UNKNOWN)
         assert "node-3 ✗ does not answer" in await operator.reads("/ada/Web/pushes")
 
@@ -166,14 +192,23 @@ async def test_the_cluster_page_lists_the_nodes_even_if_history_is_unreadable(
 ) -> None:
     ada = await here.account("ada")
     root = await here.account("root", admin=True)
-    monkeypatch.setattr(here.cluster[A].runtime.storage.journal, "recent", AsyncMock(side_effect=StorageError("bob/x")))
+    monkeypatch.setattr(
+        here.cluster[A].runtime.storage.journal,
+        "recent",
+        AsyncMock(side_effect=StorageError("bob/x")),
+    )
     assert (await ada.reads("/-/cluster")).endswith("Pushes This node cannot list them now.")
     assert "cannot list them now: bob/x" in await root.reads("/-/cluster")
 
 
-async def test_a_name_does_not_make_a_repository_look_as_if_it_were_being_repaired(here: WebSite, monkeypatch) -> None:
+async def test_a_name_does_not_make_a_repository_look_as_if_it_were_being_repaired(
+    here: WebSite, monkeypatch
+) -> None:
     ada = await here.account("ada")
-    for error in (BeingRepaired("set aside"), ReadUnavailable("this node cannot write the files of acme/repair-kit now")):
+    for error in (
+        BeingRepaired("set aside"),
+        ReadUnavailable("this node cannot write the files of acme/repair-kit now"),
+    ):
         monkeypatch.setattr(cluster, "_page", Mock(side_effect=error))
         answer = await ada.get("/-/cluster")
         assert answer.status == 503
@@ -184,9 +219,13 @@ async def test_admins_see_all_webhooks_but_not_their_url_paths(tmp_path: Path) -
     async with site(tmp_path, hook_targets=("https://ci.example.org",)) as here:
         ada = await here.account("ada")
         root = await here.account("root", admin=True)
-        await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/secret", ["ada/*"])
+        await here.service.hooks.add(
+            Credential.of(ada.token), "ci", "https://ci.example.org/secret", ["ada/*"]
+        )
         await here.service.access.try_refresh()
-        assert "Webhooks Name Target State ci ada/* → https://ci.example.org ✓" in await root.reads("/-/cluster")
+        assert "Webhooks Name Target State ci ada/* → https://ci.example.org ✓" in await root.reads(
+            "/-/cluster"
+        )
         assert "Webhooks" not in await ada.reads("/-/cluster")
 
 
@@ -202,7 +241,9 @@ async def test_a_first_push_lists_the_new_default_branch_only_once(here: WebSite
     assert "ada/Web master ✓ committed" in await ada.reads("/-/cluster")
 
 
-async def test_an_operator_reloading_a_page_is_logged_once_a_minute(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_operator_reloading_a_page_is_logged_once_a_minute(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     operator = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
     with capture_logs() as logs:
         for path in ("/-/cluster", "/", "/-/cluster", "/", "/-/cluster"):

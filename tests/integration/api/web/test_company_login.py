@@ -1,4 +1,5 @@
-"""Company login in the browser, against a fake issuer that checks PKCE, the redirect URI and the client's secret."""
+"""Company login in the browser, against a fake issuer that checks PKCE, the redirect URI and the
+client's secret."""
 
 import re
 import tomllib
@@ -33,7 +34,9 @@ async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) 
         assert callback.startswith(f"{PUBLIC}/-/sign-in/corp/callback?")
         assert (await browser.send(callback)).headers["location"] == "/git/bob?q=a%26b"
         assert [await browser.account() for _ in range(3)] == ["bob"] * 3
-        assert (await browser.sign_in("/git/-/sign-in/corp?next=//elsewhere.invalid")).headers["location"] == "/git/"
+        assert (await browser.sign_in("/git/-/sign-in/corp?next=//elsewhere.invalid")).headers[
+            "location"
+        ] == "/git/"
         assert (await browser.send("/git/-/sign-in/ci")).status == 404
         await it.here.edit({"bob": {"links": None}})
         await it.here.cluster[B].service.access.refresh()
@@ -41,7 +44,9 @@ async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) 
         assert await browser.account() == ""
 
 
-async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_browser(tmp_path: Path) -> None:
+async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_browser(
+    tmp_path: Path,
+) -> None:
     async with world(tmp_path) as it:
         browser = it.browser()
         other = it.browser()
@@ -49,9 +54,13 @@ async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_brows
         assert "not started in" in words(await other.send(callback))
         own_state = (await other.callback()).partition("&")[2]
         assert "does not belong" in words(await other.send(callback))
-        assert "(invalid_grant)" in words(await other.send(f"{callback.partition('&')[0]}&{own_state}"))
+        assert "(invalid_grant)" in words(
+            await other.send(f"{callback.partition('&')[0]}&{own_state}")
+        )
         callback = await browser.callback()
-        assert "come from corp" in words(await browser.send(f"{callback}&iss=https://elsewhere.invalid"))
+        assert "come from corp" in words(
+            await browser.send(f"{callback}&iss=https://elsewhere.invalid")
+        )
         assert "(access_denied)" in words(await browser.send(f"{callback}&error=access_denied"))
         assert await browser.account() == ""
         assert await other.account() == ""
@@ -67,7 +76,9 @@ async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_brows
         assert await browser.account() == ""
 
 
-async def test_a_sign_in_is_refused_for_an_invalid_id_token_or_an_unusable_account(tmp_path: Path) -> None:
+async def test_a_sign_in_is_refused_for_an_invalid_id_token_or_an_unusable_account(
+    tmp_path: Path,
+) -> None:
     async with world(tmp_path) as it:
         for claims, said in (
             ({"nonce": "other"}, "for another sign-in"),
@@ -77,7 +88,10 @@ async def test_a_sign_in_is_refused_for_an_invalid_id_token_or_an_unusable_accou
             ({"iss": f"{it.corp.url}/ci"}, "not valid for this cluster"),
             ({"key": other_key(), "algorithm": "ES256"}, "not valid for this cluster"),
             ({"iat": 1, "exp": 2}, "has expired"),
-            ({"sub": "new one", "preferred_username": "carol", "groups": ["Staff"]}, "user link NAME corp 'new one'"),
+            (
+                {"sub": "new one", "preferred_username": "carol", "groups": ["Staff"]},
+                "user link NAME corp 'new one'",
+            ),
         ):
             assert said in await it.refusal(**claims)
         assert list(it.here.service.access.state.records) == ["bob"]
@@ -85,7 +99,9 @@ async def test_a_sign_in_is_refused_for_an_invalid_id_token_or_an_unusable_accou
         assert "the account bob is disabled" in await it.refusal()
 
 
-async def test_an_issuer_error_does_not_reveal_the_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_issuer_error_does_not_reveal_the_secret(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with world(tmp_path, client_secret=SECRET) as it:
         it.corp.methods = ["client_secret_post"]
         assert (await it.browser().sign_in()).status == 303
@@ -104,19 +120,45 @@ async def test_an_issuer_error_does_not_reveal_the_secret(tmp_path: Path, monkey
 
 async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_path: Path) -> None:
     async with world(tmp_path, create_accounts=True, groups=GROUPS) as it:
-        await it.here.edit({"ada": {"kind": "user", "admin": True}, "qa": {"kind": "group"}, "gone": {"kind": "user"}})
+        await it.here.edit(
+            {
+                "ada": {"kind": "user", "admin": True},
+                "qa": {"kind": "group"},
+                "gone": {"kind": "user"},
+            }
+        )
         await it.here.edit({"gone": None})
         await it.here.create("orphan/web")
         await it.here.create("bob/old")
         names = it.here.service.names
         access = it.here.service.access
         await names.set_trash_days(7, by=OPERATOR)
-        await names.rename(RepositoryName.parse("bob/old"), RepositoryName.new("moved/old"), by=OPERATOR)
-        await names.delete(await access.resolve(RepositoryName.parse("moved/old"), OPERATOR), by=OPERATOR, key=None)
-        assert [(key, each.name) for key, each in await names.trash(OPERATOR, "", 2)] == [("bob/old", "moved/old")]
+        await names.rename(
+            RepositoryName.parse("bob/old"), RepositoryName.new("moved/old"), by=OPERATOR
+        )
+        await names.delete(
+            await access.resolve(RepositoryName.parse("moved/old"), OPERATOR), by=OPERATOR, key=None
+        )
+        assert [(key, each.name) for key, each in await names.trash(OPERATOR, "", 2)] == [
+            ("bob/old", "moved/old")
+        ]
         it.corp.user_info, before = {"sub": "new"}, dict(it.here.service.access.state.records)
-        for name in ("ada", "Ada@example.org", "bob", "qa", "gone", "orphan", "moved", "acme", "admin", "git"):
-            assert re.search(r"the name \w+ is taken: .* user link", await it.refusal(sub="new", preferred_username=name))
+        for name in (
+            "ada",
+            "Ada@example.org",
+            "bob",
+            "qa",
+            "gone",
+            "orphan",
+            "moved",
+            "acme",
+            "admin",
+            "git",
+        ):
+            assert re.search(
+                r"the name \w+ is taken: .* user link",
+                await it.refusal(sub="new", preferred_username=name),
+            )
         for name in (None, "two words", 7):
             assert "no valid account name" in await it.refusal(sub="new", preferred_username=name)
         assert it.here.service.access.state.records == before
@@ -125,17 +167,23 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
             await browser.sign_in(sub="new", preferred_username=name, groups=["Staff"])
             assert await browser.account() == "carol"
             assert it.roles("carol") == {"acme": "read"}
-        last = (await it.here.service.access_log.page(0, 100, Consistency.LINEARIZABLE, 0)).changes[-1]
+        last = (await it.here.service.access_log.page(0, 100, Consistency.LINEARIZABLE, 0)).changes[
+            -1
+        ]
         assert last.name in ("carol", "acme")
         assert last.actor == "operator/sign-in-corp"
         await it.here.edit({"carol": {"admin": True}})
         unlink = {"do": "unlink", "issuer": "corp", "sure": "yes"}
-        assert "confirm with corp first" in words(await browser.send("/git/-/admin/accounts/bob", unlink))
+        assert "confirm with corp first" in words(
+            await browser.send("/git/-/admin/accounts/bob", unlink)
+        )
 
 
 async def test_a_sign_in_updates_only_the_groups_configured_for_the_issuer(tmp_path: Path) -> None:
     async with world(tmp_path, groups={**GROUPS, "Mistake": {"ada": "admin"}}) as it:
-        await it.here.edit({"ada": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}})
+        await it.here.edit(
+            {"ada": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}}
+        )
         for claim, roles in (
             (["Web team", "Staff", "Mistake", "qa"], {"acme": "write", "web": "admin"}),
             ("Staff", {"acme": "read"}),
@@ -152,7 +200,9 @@ async def test_a_sign_in_updates_only_the_groups_configured_for_the_issuer(tmp_p
         await it.browser().sign_in()
         await it.here.edit({"bob": {"disabled": True}})
         assert "is disabled" in await it.refusal(groups=["Staff"])
-        assert "user link" in await it.refusal(sub="new", preferred_username="carol", groups=["Staff"])
+        assert "user link" in await it.refusal(
+            sub="new", preferred_username="carol", groups=["Staff"]
+        )
         assert it.roles("bob") == {"qa": "read"}
         assert it.here.service.access.state.members("acme") == {}
 
@@ -165,7 +215,9 @@ async def test_a_company_login_user_signs_in_again_to_confirm_an_action(tmp_path
         form = {"do": "make", "name": "laptop", "may": "write", "days": "7", "token": ""}
         await bob.sign_in()
         await eve.sign_in(sub="00u2")
-        (link,) = re.findall(r'href="([^"]*)" target="_blank"', (await bob.send("/git/-/account")).body.decode())
+        (link,) = re.findall(
+            r'href="([^"]*)" target="_blank"', (await bob.send("/git/-/account")).body.decode()
+        )
         assert "prompt=login" in (await bob.send(link)).headers["location"]
         assert "nothing was confirmed" in words(await bob.sign_in(link, sub="00u2"))
         assert "Confirmed" in words(await eve.sign_in(link, sub="00u2"))
@@ -185,7 +237,11 @@ async def test_a_pasted_jwt_is_accepted_until_it_expires(tmp_path: Path) -> None
         await it.here.create("bob/web", jobs={"deploy": {"issuer": "corp", "sub": "job"}})
         browser = it.browser()
         form = {"do": "make", "name": "laptop", "may": "write", "days": "7"}
-        for claims, said in (({"sub": "job"}, "belongs to a CI job"), ({"sub": "new"}, "user link"), ({"exp": 2}, "expired")):
+        for claims, said in (
+            ({"sub": "job"}, "belongs to a CI job"),
+            ({"sub": "new"}, "user link"),
+            ({"exp": 2}, "expired"),
+        ):
             jwt = it.corp.signs(**{**browser.times(), **claims})
             assert said in words(await browser.send("/git/-/sign-in", {"token": jwt}))
         jwt = it.corp.signs(**browser.times(600))
@@ -196,7 +252,9 @@ async def test_a_pasted_jwt_is_accepted_until_it_expires(tmp_path: Path) -> None
         assert await browser.account() == ""
         levels = it.here.cluster[A].journal.levels
         levels.current = replace(levels.current, active=2)
-        assert "needs cluster level 3" in words(await browser.send("/git/-/sign-in", {"token": jwt}))
+        assert "needs cluster level 3" in words(
+            await browser.send("/git/-/sign-in", {"token": jwt})
+        )
         assert "needs cluster level 3" in words(await browser.send("/git/-/sign-in/corp"))
 
 
@@ -213,12 +271,17 @@ def test_issuer_options_are_validated() -> None:
     ):
         with pytest.raises(ValueError, match=said):
             Issuer(**plain, **options)
-    settings = {"issuers": [{**plain, "client_id": "web", "client_secret": SECRET, "groups": GROUPS}]}
+    settings = {
+        "issuers": [{**plain, "client_id": "web", "client_secret": SECRET, "groups": GROUPS}]
+    }
     assert tomllib.loads(settings_toml(settings, "a test")) == settings
 
 
-async def test_a_sign_in_follows_renames_that_the_configuration_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.repositories.owner_renames.WORK_S", 0.0)  # the renames stay unfinished
+async def test_a_sign_in_follows_renames_that_the_configuration_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The renames stay unfinished.
+    monkeypatch.setattr("node.service.repositories.owner_renames.WORK_S", 0.0)
     async with world(tmp_path, groups={**GROUPS, "Planned": {"later": "admin"}}) as it:
         browser = it.browser()
         rename = it.here.service.owners.rename

@@ -38,22 +38,28 @@ async def html(you: Visitor, path: str) -> str:
     return answer.body.decode()
 
 
-async def test_the_front_page_shows_files_their_last_changes_and_the_readme(here: WebSite, you: Visitor) -> None:
+async def test_the_front_page_shows_files_their_last_changes_and_the_readme(
+    here: WebSite, you: Visitor
+) -> None:
     await here.create(WEB)
     assert "git push -u origin HEAD:main" in await you.reads(f"/{WEB}")
-    await here.commit(WEB, {"README.md": "# Shop\nHello", "z/a.py": "1", "z/b.py": "1", "a": "1"}, "First")
+    await here.commit(
+        WEB, {"README.md": "# Shop\nHello", "z/a.py": "1", "z/b.py": "1", "a": "1"}, "First"
+    )
     await here.commit(WEB, {"z/b.py": "2"}, "Second")
     shown = await you.reads(f"/{WEB}")
     assert re.search(
-        r"git clone http://127.0.0.1:3001/acme/web.git.* z/ Second .* README.md First .* a First .* Shop Hello", shown
+        r"git clone http://127.0.0.1:3001/acme/web.git.* z/ Second .* README.md First .* a First .* Shop Hello",
+        shown,
     )
     assert re.search("a.py First .* b.py Second", await you.reads(f"/{WEB}/files/main:z/"))
 
 
 async def test_a_revision_is_never_interpreted_as_a_git_option(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "one"})
-    tags = b"tag v1\nfrom %b\ntagger A <a@b> 1 +0000\ndata 0\n\nreset refs/tags/feature/x\nfrom %b\n\n" % (
-        (first.encode(),) * 2
+    tags = (
+        b"tag v1\nfrom %b\ntagger A <a@b> 1 +0000\ndata 0\n\nreset refs/tags/feature/x\nfrom %b\n\n"
+        % ((first.encode(),) * 2)
     )
     second = await here.commit(WEB, {"a": "two"}, branch="feature/x", onto=first, more=tags)
     await here.commit(WEB, {"a": "spoof"}, branch=second[:20], onto=first)
@@ -101,7 +107,9 @@ async def test_alternative_urls_redirect_to_the_canonical_page(here: WebSite, yo
     assert (await you.get("/health")).json["ready"], "REST stays REST for a browser"
 
 
-async def test_the_most_recently_pushed_repository_is_listed_first(here: WebSite, you: Visitor) -> None:
+async def test_the_most_recently_pushed_repository_is_listed_first(
+    here: WebSite, you: Visitor
+) -> None:
     for number in range(52):
         await here.create(f"acme/r{number}")
     await here.commit("acme/r0", {"a": "1"})
@@ -129,11 +137,19 @@ import os
 """
 
 
-async def test_a_readme_runs_no_script_and_loads_nothing_external(here: WebSite, you: Visitor) -> None:
-    await here.create(WEB, {"docs/README.md": "\n" * 8000 + HOSTILE, "docs/img/logo.png": PNG, "x.md": "# Top"})
-    prose = (await html(you, "/files/main:docs")).partition("<article")[2].rpartition("</article>")[0]
+async def test_a_readme_runs_no_script_and_loads_nothing_external(
+    here: WebSite, you: Visitor
+) -> None:
+    await here.create(
+        WEB, {"docs/README.md": "\n" * 8000 + HOSTILE, "docs/img/logo.png": PNG, "x.md": "# Top"}
+    )
+    prose = (
+        (await html(you, "/files/main:docs")).partition("<article")[2].rpartition("</article>")[0]
+    )
     assert not re.search(
-        r"<(script|style|iframe|form|input|svg|time|/article|/main)|\b(on\w+|style|srcset)=|href=\"\s*java|\u202e", prose, re.I
+        r"<(script|style|iframe|form|input|svg|time|/article|/main)|\b(on\w+|style|srcset)=|href=\"\s*java|\u202e",
+        prose,
+        re.I,
     )
     assert re.findall(r'<img [^>]*src="([^"]*)"', prose) == [f"/{WEB}/raw/main:docs/img/logo.png"]
     assert re.findall(r' id="([^"]*)"', prose) == ["md-main"]
@@ -150,7 +166,9 @@ async def test_a_readme_runs_no_script_and_loads_nothing_external(here: WebSite,
     assert "unsafe" not in policy
 
 
-async def test_hostile_names_are_shown_literally_and_their_files_can_be_opened(here: WebSite, you: Visitor) -> None:
+async def test_hostile_names_are_shown_literally_and_their_files_can_be_opened(
+    here: WebSite, you: Visitor
+) -> None:
     names = [
         "<b>&\"'.txt",
         "a\u202egnp.exe",
@@ -164,14 +182,25 @@ async def test_hostile_names_are_shown_literally_and_their_files_can_be_opened(h
     ]
     await here.create(WEB)
     commit = await here.commit(
-        WEB, {name: f"file {number}\n" for number, name in enumerate(names)}, "<b>\u202e\x1b</b>", "<b>%41#"
+        WEB,
+        {name: f"file {number}\n" for number, name in enumerate(names)},
+        "<b>\u202e\x1b</b>",
+        "<b>%41#",
     )
     front = await html(you, "")
     links = re.findall(r'<td class="file"><a href="([^"]*)"', front)
     found = [await you.reads(link.replace("&#39;", "'")) for link in links]
-    assert sorted(re.search(r"file (\d)", each)[1] for each in found) == [*map(str, range(len(names)))]  # type: ignore[index]
+    assert sorted(re.search(r"file (\d)", each)[1] for each in found) == [
+        *map(str, range(len(names)))
+    ]  # type: ignore[index]
     others = [
-        await html(you, path) for path in ("/log/%3Cb%3E%2541%23:", "/refs", f"/commit/{commit}", f"/find/{commit}:?q=file")
+        await html(you, path)
+        for path in (
+            "/log/%3Cb%3E%2541%23:",
+            "/refs",
+            f"/commit/{commit}",
+            f"/find/{commit}:?q=file",
+        )
     ]
     for page in (front, *others):
         assert not re.search("<b>|[\u202e\x1b\x01\x00]", page)
@@ -190,7 +219,9 @@ async def test_the_file_page_handles_every_kind_of_file(here: WebSite, you: Visi
         "line": "x" * 10_000_000,
     }
     await here.create(WEB)
-    await here.commit(WEB, files, more=b"M 160000 %b sub\nM 120000 inline link\ndata 4\na.py\n" % (b"1" * 40))
+    await here.commit(
+        WEB, files, more=b"M 160000 %b sub\nM 120000 inline link\ndata 4\na.py\n" % (b"1" * 40)
+    )
     assert re.findall(r'"true"></a>(.*)\n</span>', await html(you, "/files/main:a.py")) == [
         '<span class="k">if</span> 1:',
         '  <span class="c">&#39;&#39;&#39;x</span>',
@@ -203,12 +234,16 @@ async def test_the_file_page_handles_every_kind_of_file(here: WebSite, you: Visi
         "big": "12 MB is stored by Git LFS",
         "line": "10 MB is too long",
     }
-    for name, wanted in (said | {"sub": "git submodule update", "link": "symbolic link to a.py"}).items():
+    for name, wanted in (
+        said | {"sub": "git submodule update", "link": "symbolic link to a.py"}
+    ).items():
         assert wanted in await you.reads(f"/{WEB}/files/main:{name}")
     assert "Each file has a page of its own" in await you.reads(f"/{WEB}/commit/main")
     assert "git show main" in await you.reads(f"/{WEB}/commit/main?file=5", 422)
     assert len((await you.get(f"/{WEB}/raw/main:line")).body) > 0
-    assert "was not uploaded here" in await you.reads(f"/{WEB}/raw/main:big", 404), "a pointer is not the file"
+    assert "was not uploaded here" in await you.reads(f"/{WEB}/raw/main:big", 404), (
+        "a pointer is not the file"
+    )
 
 
 async def test_a_raw_file_is_never_served_as_html(here: WebSite, you: Visitor) -> None:
@@ -224,11 +259,15 @@ async def test_a_raw_file_is_never_served_as_html(here: WebSite, you: Visitor) -
         assert headers["content-type"].partition(";")[0] == kind
         assert headers["x-content-type-options"] == "nosniff"
         assert "sandbox" in headers["content-security-policy"].split("; ")
-    assert headers["content-disposition"] == "attachment; filename=\"a_u.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
+    assert (
+        headers["content-disposition"]
+        == "attachment; filename=\"a_u.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
+    )
 
 
 async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, you: Visitor) -> None:
-    await here.create(WEB, {"slow.html": "<!--" * 100_000})  # for each "<!--", the lexer scans to the end of the file
+    # For each "<!--", the lexer scans to the end of the file.
+    await here.create(WEB, {"slow.html": "<!--" * 100_000})
     page = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html"))
     longest_s = 0.0
     await here.commit(WEB, {"b": "1"})
@@ -246,54 +285,89 @@ async def test_a_commit_shows_message_parents_refs_and_a_diff(here: WebSite, you
     first = await here.create(WEB, {"a": "1\n2\n3\n", "old": "same\n" * 9, "spaces": "a b\n"})
     many = "".join(f"{number}\n" for number in range(diffs.FOLDED_ABOVE + 1))
     await here.commit(
-        WEB, {"a": "1\nzwei\n3\n", "old": None, "new": "same\n" * 9, "many": many, "spaces": "a  b\n"}, "Title\n\nBody"
+        WEB,
+        {"a": "1\nzwei\n3\n", "old": None, "new": "same\n" * 9, "many": many, "spaces": "a  b\n"},
+        "Title\n\nBody",
     )
     shown = await you.reads(f"/{WEB}/commit/main")
-    assert re.search(f"Title .* Body ?Ada, 14 November 2023 · parent {first[:7]} .*4 files, \\+403 −2", shown)
+    assert re.search(
+        f"Title .* Body ?Ada, 14 November 2023 · parent {first[:7]} .*4 files, \\+403 −2", shown
+    )
     for wanted in ("old → new", "401 lines changed, collapsed", "1 2 zwei 3"):
         assert wanted in shown
     assert "a  b" not in await html(you, "/commit/main?w=1")
     assert "3 files" in await you.reads(f"/{WEB}/commit/{first}")
 
 
-async def test_a_patch_can_be_applied_and_an_archive_contains_the_tree(here: WebSite, you: Visitor, tmp_path: Path) -> None:
+async def test_a_patch_can_be_applied_and_an_archive_contains_the_tree(
+    here: WebSite, you: Visitor, tmp_path: Path
+) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     second = await here.commit(WEB, {"a": "2\n", "src/b": b"\0"})
     git("clone", "--quiet", str(here.client(WEB)), str(work := tmp_path / "work"))
     git("checkout", "--quiet", first, cwd=work)
     git(
-        "-c", "user.name=a", "-c", "user.email=a@b", "am", cwd=work, stdin=(await you.get(f"/{WEB}/commit/{second}.patch")).body
+        "-c",
+        "user.name=a",
+        "-c",
+        "user.email=a@b",
+        "am",
+        cwd=work,
+        stdin=(await you.get(f"/{WEB}/commit/{second}.patch")).body,
     )
     assert not git("diff", second, cwd=work)
-    with tarfile.open(fileobj=io.BytesIO((await you.get(f"/{WEB}/archive/main.tar.gz")).body)) as tar:
+    with tarfile.open(
+        fileobj=io.BytesIO((await you.get(f"/{WEB}/archive/main.tar.gz")).body)
+    ) as tar:
         assert tar.getnames() == ["web-main", "web-main/a", "web-main/src", "web-main/src/b"]
-    assert zipfile.ZipFile(io.BytesIO((await you.get(f"/{WEB}/archive/main.zip")).body)).read("web-main/a") == b"2\n"
+    assert (
+        zipfile.ZipFile(io.BytesIO((await you.get(f"/{WEB}/archive/main.zip")).body)).read(
+            "web-main/a"
+        )
+        == b"2\n"
+    )
 
 
-async def test_pages_that_show_commits_and_refs_are_updated_after_each_push(here: WebSite, you: Visitor) -> None:
+async def test_pages_that_show_commits_and_refs_are_updated_after_each_push(
+    here: WebSite, you: Visitor
+) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     await here.commit(WEB, {"b": "1\n"}, "On topic", "topic", onto=first)
     assert "topic is 1 commit ahead of main Swap" in await you.reads(f"/{WEB}/compare/topic")
     assert "Tags" not in await you.reads(f"/{WEB}/refs")
     more = b"".join(
-        b"commit refs/heads/main\ncommitter A <a@b> 1700000001 +0000\ndata 4\nn%03d\n" % number for number in range(60)
+        b"commit refs/heads/main\ncommitter A <a@b> 1700000001 +0000\ndata 4\nn%03d\n" % number
+        for number in range(60)
     )
-    await here.commit(WEB, {"a": "2\n"}, "On main", more=more + b"reset refs/tags/v1\nfrom %b\n" % first.encode())
+    await here.commit(
+        WEB, {"a": "2\n"}, "On main", more=more + b"reset refs/tags/v1\nfrom %b\n" % first.encode()
+    )
     shown = await you.reads(f"/{WEB}/compare/main...topic")
-    assert re.search("1 commit ahead of main, 61 behind .* git pull --no-rebase origin topic .* On topic .* 1 file", shown)
+    assert re.search(
+        "1 commit ahead of main, 61 behind .* git pull --no-rebase origin topic .* "
+        "On topic .* 1 file",
+        shown,
+    )
     assert re.search(
         "Branches main .* default topic .* Tags .*v1",
         re.sub("Name Message Author Time Action ", "", await you.reads(f"/{WEB}/refs")),
     )
-    assert re.findall(r"n\d{3}", await you.reads(f"/{WEB}/log")) == [f"n{number:03}" for number in range(59, 9, -1)]
+    assert re.findall(r"n\d{3}", await you.reads(f"/{WEB}/log")) == [
+        f"n{number:03}" for number in range(59, 9, -1)
+    ]
     assert re.search("n009 .* On main .* Newer$", await you.reads(f"/{WEB}/log?page=2"))
     assert "n0" not in await you.reads(f"/{WEB}/log/main:a")
 
 
-async def test_the_search_and_blame_pages_show_the_expected_results(here: WebSite, you: Visitor) -> None:
+async def test_the_search_and_blame_pages_show_the_expected_results(
+    here: WebSite, you: Visitor
+) -> None:
     await here.create(WEB, {"pkt/a.py": "one\nread(PKT)\n", "src/pkt.py": "x\n", "bin": b"pkt\0"})
     await here.commit(WEB, {"pkt/a.py": "eins\nread(PKT)\n"}, "German")
-    assert re.search(r"src/pkt.py ?pkt/a.py Lines pkt/a.py 2read\(PKT\)$", await you.reads(f"/{WEB}/find/main:?q=pkt"))
+    assert re.search(
+        r"src/pkt.py ?pkt/a.py Lines pkt/a.py 2read\(PKT\)$",
+        await you.reads(f"/{WEB}/find/main:?q=pkt"),
+    )
     assert "Lines" not in await you.reads(f"/{WEB}/find/main:?q=pkt&names=1")
     for query in ("--version", ".*", "%00", "%ff", "a%0Ab", "%5C"):
         assert "Lines" not in await you.reads(f"/{WEB}/find/main:?q={query}")
@@ -314,7 +388,9 @@ async def test_a_damaged_replica_is_repaired_and_no_wrong_page_is_cached(tmp_pat
         assert "the text" in words(answer)
 
 
-async def test_a_request_is_dequeued_when_its_client_disconnects(here: WebSite, you: Visitor) -> None:
+async def test_a_request_is_dequeued_when_its_client_disconnects(
+    here: WebSite, you: Visitor
+) -> None:
     await here.create(WEB, {"a": "1"})
     limiter = here.workers[A].limiter
     async with limiter.turn("one"), limiter.turn("another"):
@@ -326,15 +402,28 @@ async def test_a_request_is_dequeued_when_its_client_disconnects(here: WebSite, 
 async def test_refs_can_be_searched_by_part_of_their_name(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1"})
     assert 'name="q" type="search" value=""' not in (await html(you, "/refs")).partition("<main")[2]
-    names = [*(f"heads/topic/{number}" for number in range(101)), "heads/a/Fix/b", "heads/hotfix", "tags/fixed"]
-    await here.commit(WEB, {"a": "2"}, more="".join(f"reset refs/{name}\nfrom {first}\n\n" for name in names).encode())
+    names = [
+        *(f"heads/topic/{number}" for number in range(101)),
+        "heads/a/Fix/b",
+        "heads/hotfix",
+        "tags/fixed",
+    ]
+    await here.commit(
+        WEB,
+        {"a": "2"},
+        more="".join(f"reset refs/{name}\nfrom {first}\n\n" for name in names).encode(),
+    )
     assert 'name="q" type="search" value=""' in (await html(you, "/refs")).partition("<main")[2]
 
     async def found(query: str) -> set[str]:
-        return set(re.findall(r'class="file">(?:<[^>]*>)+([^<]+)', await html(you, f"/refs?q={query}")))
+        return set(
+            re.findall(r'class="file">(?:<[^>]*>)+([^<]+)', await html(you, f"/refs?q={query}"))
+        )
 
     assert await found("fix") == {"a/Fix/b", "hotfix", "fixed"}
     assert await found("ic/100") == {"topic/100"}
-    assert [await found(query) for query in ("*", "%3F", "[a-z]", "%5C", "--all", "heads")] == [set()] * 6
+    assert [await found(query) for query in ("*", "%3F", "[a-z]", "%5C", "--all", "heads")] == [
+        set()
+    ] * 6
     assert 'href="?q=topic&amp;page=2"' in await html(you, "/refs?q=topic")
     assert len(await found("topic&page=2")) == 1

@@ -30,11 +30,20 @@ async def html(here, path=""):
 
 async def test_markdown_keeps_its_first_heading_and_its_anchors(here):
     text = (
-        '\ufeff# First\r\n[a](#Own) [b](#gone) [c](gone.md) :tada:[^1]\n## <a name="Own"></a>Setup\n- [x] done\n\n[^1]: Note\n'
+        "\ufeff# First\r\n[a](#Own) [b](#gone) [c](gone.md) :tada:[^1]\n"
+        '## <a name="Own"></a>Setup\n- [x] done\n\n[^1]: Note\n'
     )
     await here.create(WEB, {"README.md": text})
     prose = (await html(here)).partition("<article")[2]
-    for wanted in ('<h2 id="md-first">First', 'id="md-own"', 'id="md-setup"', 'id="md-fn1"', "🎉", "☑", "Not found: gone.md"):
+    for wanted in (
+        '<h2 id="md-first">First',
+        'id="md-own"',
+        'id="md-setup"',
+        'id="md-fn1"',
+        "🎉",
+        "☑",
+        "Not found: gone.md",
+    ):
         assert wanted in prose
     assert re.findall('href="([^"]*)"', prose) == ["#md-own", "#md-fn1", "#md-fnref1"]
 
@@ -53,30 +62,52 @@ async def test_restructured_text_is_rendered_but_cannot_include_files(here, tmp_
     )
     await here.create(WEB, {"README.rst": "\n\n".join(blocks)})
     prose = (await html(here)).partition("<article")[2]
-    for wanted in ("Title</h2>", 'href="#md-title"', "<code>x</code>", "<code>Y</code>", '<span class="k">import</span>'):
+    for wanted in (
+        "Title</h2>",
+        'href="#md-title"',
+        "<code>x</code>",
+        "<code>Y</code>",
+        '<span class="k">import</span>',
+    ):
         assert wanted in prose
     assert not re.search("PRIVATE|<script|System Message", prose)
 
 
 async def test_a_readme_is_found_in_every_supported_location_and_format(here):
     await here.create(WEB)
-    for path in ("docs/README.md", "README.ja.md", "README.org", "Readme.adoc", "README.mkd", ".github/README.md"):
+    for path in (
+        "docs/README.md",
+        "README.ja.md",
+        "README.org",
+        "Readme.adoc",
+        "README.mkd",
+        ".github/README.md",
+    ):
         await here.commit(WEB, {path: f"This is {path}"})
         assert f"This is {path}" in await html(here)
-    await here.commit(WEB, {}, more=b"M 120000 inline .github/README.md\ndata 17\n../docs/README.md\n")
+    await here.commit(
+        WEB, {}, more=b"M 120000 inline .github/README.md\ndata 17\n../docs/README.md\n"
+    )
     assert "This is docs/README.md" in await html(here)
 
 
 async def test_legacy_encodings_are_readable_on_every_page(here):
-    await here.create(WEB, {codec: f"{text}\nold\nend\n".encode(codec) for codec, text in TEXTS.items()})
+    await here.create(
+        WEB, {codec: f"{text}\nold\nend\n".encode(codec) for codec, text in TEXTS.items()}
+    )
     message = "Исправлена ошибка"
     await here.commit(
-        WEB, {codec: f"{text}\nnew\nend\n".encode(codec) for codec, text in TEXTS.items()}, message.encode("cp1251")
+        WEB,
+        {codec: f"{text}\nnew\nend\n".encode(codec) for codec, text in TEXTS.items()},
+        message.encode("cp1251"),
     )
     for codec, text in TEXTS.items():
         assert text in await html(here, f"/files/main:{codec}")
         assert text in await html(here, "/commit/main")
-        assert re.search(f"Work.*{text} {message}.*new Work.*end", await here.stranger().reads(f"/{WEB}/blame/main:{codec}"))
+        assert re.search(
+            f"Work.*{text} {message}.*new Work.*end",
+            await here.stranger().reads(f"/{WEB}/blame/main:{codec}"),
+        )
         raw = await here.stranger().get(f"/{WEB}/raw/main:{codec}")
         assert text in raw.body.decode(raw.headers["content-type"].partition("charset=")[2])
     for path in ("", "/log", "/refs", "/commit/main"):
@@ -92,7 +123,9 @@ async def test_the_front_page_shows_the_tip_commit_even_if_it_changed_no_file(he
 @pytest.mark.alone  # rendering a page has a time limit
 async def test_blame_handles_8000_lines_that_alternate_between_two_commits(here):
     await here.create(WEB, {"a": "".join(f"line {n}\n" for n in range(8000))})
-    second = await here.commit(WEB, {"a": "".join(f"line {n}{'!' * (n % 2)}\n" for n in range(8000))})
+    second = await here.commit(
+        WEB, {"a": "".join(f"line {n}{'!' * (n % 2)}\n" for n in range(8000))}
+    )
     page = await html(here, "/blame/main:a")
     assert 'id="L8000"' in page
     assert page.count(f"/commit/{second}") == 4000
@@ -100,7 +133,11 @@ async def test_blame_handles_8000_lines_that_alternate_between_two_commits(here)
 
 async def test_control_and_bidi_characters_never_appear_in_pages_or_file_names(here):
     await here.create(WEB)
-    await here.commit(WEB, {"a\u202egnp.exe": b"\0", "README.md": '<img src="README.md" alt="&#x202e;">'}, branch="b\u202e")
+    await here.commit(
+        WEB,
+        {"a\u202egnp.exe": b"\0", "README.md": '<img src="README.md" alt="&#x202e;">'},
+        branch="b\u202e",
+    )
     for path in ("", "/settings", "/refs?q=%E2%80%AE", "/pushes", "/find/b%E2%80%AE:?q=%C2%9B"):
         assert not re.search("[\u202e\x9b]", await html(here, path)), path
     saved = await here.stranger().get(f"/{WEB}/raw/b%E2%80%AE:a%E2%80%AEgnp.exe")

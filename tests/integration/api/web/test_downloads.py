@@ -1,4 +1,5 @@
-"""Tests what scripts and package managers need of downloads and release pages: ranges, redirects and permanent links."""
+"""Tests what scripts and package managers need of downloads and release pages: ranges, redirects
+and permanent links."""
 
 import io
 import random
@@ -69,14 +70,35 @@ async def test_every_file_has_a_length_and_ranges_through_a_node_without_a_copy(
         api = Api(here, voters[0])
         base = here.url(outsider)
         await api("PUT", f"/{WEB}.git/info/lfs/objects/{sha256}", CONTENT)
-        await here.commit(WEB, {"large": f"version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {SIZE}\n"})
+        await here.commit(
+            WEB,
+            {
+                "large": (
+                    f"version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\n"
+                    f"size {SIZE}\n"
+                )
+            },
+        )
         release = (await api("POST", "releases", {"tag_name": "v1"})).json["id"]
         asset = (await api("POST", f"releases/{release}/assets?name=image", CONTENT)).json["id"]
-        for path in ("/releases/download/v1/image", "/raw/main:blob", "/raw/main:large", f".git/info/lfs/objects/{sha256}"):
+        for path in (
+            "/releases/download/v1/image",
+            "/raw/main:blob",
+            "/raw/main:large",
+            f".git/info/lfs/objects/{sha256}",
+        ):
             await check_ranges(session, f"{base}/{WEB}{path}")
-        await check_ranges(session, f"{base}/api/v3/repos/{WEB}/releases/assets/{asset}", accept="application/octet-stream")
-        await check_ranges(session, f"{base}/api/v3/repos/{WEB}/contents/blob", accept="application/vnd.github.raw")
-        async with session.get(f"{base}/{WEB}/raw/main:empty", headers={"range": "bytes=-5"}) as answer:
+        await check_ranges(
+            session,
+            f"{base}/api/v3/repos/{WEB}/releases/assets/{asset}",
+            accept="application/octet-stream",
+        )
+        await check_ranges(
+            session, f"{base}/api/v3/repos/{WEB}/contents/blob", accept="application/vnd.github.raw"
+        )
+        async with session.get(
+            f"{base}/{WEB}/raw/main:empty", headers={"range": "bytes=-5"}
+        ) as answer:
             assert answer.status == 200
             assert answer.content_length == 0
             assert await answer.read() == b""
@@ -112,17 +134,25 @@ async def test_scripts_find_the_latest_release_unless_it_is_private(tmp_path):
             headers = {"Accept": accept, **({"Authorization": f"token {token}"} if token else {})}
             return await ask(here.apps[A], method, f"/{name}/{path}", headers=headers)
 
-        for path, method, accept in ("latest", "GET", "*/*"), ("latest", "HEAD", "*/*"), ("v1.2", "GET", "application/json"):
+        for path, method, accept in (
+            ("latest", "GET", "*/*"),
+            ("latest", "HEAD", "*/*"),
+            ("v1.2", "GET", "application/json"),
+        ):
             answer = await get(f"releases/{path}", method=method, accept=accept)
             assert answer.status == 302
             assert answer.headers["location"] == f"/{WEB}/releases/tag/v1.2"
-        assert b'"tag_name":"v1.2"' in (await get("releases/tag/v1.2", accept="application/json")).body
+        assert (
+            b'"tag_name":"v1.2"' in (await get("releases/tag/v1.2", accept="application/json")).body
+        )
         assert (await get("blob/main/a?raw=true")).headers["location"] == f"/{WEB}/raw/main:a"
         for path in ("releases", "releases/tag/v1.2", "tarball", "zipball/v1.2"):
             assert (await get(path)).status == 200, path
         for path in ("releases", "releases/latest", "releases/tag/v1.2", "blob/main/a", "tarball"):
             for token, status in ("", 401), (eve.token, 404):
-                private, absent = [await get(path, token, name=name) for name in (WEB, "acme/absent")]
+                private, absent = [
+                    await get(path, token, name=name) for name in (WEB, "acme/absent")
+                ]
                 assert private.status == status, path
                 assert private.body == absent.body, path
 
@@ -132,11 +162,23 @@ async def test_an_archive_links_to_an_address_that_survives_the_next_push(tmp_pa
         you = here.stranger()
         first = await here.create(WEB, {"V": "first"})
         await Api(here)("POST", "git/refs", {"ref": "refs/tags/é/#1", "sha": first})
-        of_api = (await you.get(f"/api/v3/repos/{WEB}/tarball/main", Accept="*/*")).headers["location"]
-        names = "main.tar.gz", "main.zip", "%C3%A9/%231.tar.gz", f"{first}.tar.gz", f"{first[:7]}.tar.gz"
+        of_api = (await you.get(f"/api/v3/repos/{WEB}/tarball/main", Accept="*/*")).headers[
+            "location"
+        ]
+        names = (
+            "main.tar.gz",
+            "main.zip",
+            "%C3%A9/%231.tar.gz",
+            f"{first}.tar.gz",
+            f"{first[:7]}.tar.gz",
+        )
         paths = *(f"/{WEB}/archive/{name}" for name in names), "/" + of_api.split("/", 3)[3]
         before = [await you.get(path, Accept="*/*") for path in paths]
-        await here.commit(WEB, {"V": "later"}, more=f"reset refs/heads/{first}/main\nfrom refs/heads/main\n\n".encode())
+        await here.commit(
+            WEB,
+            {"V": "later"},
+            more=f"reset refs/heads/{first}/main\nfrom refs/heads/main\n\n".encode(),
+        )
         for answer in before:
             url, _, rest = answer.headers["link"].removeprefix("<").partition(">")
             assert rest == '; rel="immutable"'
@@ -151,7 +193,9 @@ async def test_an_archive_links_to_an_address_that_survives_the_next_push(tmp_pa
         assert (await you.get(f"/{WEB}/archive/{first}/../../x.tar.gz")).status == 404
 
 
-async def test_notes_that_do_not_fit_into_the_time_limit_of_the_page_are_plain_text(tmp_path, monkeypatch):
+async def test_notes_that_do_not_fit_into_the_time_limit_of_the_page_are_plain_text(
+    tmp_path, monkeypatch
+):
     run = pool.Workers._run_in_process
 
     async def slowly(self, job, spent):
@@ -164,7 +208,9 @@ async def test_notes_that_do_not_fit_into_the_time_limit_of_the_page_are_plain_t
         for tag, notes in ("v1", "*short*"), ("v2", "*long* <script>\u202e"):
             await Api(here)("POST", "releases", {"tag_name": tag, "body": notes})
         monkeypatch.setattr(pool.Workers, "_run_in_process", slowly)
-        first, second = [(await here.stranger().get(f"/{WEB}/releases")).body.decode() for _ in range(2)]
+        first, second = [
+            (await here.stranger().get(f"/{WEB}/releases")).body.decode() for _ in range(2)
+        ]
         assert "<em>short</em>" in first
         assert '<pre class="plain">*long* &lt;script&gt;\\u202e</pre>' in first
         assert "<em>long</em>" in second, "the next visit continues"

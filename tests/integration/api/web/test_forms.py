@@ -1,4 +1,5 @@
-"""Tests how each form that changes state handles cross-origin posts, resubmission, concurrent changes and stolen cookies."""
+"""Tests how each form that changes state handles cross-origin posts, resubmission, concurrent
+changes and stolen cookies."""
 
 import asyncio
 import re
@@ -36,11 +37,16 @@ class SignedInSite:
         return self.site.service.access.state
 
     async def register(self, name: str) -> Any:
-        return await self.site.service.reads.read(RepositoryName.parse(name), Consistency.LINEARIZABLE)
+        return await self.site.service.reads.read(
+            RepositoryName.parse(name), Consistency.LINEARIZABLE
+        )
 
     async def versions(self) -> dict[str, int]:
         await self.register(str(ACCESS_REPOSITORY))
-        return {each.name: each.position.version for each in await self.site.service.directory.repositories("", 100)}
+        return {
+            each.name: each.position.version
+            for each in await self.site.service.directory.repositories("", 100)
+        }
 
     def sure(self, fields: dict[str, str]) -> dict[str, str]:
         return {**fields, "sure": "yes", "token": self.ada.token}
@@ -51,28 +57,50 @@ class Form:
     path: str
     fields: dict[str, str]
     done: Callable[[Any], bool]
-    """Checks that the form changed the access records as expected. ``all_done`` also checks the branches."""
+    """Checks that the form changed the access records as expected.
+    ``all_done`` also checks the branches."""
     twice: tuple[int, int] = (303, 303)
 
 
 FORMS = {
     "new": Form("/-/new", NEW, lambda records: records.repository("ada/shop").about == "The shop"),
-    "make": Form("/-/account", TOKEN, lambda records: records.user("ada").tokens["laptop"].may == "read", (201, 409)),
-    "revoke": Form("/-/account", {"do": "revoke", "name": "old"}, lambda records: "old" not in records.user("ada").tokens),
-    "topics": Form(SETTINGS, {"do": "topics", "topics": "go"}, lambda records: records.repository("ada/web").topics == ("go",)),
-    "about": Form(SETTINGS, {"do": "about", "about": "Front"}, lambda records: records.repository("ada/web").about == "Front"),
+    "make": Form(
+        "/-/account",
+        TOKEN,
+        lambda records: records.user("ada").tokens["laptop"].may == "read",
+        (201, 409),
+    ),
+    "revoke": Form(
+        "/-/account",
+        {"do": "revoke", "name": "old"},
+        lambda records: "old" not in records.user("ada").tokens,
+    ),
+    "topics": Form(
+        SETTINGS,
+        {"do": "topics", "topics": "go"},
+        lambda records: records.repository("ada/web").topics == ("go",),
+    ),
+    "about": Form(
+        SETTINGS,
+        {"do": "about", "about": "Front"},
+        lambda records: records.repository("ada/web").about == "Front",
+    ),
     "branch": Form(SETTINGS, {"do": "branch", "branch": "next"}, lambda records: True),
     "protect": Form(
         SETTINGS,
         {"do": "protect", "pattern": "release/*", "push": "ada, admin"},
-        lambda records: records.repository("ada/web").protect["refs/heads/release/*"].push == ("ada", "admin"),
+        lambda records: (
+            records.repository("ada/web").protect["refs/heads/release/*"].push == ("ada", "admin")
+        ),
     ),
     "unprotect": Form(
         SETTINGS,
         {"do": "unprotect", "pattern": "refs/heads/qa"},
         lambda records: "refs/heads/qa" not in records.repository("ada/web").protect,
     ),
-    "hook": Form(SETTINGS, {"do": "hook", "name": "ci"}, lambda records: not records.hooks, (303, 404)),
+    "hook": Form(
+        SETTINGS, {"do": "hook", "name": "ci"}, lambda records: not records.hooks, (303, 404)
+    ),
 }
 
 
@@ -105,15 +133,21 @@ async def all_done(world: SignedInSite) -> None:
     assert (await world.register("ada/shop")).head == "refs/heads/trunk"
 
 
-async def test_forms_are_refused_from_other_origins_and_unauthorized_users(world: SignedInSite) -> None:
+async def test_forms_are_refused_from_other_origins_and_unauthorized_users(
+    world: SignedInSite,
+) -> None:
     bob = await world.site.account("bob")
     reader = await world.site.account("ada", may="write", token="weak")
     before = await world.versions()
     for name, form in FORMS.items():
         for origin in ("http://127.0.0.1:3002", "https://evil.example", "null", None):
-            assert (await world.ada.post(form.path, world.sure(form.fields), origin)).status == 403, (name, origin)
+            assert (
+                await world.ada.post(form.path, world.sure(form.fields), origin)
+            ).status == 403, (name, origin)
         for other in (world.site.stranger(), reader, *([bob] if form.path != "/-/account" else [])):
-            answer = await other.post(form.path, {**form.fields, "sure": "yes", "token": other.token})
+            answer = await other.post(
+                form.path, {**form.fields, "sure": "yes", "token": other.token}
+            )
             assert answer.status in (401, 403, 404), name
     assert (await world.ada.post("/-/sign-out", {}, "http://127.0.0.1:3002")).status == 403
     assert await world.versions() == before
@@ -123,12 +157,19 @@ async def test_forms_are_refused_from_other_origins_and_unauthorized_users(world
 
 
 @pytest.mark.parametrize("second", [A, B])
-async def test_a_form_sent_twice_concurrently_is_applied_once(three: SignedInSite, second: Any) -> None:
+async def test_a_form_sent_twice_concurrently_is_applied_once(
+    three: SignedInSite, second: Any
+) -> None:
     visitors = three.ada, Visitor(three.site.apps[second], three.ada.cookie)
     before = await three.versions()
     for name, form in FORMS.items():
-        answers = await asyncio.gather(*(each.post(form.path, three.sure(form.fields)) for each in visitors))
-        assert tuple(sorted(answer.status for answer in answers)) == form.twice, (name, [*map(words, answers)])
+        answers = await asyncio.gather(
+            *(each.post(form.path, three.sure(form.fields)) for each in visitors)
+        )
+        assert tuple(sorted(answer.status for answer in answers)) == form.twice, (
+            name,
+            [*map(words, answers)],
+        )
     await all_done(three)
     after = await three.versions()
     assert after["ada/shop"] == 1
@@ -146,7 +187,9 @@ async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: Sig
         )
         assert answer.status == form.twice[0], (name, words(answer))
     await all_done(three)
-    assert {f"refs/heads/{name}" for name in FORMS} <= three.records.repository("ada/web").protect.keys()
+    assert {f"refs/heads/{name}" for name in FORMS} <= three.records.repository(
+        "ada/web"
+    ).protect.keys()
     assert FORMS.keys() <= three.records.user("ada").tokens.keys()
 
 
@@ -156,7 +199,13 @@ async def test_a_stolen_cookie_cannot_widen_access(world: SignedInSite) -> None:
     before = await world.versions()
     loosen = Form(SETTINGS, {"do": "protect", "pattern": "HEAD", "force": "write"}, bool)
     for form in (FORMS["make"], FORMS["branch"], FORMS["unprotect"], loosen):
-        for token in ("", thief.token, weak.token, world.ada.cookie, Credential.of(world.ada.token).sha256):
+        for token in (
+            "",
+            thief.token,
+            weak.token,
+            world.ada.cookie,
+            Credential.of(world.ada.token).sha256,
+        ):
             answer = await world.ada.post(form.path, {**form.fields, "sure": "yes", "token": token})
             assert answer.status == 403
             assert "not the token ada/browser" in words(answer)
@@ -187,7 +236,9 @@ async def test_a_new_token_works_and_is_shown_once(world: SignedInSite) -> None:
     assert "may only read" in await reader.reads("/-/new", 403)
     assert b'"filled" href="/-/new' not in (await reader.get("/")).body
     assert b'"filled" href="/-/new' in (await world.ada.get("/")).body
-    assert (await reader.post("/-/account", {"do": "revoke", "name": "laptop", "sure": "yes"})).status == 303
+    assert (
+        await reader.post("/-/account", {"do": "revoke", "name": "laptop", "sure": "yes"})
+    ).status == 303
     assert not reader.cookie
 
 
@@ -202,7 +253,12 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
         ("/-/account", TOKEN, {"name": "my laptop"}, "invalid token name"),
         (SETTINGS, {"do": "about"}, {"about": "x" * 351}, "at most 350 characters"),
         (SETTINGS, {"do": "protect"}, {"pattern": "a**b"}, "invalid pattern"),
-        (SETTINGS, {"do": "protect", "pattern": "a"}, {"push": "nobdy"}, "no such account or group"),
+        (
+            SETTINGS,
+            {"do": "protect", "pattern": "a"},
+            {"push": "nobdy"},
+            "no such account or group",
+        ),
     ):
         answer = await world.ada.post(path, world.sure(fields | typed))
         values = [unescape(each) for each in re.findall(r'value="([^"]*)"', answer.body.decode())]
@@ -210,11 +266,15 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
         assert said in words(answer), words(answer)
         assert {*typed.values()} <= {*values}
         assert world.ada.token not in values
-    assert "not a branch" in words(await world.ada.post(SETTINGS, world.sure({"do": "branch", "branch": "gone"})))
+    assert "not a branch" in words(
+        await world.ada.post(SETTINGS, world.sure({"do": "branch", "branch": "gone"}))
+    )
     assert await world.versions() == before
 
 
-async def test_resubmitting_the_create_form_fails_if_the_repository_was_deleted(world: SignedInSite) -> None:
+async def test_resubmitting_the_create_form_fails_if_the_repository_was_deleted(
+    world: SignedInSite,
+) -> None:
     await world.ada.post("/-/new", NEW)
     await world.site.service.names.delete(RepositoryName.parse("ada/shop"), by=OPERATOR, key=None)
     answer = await world.ada.post("/-/new", NEW)
@@ -223,7 +283,9 @@ async def test_resubmitting_the_create_form_fails_if_the_repository_was_deleted(
     assert KEY.encode() not in answer.body
 
 
-async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(tmp_path: Path) -> None:
+async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(
+    tmp_path: Path,
+) -> None:
     async with site(tmp_path, (A, B, C), prepare_timeout_s=2.0) as here:
         ada = await here.account("ada")
         network = here.cluster.network
@@ -242,36 +304,55 @@ async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(tm
         assert answer.status == 202, words(answer)
         assert "The outcome is unknown" in words(answer), words(answer)
         assert lost, words(answer)
-        (link,) = re.findall(r'href="(/-/push/[\w.-]+\?repo=ada/shop&amp;base=0)"', answer.body.decode())
+        (link,) = re.findall(
+            r'href="(/-/push/[\w.-]+\?repo=ada/shop&amp;base=0)"', answer.body.decode()
+        )
         assert "ada/shop" in await ada.reads(unescape(link))
         assert KEY.encode() in answer.body
         async with asyncio.timeout(60):
             while (answer := await ada.post("/-/new", NEW)).status != 303:
                 assert answer.status in (202, 503), words(answer)
-        assert (await here.service.reads.read(RepositoryName.parse("ada/shop"), Consistency.LINEARIZABLE)).position.version == 1
+        assert (
+            await here.service.reads.read(
+                RepositoryName.parse("ada/shop"), Consistency.LINEARIZABLE
+            )
+        ).position.version == 1
 
 
 async def test_settings_show_permissions_and_webhook_status(world: SignedInSite) -> None:
-    await world.site.edit({"bob": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}})
+    await world.site.edit(
+        {"bob": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}}
+    )
     await world.site.edit({"ada/web": {"grants": {"qa": "write"}}})
     world.site.cluster.receiver.status = lambda posted: 502
     await world.site.commit("ada/web", {"c": "c"})
     async with asyncio.timeout(30):
         while "answered 502" not in (said := await world.ada.reads(SETTINGS)):  # noqa: ASYNC110
             await asyncio.sleep(0.05)
-    for line in ("ada admin owner", "bob write member of qa", "qa push: admin · force: admin", "1 event pending, the oldest"):
+    for line in (
+        "ada admin owner",
+        "bob write member of qa",
+        "qa push: admin · force: admin",
+        "1 event pending, the oldest",
+    ):
         assert line in said
     assert b"secret-path" not in (await world.ada.get(SETTINGS)).body
 
 
-async def test_the_account_page_supports_operator_and_repository_tokens(world: SignedInSite) -> None:
+async def test_the_account_page_supports_operator_and_repository_tokens(
+    world: SignedInSite,
+) -> None:
     def word() -> str:
         now_s = world.site.cluster[A].clock.wall_ms() // 1000
-        return operators.secret("gitquorum", A, now_s, world.site.cluster.signers[A].sign, operators.PAGE)
+        return operators.secret(
+            "gitquorum", A, now_s, world.site.cluster.signers[A].sign, operators.PAGE
+        )
 
     operator = world.site.stranger()
     ci = world.site.stranger()
-    made = await world.site.service.edits.create_token(OPERATOR, TokenRequest("ada/web", "ci", "write", None, False))
+    made = await world.site.service.edits.create_token(
+        OPERATOR, TokenRequest("ada/web", "ci", "write", None, False)
+    )
     await operator.post("/-/sign-in", {"token": word()})
     await ci.post("/-/sign-in", {"token": made.secret})
     assert "An operator has no account" in await operator.reads("/-/account")
@@ -281,7 +362,9 @@ async def test_the_account_page_supports_operator_and_repository_tokens(world: S
         assert (await visitor.post("/-/account", {**TOKEN, "token": token})).status == 403
     fields = world.sure(FORMS["branch"].fields)
     assert (await operator.post(SETTINGS, fields)).status == 403
-    assert (await operator.post(SETTINGS, {**fields, "token": f"http://{HOST}/-/sign-in#{word()}"})).status == 303
+    assert (
+        await operator.post(SETTINGS, {**fields, "token": f"http://{HOST}/-/sign-in#{word()}"})
+    ).status == 303
 
 
 async def test_an_open_cluster_offers_only_the_settings_it_supports(tmp_path: Path) -> None:
@@ -289,10 +372,18 @@ async def test_an_open_cluster_offers_only_the_settings_it_supports(tmp_path: Pa
         visitor = here.stranger()
         assert "no accounts or tokens" in await visitor.reads("/-/account")
         assert "Description" not in await visitor.reads("/-/new")
-        assert (await visitor.post("/-/new", {**NEW, "name": "web"})).headers["location"] == "/ada/web"
+        assert (await visitor.post("/-/new", {**NEW, "name": "web"})).headers[
+            "location"
+        ] == "/ada/web"
         await here.commit("ada/web", {"a": "a"})
         await here.commit("ada/web", {"a": "a"}, branch="next")
-        assert (await visitor.post(SETTINGS, FORMS["branch"].fields, "http://127.0.0.1:3002")).status == 403
+        assert (
+            await visitor.post(SETTINGS, FORMS["branch"].fields, "http://127.0.0.1:3002")
+        ).status == 403
         assert (await visitor.post(SETTINGS, FORMS["branch"].fields)).status == 303
-        assert (await here.service.reads.read(RepositoryName.parse("ada/web"), Consistency.LOCAL)).head == "refs/heads/next"
-        assert "does not have this setting" in words(await visitor.post(SETTINGS, FORMS["about"].fields))
+        assert (
+            await here.service.reads.read(RepositoryName.parse("ada/web"), Consistency.LOCAL)
+        ).head == "refs/heads/next"
+        assert "does not have this setting" in words(
+            await visitor.post(SETTINGS, FORMS["about"].fields)
+        )

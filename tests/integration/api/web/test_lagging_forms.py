@@ -9,7 +9,9 @@ WEB = RepositoryName.parse("ada/web")
 SETTINGS = "/ada/web/settings"
 
 
-async def test_a_node_that_is_cut_off_does_not_take_its_own_default_branch_or_name_for_current(tmp_path, monkeypatch):
+async def test_a_node_that_is_cut_off_does_not_take_its_own_default_branch_or_name_for_current(
+    tmp_path, monkeypatch
+):
     async with site(tmp_path, (A, B, C), consistency="bounded=60") as here:
         ada = Visitor(here.apps[C], (await here.account("ada")).cookie)
         await here.create("ada/web", {"a": "a"})
@@ -19,5 +21,9 @@ async def test_a_node_that_is_cut_off_does_not_take_its_own_default_branch_or_na
         monkeypatch.setattr(authorization, "MAJORITY_S", 0.1)
         assert (await here.service.pushes.set_head(WEB, "refs/heads/next", by=OPERATOR)).position
 
-        assert "Make main the default branch" in words(await ada.post(SETTINGS, {"do": "branch", "branch": "main"}))
-        assert "Rename ada/web" in words(await ada.post(SETTINGS, {"do": "rename", "name": "ada/web"}))
+        assert "Make main the default branch" in words(
+            await ada.post(SETTINGS, {"do": "branch", "branch": "main"})
+        )
+        assert "Rename ada/web" in words(
+            await ada.post(SETTINGS, {"do": "rename", "name": "ada/web"})
+        )

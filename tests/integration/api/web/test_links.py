@@ -1,4 +1,5 @@
-"""There are no dead links, even in a repository with unusual names and file types, or under a path prefix behind nginx."""
+"""There are no dead links, even in a repository with unusual names and file types, or under a path
+prefix behind nginx."""
 
 import asyncio
 import os
@@ -32,7 +33,8 @@ NAMES = (
     "x.git/info/refs",
 )
 README = (
-    "# Top\n[a](<a b>) [b](gone) [c](#top) [d](#gone) [e](../../issues) [f](/日本/) ![g](gone.png) ![h](i.svg) [i](../../tags)"
+    "# Top\n[a](<a b>) [b](gone) [c](#top) [d](#gone) [e](../../issues) [f](/日本/) ![g](gone.png) "
+    "![h](i.svg) [i](../../tags)"
 )
 NGINX = """
 {user}
@@ -55,16 +57,26 @@ async def test_a_repository_with_odd_names_and_files_has_no_dead_link(tmp_path):
     async with site(tmp_path) as here:
         ada = await here.account("ada", admin=True)
         first = await here.create(WEB, {"deleted/a": "1"})
-        files = dict.fromkeys(NAMES, "text\n") | {"deleted/a": None, "README.md": README, "empty": "", "bin": b"\0"}
+        files = dict.fromkeys(NAMES, "text\n") | {
+            "deleted/a": None,
+            "README.md": README,
+            "empty": "",
+            "bin": b"\0",
+        }
         files |= {"i.svg": "<svg/>", "wide": "a\n".encode("utf-16"), "a.rst": "`a <gone>`_ b_ [1]_"}
-        more = f"M 160000 {'1' * 40} sub\nM 120000 inline link\ndata 4\ngone\nreset refs/heads/a#%b\nfrom {first}\n\n"
+        more = (
+            f"M 160000 {'1' * 40} sub\nM 120000 inline link\ndata 4\ngone\nreset refs/heads/a#%b\n"
+            f"from {first}\n\n"
+        )
         more += "blob\nmark :1\ndata 3\nkey\ntag key\nfrom :1\ntagger A <a@b> 1 +0000\ndata 0\n"
         await here.commit(WEB, files, more=more.encode())
         async with serving(tmp_path, Limits(), ada.app) as server:
             report = await crawl(f"http://127.0.0.1:{server.port}", WEB, ada.token, 1000)
             assert report.problems == []
             assert 200 < len(report.statuses) < 1000, "every link was followed"
-            assert (await crawl(f"http://127.0.0.1:{server.port}", "ada/absent", pages_max=1)).problems
+            assert (
+                await crawl(f"http://127.0.0.1:{server.port}", "ada/absent", pages_max=1)
+            ).problems
 
 
 @pytest.mark.parametrize("slash", ["/", ""], ids=["strips the path", "keeps the path"])
@@ -72,7 +84,10 @@ async def test_everything_works_under_a_path_prefix_behind_nginx(tmp_path, slash
     (port,) = free_ports(1)
     origin = f"http://127.0.0.1:{port}"
     url = f"{origin}/git"
-    async with site(tmp_path, public_url=url) as here, serving(tmp_path, Limits(), here.stranger().app) as server:
+    async with (
+        site(tmp_path, public_url=url) as here,
+        serving(tmp_path, Limits(), here.stranger().app) as server,
+    ):
         ada = await here.account("ada")
         await here.create(WEB, {"README.md": "![a](README.md)", ".gitattributes": "big filter=lfs"})
         await here.create("ada/other")
@@ -81,7 +96,9 @@ async def test_everything_works_under_a_path_prefix_behind_nginx(tmp_path, slash
         (tmp_path / "nginx.conf").write_text(NGINX.format(user=user, port=port, upstream=upstream))
         with _running(tmp_path, "nginx", "-p", str(tmp_path), "-c", "nginx.conf", "-e", "stderr"):
             await until(lambda: connects("127.0.0.1", port), every_s=0.05)
-            await asyncio.to_thread(push_and_clone_a_large_file, tmp_path, url.replace("//", f"//ci:{ada.token}@"))
+            await asyncio.to_thread(
+                push_and_clone_a_large_file, tmp_path, url.replace("//", f"//ci:{ada.token}@")
+            )
             report = await crawl(url, WEB, ada.token, 200)
             assert report.problems == []
             assert report.statuses[f"{url}/{WEB}/raw/main:big"] == 200
@@ -99,6 +116,12 @@ async def test_everything_works_under_a_path_prefix_behind_nginx(tmp_path, slash
 def push_and_clone_a_large_file(folder, url):
     git("clone", f"{url}/{WEB}.git", "work", cwd=folder)
     (folder / "work/big").write_text("large")
-    for words in ("add big", "commit -m Large", "lfs push origin main", "push", f"clone {url}/{WEB} ../copy"):
+    for words in (
+        "add big",
+        "commit -m Large",
+        "lfs push origin main",
+        "push",
+        f"clone {url}/{WEB} ../copy",
+    ):
         git(*words.split(), cwd=folder / "work", **FILTER)
     assert (folder / "copy/big").read_text() == "large"

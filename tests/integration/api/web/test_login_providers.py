@@ -1,4 +1,5 @@
-"""Company login against issuers that answer as the documentation of Okta, Entra ID and OpenID Connect Core describes."""
+"""Company login against issuers that answer as the documentation of Okta, Entra ID and OpenID
+Connect Core describes."""
 
 import re
 from base64 import b64encode
@@ -18,7 +19,9 @@ from tests.support.in_process.terminal import terminal
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
-TENANT, STAFF, WEB_TEAM, OID, OTHER_OID, *MANY = (str(UUID(int=number)) for number in range(1, 11_000))
+TENANT, STAFF, WEB_TEAM, OID, OTHER_OID, *MANY = (
+    str(UUID(int=number)) for number in range(1, 11_000)
+)
 ENTRA = {"path": f"/{TENANT}/v2.0", "groups": {STAFF: {"acme": "read"}, WEB_TEAM: {"web": "write"}}}
 CONFIRM = "/git/-/sign-in/corp?confirm=1"
 LONG_SECRET = "s" * 64
@@ -43,7 +46,11 @@ async def with_jwt(it, path, claims):
         it.here.apps[A],
         "GET",
         path,
-        headers={"Host": BROWSER["Host"], "User-Agent": "git/2.39.5", "Authorization": f"Basic {basic}"},
+        headers={
+            "Host": BROWSER["Host"],
+            "User-Agent": "git/2.39.5",
+            "Authorization": f"Basic {basic}",
+        },
     )
 
 
@@ -63,7 +70,11 @@ async def browser_account(it, **claims):
 def advised(text, name):
     """Returns the arguments of each command in a refusal, with ``name`` in the place of NAME."""
     refusal = text.partition("Sign in with")[0].strip()  # on a page, the sign-in form follows
-    commands = re.findall(r"(?:run|needs|job:) gitquorum (.*?)(?= \(a new account| first[.)]|\)\.?$|$)", refusal, re.MULTILINE)
+    commands = re.findall(
+        r"(?:run|needs|job:) gitquorum (.*?)(?= \(a new account| first[.)]|\)\.?$|$)",
+        refusal,
+        re.MULTILINE,
+    )
     return [each.replace("NAME", name, 1) for each in commands]
 
 
@@ -74,44 +85,70 @@ async def links_of(it, name):
 
 async def test_one_okta_link_admits_both_tokens_of_a_person_and_none_of_another(tmp_path):
     async with world(tmp_path, create_accounts=True) as it:
-        assert await browser_account(it, sub="00u2", preferred_username="carol@example.org") == "carol"
+        assert (
+            await browser_account(it, sub="00u2", preferred_username="carol@example.org") == "carol"
+        )
         assert await git_account(it, **okta("carol@example.org", "00u2")) == "carol"
-        assert await git_account(it, **okta("00u1", "00u3")) == "", "a login name that is bob's user ID"
+        assert await git_account(it, **okta("00u1", "00u3")) == "", (
+            "a login name that is bob's user ID"
+        )
         assert await git_account(it, sub="eve", uid="00u1") == "", "a uid that is not Okta's"
         await it.here.edit({"dave": {"kind": "user", "links": {"corp": "d@example.org"}}})
         await it.here.create("bob/web", jobs={"ci": {"issuer": "corp", "sub": "0oaci"}})
         assert await git_account(it, **okta("d@example.org", "00u4")) == "dave"
-        assert "linked to your login name" in await it.refusal(sub="00u4", preferred_username="d@example.org")
+        assert "linked to your login name" in await it.refusal(
+            sub="00u4", preferred_username="d@example.org"
+        )
         refs = "/bob/web.git/info/refs?service=git-upload-pack"
         assert (await with_jwt(it, refs, {"sub": "0oaci", "cid": "0oaci", "scp": []})).status == 200
         assert (await with_jwt(it, refs, okta("0oaci", "00u3"))).status == 401
         await it.here.edit({"dave": {"links": {"corp+00000000": "00u4"}}})
-        assert await git_account(it, **okta("d@example.org", "00u5")) == "", "the login name has passed to a new person"
-        assert await git_account(it, **okta("d@example.org", "00u2")) == "carol", "carol has taken over the login name"
+        assert await git_account(it, **okta("d@example.org", "00u5")) == "", (
+            "the login name has passed to a new person"
+        )
+        assert await git_account(it, **okta("d@example.org", "00u2")) == "carol", (
+            "carol has taken over the login name"
+        )
 
 
 async def test_one_entra_link_admits_all_applications_of_a_person_and_none_of_another(tmp_path):
     async with world(tmp_path, path=ENTRA["path"], create_accounts=True) as it:
-        assert await browser_account(it, **entra("for-web", preferred_username="carol@example.org")) == "carol"
+        assert (
+            await browser_account(it, **entra("for-web", preferred_username="carol@example.org"))
+            == "carol"
+        )
         assert await git_account(it, **entra("for-git", groups=MANY[:200])) == "carol"
         assert await git_account(it, **entra("for-git", OTHER_OID)) == ""
-        assert await git_account(it, **entra("for-git", tid=OTHER_OID)) == "", "the issuer's URL names another tenant"
-        assert await git_account(it, **entra("00u1")) == "bob", "a link to a subject keeps its precedence"
+        assert await git_account(it, **entra("for-git", tid=OTHER_OID)) == "", (
+            "the issuer's URL names another tenant"
+        )
+        assert await git_account(it, **entra("00u1")) == "bob", (
+            "a link to a subject keeps its precedence"
+        )
         browser = it.browser()
         await browser.sign_in(**entra("for-web"))
         assert "Confirmed" in words(await browser.sign_in(CONFIRM, **entra("for-web")))
         levels = it.here.cluster[A].journal.levels
         levels.current = replace(levels.current, active=3)
-        assert await browser_account(it, **entra("old", OTHER_OID, preferred_username="dave")) == "dave"
+        assert (
+            await browser_account(it, **entra("old", OTHER_OID, preferred_username="dave"))
+            == "dave"
+        )
         assert await links_of(it, "dave") == {"corp": "old"}
 
 
 async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(tmp_path, capsys):
-    async with world(tmp_path, path=ENTRA["path"], create_accounts=True) as it, terminal(it.here, capsys) as admin:
+    async with (
+        world(tmp_path, path=ENTRA["path"], create_accounts=True) as it,
+        terminal(it.here, capsys) as admin,
+    ):
         await it.here.create("bob/web")
         refs = "/bob/web.git/info/refs?service=git-upload-pack"
         known = [{"sub": "00u1"}]
-        for claims in (*({"sub": each} for each in ("-Xy_z", "--json", "auth0|it's $HOME", "x" * 255)), entra("pairwise")):
+        for claims in (
+            *({"sub": each} for each in ("-Xy_z", "--json", "auth0|it's $HOME", "x" * 255)),
+            entra("pairwise"),
+        ):
             by_git = advised((await with_jwt(it, refs, claims)).body.decode(), "bob")
             by_rest = advised((await with_jwt(it, "/repos/bob/web", claims)).json["detail"], "bob")
             by_page = advised(await it.refusal(**claims, preferred_username="bob"), "bob")
@@ -122,31 +159,45 @@ async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(
             assert await browser_account(it, **claims) == "bob"
         assert [await git_account(it, **claims) for claims in known] == ["bob"] * 6
 
-        await admin.run(advised((await with_jwt(it, refs, {"sub": "-job"})).body.decode(), "deploy")[2])
+        await admin.run(
+            advised((await with_jwt(it, refs, {"sub": "-job"})).body.decode(), "deploy")[2]
+        )
         assert (await with_jwt(it, refs, {"sub": "-job"})).status == 200
-        for command in reversed(advised(await it.refusal(sub="00u9", preferred_username="two words"), "carol")):
+        for command in reversed(
+            advised(await it.refusal(sub="00u9", preferred_username="two words"), "carol")
+        ):
             await admin.run(command)
-        assert (await git_account(it, **okta("c@example.org", "00u9")), await browser_account(it, sub="00u9")) == ("carol",) * 2
+        assert (
+            await git_account(it, **okta("c@example.org", "00u9")),
+            await browser_account(it, sub="00u9"),
+        ) == ("carol",) * 2
 
         for subject in ("-Xy_z", "00u1"):  # a further link, and then the first
             taken = await admin.run(f"user link carol corp --add -- {subject}", code=2)
             await admin.run(*advised(taken.err, ""))
             assert await git_account(it, sub=subject) == ""
         assert [await git_account(it, **claims) for claims in known[2:]] == ["bob"] * 4
-        assert "there is no link to 00u1" in (await admin.run("user unlink bob corp 00u1", code=3)).err
+        assert (
+            "there is no link to 00u1" in (await admin.run("user unlink bob corp 00u1", code=3)).err
+        )
 
         replaced = await admin.run("user link bob corp new")
         assert await git_account(it, **known[-1]) == ""
         for command in re.findall("run: gitquorum (.*)", replaced.out):
             await admin.run(command)
-        assert [await git_account(it, **claims) for claims in ({"sub": "new"}, *known[2:])] == ["bob"] * 5
+        assert [await git_account(it, **claims) for claims in ({"sub": "new"}, *known[2:])] == [
+            "bob"
+        ] * 5
         await admin.run("user unlink bob corp")
         assert await links_of(it, "bob") == {}
 
         levels = it.here.cluster[A].journal.levels
         levels.current = replace(levels.current, active=3)
         await admin.run("user link bob corp first --add")
-        assert "needs cluster level 4" in (await admin.run("user link bob corp second --add", code=2)).err
+        assert (
+            "needs cluster level 4"
+            in (await admin.run("user link bob corp second --add", code=2)).err
+        )
 
 
 async def test_the_admin_page_adds_and_removes_one_link_at_a_time(tmp_path):
@@ -156,11 +207,17 @@ async def test_the_admin_page_adds_and_removes_one_link_at_a_time(tmp_path):
         sure = {"sure": "yes", "token": root.token}
         origin = "https://example.org"
         for subject in ("second", "third"):
-            assert (await root.post(page, {"do": "link", "issuer": "corp", "subject": subject, **sure}, origin)).status == 303
+            assert (
+                await root.post(
+                    page, {"do": "link", "issuer": "corp", "subject": subject, **sure}, origin
+                )
+            ).status == 303
         labels = {subject: label for label, subject in (await links_of(it, "bob")).items()}
         assert labels.keys() == {"00u1", "second", "third"}
         for subject in ("second", "00u1"):
-            assert (await root.post(page, {"do": "unlink", "issuer": labels[subject], **sure}, origin)).status == 303
+            assert (
+                await root.post(page, {"do": "unlink", "issuer": labels[subject], **sure}, origin)
+            ).status == 303
         assert await links_of(it, "bob") == {"corp": "third"}
 
 
@@ -186,7 +243,9 @@ async def test_a_groups_overage_is_read_from_microsoft_graph(tmp_path):
         assert named.tokens_seen == []
 
 
-async def test_a_groups_overage_that_cannot_be_read_refuses_the_sign_in_and_changes_nothing(tmp_path):
+async def test_a_groups_overage_that_cannot_be_read_refuses_the_sign_in_and_changes_nothing(
+    tmp_path,
+):
     for name, options, said in (
         ("unset", {}, "set the issuer's graph_url"),
         ("names", {"graph_url": "{url}/v1.0"}, "object ID"),
@@ -194,22 +253,33 @@ async def test_a_groups_overage_that_cannot_be_read_refuses_the_sign_in_and_chan
         async with world(tmp_path / name, groups=GROUPS, **options) as it:
             await it.browser().sign_in(groups=["Staff"])
             with capture_logs() as logged:
-                assert said in await it.refusal(**entra("00u1", **elsewhere(endpoint=f"{it.corp.url}/claims")))
+                assert said in await it.refusal(
+                    **entra("00u1", **elsewhere(endpoint=f"{it.corp.url}/claims"))
+                )
             assert "claim of an issuer not read" in [each["event"] for each in logged]
             assert it.roles("bob") == {"acme": "read"}
             assert it.corp.tokens_seen == []
 
 
 async def test_aggregated_and_distributed_claims_are_read_only_from_configured_sources(tmp_path):
-    async with issuer() as allowed, issuer() as other, world(tmp_path, groups=GROUPS, claim_origins=[allowed.url]) as it:
+    async with (
+        issuer() as allowed,
+        issuer() as other,
+        world(tmp_path, groups=GROUPS, claim_origins=[allowed.url]) as it,
+    ):
 
         def signed(group, **more):
-            return it.corp.signs(**{"sub": None, "aud": None, "exp": None, "groups": group and [group], **more})
+            return it.corp.signs(
+                **{"sub": None, "aud": None, "exp": None, "groups": group and [group], **more}
+            )
 
         await it.browser().sign_in(**elsewhere(JWT=signed("Web team")))
         assert it.roles("bob") == {"acme": "write", "web": "admin"}
         allowed.distributed = other.distributed = signed("Staff")
-        it.corp.user_info = {"sub": "00u1", **elsewhere(endpoint=f"{allowed.url}/claims", access_token="theirs")}
+        it.corp.user_info = {
+            "sub": "00u1",
+            **elsewhere(endpoint=f"{allowed.url}/claims", access_token="theirs"),
+        }
         await it.browser().sign_in()
         assert it.roles("bob") == {"acme": "read"}
         for source, status, said in (
@@ -220,7 +290,11 @@ async def test_aggregated_and_distributed_claims_are_read_only_from_configured_s
             ),
             ({"endpoint": f"{it.corp.url}/claims"}, 422, "return the claim as a JWT"),
             ({}, 422, "put the claim into the ID token"),
-            ({"JWT": signed("Web team", key=other_key(), algorithm="ES256")}, 503, "not signed with a known key"),
+            (
+                {"JWT": signed("Web team", key=other_key(), algorithm="ES256")},
+                503,
+                "not signed with a known key",
+            ),
             ({"JWT": signed("Web team", iss=other.url)}, 503, "not among the issuers"),
             ({"JWT": signed("Web team", exp=1)}, 503, "have expired"),
             ({"JWT": signed(None)}, 503, "did not return it"),
@@ -237,7 +311,13 @@ async def test_user_info_may_be_signed_and_is_read_only_if_a_claim_is_needed(tmp
     async with world(tmp_path / "names", create_accounts=True) as it:
         assert await browser_account(it) == "bob", "the endpoint fails, but bob needs no name"
     async with world(tmp_path, create_accounts=True, groups=GROUPS) as it:
-        claims = {"sub": "new", "preferred_username": "carol", "groups": ["Staff"], "aud": "web", "exp": None}
+        claims = {
+            "sub": "new",
+            "preferred_username": "carol",
+            "groups": ["Staff"],
+            "aud": "web",
+            "exp": None,
+        }
         for wrong in (
             {"aud": "wiki"},
             {"sub": "other"},
@@ -270,33 +350,46 @@ async def test_only_an_authentication_during_the_attempt_confirms_a_session(tmp_
             assert said in words(await browser.sign_in(CONFIRM, **claims))
             assert "gitquorum-confirmed" not in browser.cookies
         now_s = browser.times()["iat"]
-        assert "Confirmed" in words(await browser.sign_in(CONFIRM, auth_time=now_s - 299.5, iat=now_s - 299.5))
+        assert "Confirmed" in words(
+            await browser.sign_in(CONFIRM, auth_time=now_s - 299.5, iat=now_s - 299.5)
+        )
         slow = await browser.callback(CONFIRM, iat=now_s + 400, exp=now_s + 900)
-        it.here.cluster[A].clock.ahead_ms = 400_000  # the issuer has asked for consent after the password
+        # The issuer has asked for consent after the password.
+        it.here.cluster[A].clock.ahead_ms = 400_000
         assert "Confirmed" in words(await browser.send(slow))
 
 
-async def test_a_new_sign_in_confirms_a_session_if_the_issuer_never_says_when_a_person_authenticated(tmp_path):
+async def test_a_new_sign_in_confirms_a_session_if_the_issuer_never_says_when_a_person_authenticated(
+    tmp_path,
+):
     async with world(tmp_path) as it:
         await it.here.edit({"eve": {"kind": "user", "links": {"corp": "00u2"}}})
         browser = it.browser()
         form = {"do": "make", "name": "laptop", "may": "write", "days": "7"}
         await browser.sign_in(auth_time=None)
-        assert "your current session" in words(await browser.sign_in(CONFIRM, auth_time=None, sub="00u2"))
-        assert "for another sign-in" in words(await browser.sign_in(CONFIRM, auth_time=None, nonce="earlier"))
+        assert "your current session" in words(
+            await browser.sign_in(CONFIRM, auth_time=None, sub="00u2")
+        )
+        assert "for another sign-in" in words(
+            await browser.sign_in(CONFIRM, auth_time=None, nonce="earlier")
+        )
         assert "confirm with corp first" in words(await browser.send("/git/-/account", form))
-        assert "Anyone who uses this browser" in words(await browser.sign_in(CONFIRM, auth_time=None))
+        assert "Anyone who uses this browser" in words(
+            await browser.sign_in(CONFIRM, auth_time=None)
+        )
         assert "gqt_" in (await browser.send("/git/-/account", form)).body.decode()
 
         assert "reused an earlier sign-in" in words(await browser.sign_in(CONFIRM, auth_time=1))
-        assert "add auth_time" in words(await browser.sign_in(CONFIRM, auth_time=None))  # as if max_age had been removed
+        # As if max_age had been removed.
+        assert "add auth_time" in words(await browser.sign_in(CONFIRM, auth_time=None))
         said = words(await browser.sign_in(CONFIRM))
         assert "Anyone" not in said
         assert "Confirmed" in said
 
 
 async def confirm_without_auth_time(it, node):
-    """Returns the page's text. The session is new, so it cannot tell the node that the issuer sends the claim."""
+    """Returns the page's text.
+    The session is new, so it cannot tell the node that the issuer sends the claim."""
     browser = it.browser(node)
     await browser.sign_in(auth_time=None)
     return words(await browser.sign_in(CONFIRM, auth_time=None))
@@ -361,43 +454,81 @@ async def test_a_sign_in_accepts_what_the_standard_leaves_to_the_issuer(tmp_path
             it.corp.registered = method
             assert await browser_account(it) == "bob"
         with_secret = {"key": LONG_SECRET, "algorithm": "HS512", "key_id": None}
-        for claims in (with_secret, {"aud": ["wiki", "web"]}, {"aud": ["web", "wiki"], "azp": "web"}, {"exp": 10**10}):
+        for claims in (
+            with_secret,
+            {"aud": ["wiki", "web"]},
+            {"aud": ["web", "wiki"], "azp": "web"},
+            {"exp": 10**10},
+        ):
             assert await browser_account(it, **claims) == "bob"
         assert await git_account(it, **with_secret) == ""
-        assert "Signature verification failed" in await it.refusal(**{**with_secret, "key": "x" * 64})
+        assert "Signature verification failed" in await it.refusal(
+            **{**with_secret, "key": "x" * 64}
+        )
         assert "not allowed" in await it.refusal(key=None, algorithm="none")
     async with world(tmp_path / "keyless", client_secret=LONG_SECRET) as it:
         it.corp.keys, browser = [], it.browser()
-        it.corp.discovery = {"id_token_signing_alg_values_supported": ["HS512"], "userinfo_endpoint": None}
+        it.corp.discovery = {
+            "id_token_signing_alg_values_supported": ["HS512"],
+            "userinfo_endpoint": None,
+        }
         it.corp.discovery["authorization_response_iss_parameter_supported"] = True
-        assert await browser_account(it, **with_secret) == "bob", "Keycloak can omit iss for a single client"
-        foreign = await browser.send(f"{await browser.callback(**with_secret)}&iss={it.corp.url}/ci")
+        assert await browser_account(it, **with_secret) == "bob", (
+            "Keycloak can omit iss for a single client"
+        )
+        foreign = await browser.send(
+            f"{await browser.callback(**with_secret)}&iss={it.corp.url}/ci"
+        )
         assert "come from corp" in words(foreign)
-        assert (await browser.send(f"{await browser.callback(**with_secret)}&iss={it.corp.url}")).status == 303
+        assert (
+            await browser.send(f"{await browser.callback(**with_secret)}&iss={it.corp.url}")
+        ).status == 303
 
 
-async def test_a_link_to_an_okta_login_name_keeps_its_account_when_another_account_has_the_user_id(tmp_path):
-    """Release 0.4.0 created the second account when a person who used git first signed in with a browser."""
+async def test_a_link_to_an_okta_login_name_keeps_its_account_when_another_account_has_the_user_id(
+    tmp_path,
+):
+    """Release 0.4.0 created the second account when a person who used git first signed in with a
+    browser."""
     async with world(tmp_path) as it:
         await it.here.edit({"dave": {"kind": "user", "links": {"corp": "d@example.org"}}})
         for disabled in (False, True):
-            await it.here.edit({"d": {"kind": "user", "links": {"corp": "00u4"}, "disabled": disabled}})
+            await it.here.edit(
+                {"d": {"kind": "user", "links": {"corp": "00u4"}, "disabled": disabled}}
+            )
             assert await git_account(it, **okta("d@example.org", "00u4")) == "dave"
 
 
 async def test_a_signing_key_is_used_unless_its_operations_rule_that_out(tmp_path):
     async with world(tmp_path) as it:
-        listed = {"null": None, "empty": [], "sign": ["sign"], "verify": ["verify"], "encrypt": ["encrypt"]}
-        it.corp.keys = [{**it.corp.keys[0], "kid": name, "key_ops": each} for name, each in listed.items()]
-        assert [name for name in listed if await git_account(it, key_id=name)] == ["null", "empty", "sign", "verify"]
+        listed = {
+            "null": None,
+            "empty": [],
+            "sign": ["sign"],
+            "verify": ["verify"],
+            "encrypt": ["encrypt"],
+        }
+        it.corp.keys = [
+            {**it.corp.keys[0], "kid": name, "key_ops": each} for name, each in listed.items()
+        ]
+        assert [name for name in listed if await git_account(it, key_id=name)] == [
+            "null",
+            "empty",
+            "sign",
+            "verify",
+        ]
 
 
 async def test_claims_that_the_issuer_signed_for_another_person_give_no_role(tmp_path):
     async with world(tmp_path, groups=GROUPS) as it:
-        own, foreign = (it.corp.signs(sub=each, exp=None, groups=["Web team"]) for each in ("00u1", "00u2"))
+        own, foreign = (
+            it.corp.signs(sub=each, exp=None, groups=["Web team"]) for each in ("00u1", "00u2")
+        )
         assert "different user" in await it.refusal(503, **elsewhere(JWT=foreign))
         it.corp.distributed = foreign
-        assert "different user" in await it.refusal(503, **elsewhere(endpoint=f"{it.corp.url}/claims"))
+        assert "different user" in await it.refusal(
+            503, **elsewhere(endpoint=f"{it.corp.url}/claims")
+        )
         assert it.roles("bob") == {}
         assert await browser_account(it, **elsewhere(JWT=own)) == "bob"
         assert it.roles("bob")["web"] == "admin"

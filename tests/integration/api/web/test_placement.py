@@ -11,10 +11,17 @@ async def test_only_admins_see_placement_and_moves(tmp_path, monkeypatch):
         await web.service.nodes.update("operator", A, NodeUpdate(zone="east"))
         admin = await web.account("ada", admin=True)
         user = await web.account("bob")
-        web.cluster[A].runtime.activity.transfers.progress = Progress(2, voting=12, incoming={A: 30}, under_replicated=1)
+        web.cluster[A].runtime.activity.transfers.progress = Progress(
+            2, voting=12, incoming={A: 30}, under_replicated=1
+        )
         report = web.service.nodes.report()
         monkeypatch.setattr(web.service.nodes, "report", lambda: report)
         page = await admin.reads("/-/cluster")
-        for text in ("Replicas: 3. Rebalancing.", "1 repository has too few", "zone east", "30 incoming 12 repositories"):
+        for text in (
+            "Replicas: 3. Rebalancing.",
+            "1 repository has too few",
+            "zone east",
+            "30 incoming 12 repositories",
+        ):
             assert text in page
         assert "Placement" not in await user.reads("/-/cluster")

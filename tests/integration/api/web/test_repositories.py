@@ -16,7 +16,12 @@ from tests.support.in_process.site import Visitor, site
 RECORDS = {
     "acme/billing": {"about": "Sends invoices", "topics": ["go", "payments"]},
     "acme/invoices": {},
-    "acme/invoices-ui": {"about": "Shows invoices", "public": True, "archived": True, "topics": ["web"]},
+    "acme/invoices-ui": {
+        "about": "Shows invoices",
+        "public": True,
+        "archived": True,
+        "topics": ["web"],
+    },
     "zed/granted": {"about": "An invoice parser", "grants": {"acme": "read"}, "topics": ["go"]},
     "zed/handbook": {"about": "How to write invoices", "internal": True},
     "zed/hidden": {"about": "Unpaid invoices", "topics": ["go"]},
@@ -39,18 +44,24 @@ async def searched(viewer: Visitor, query: str) -> list[str] | str:
     """Returns the names that GraphQL's search finds, or its refusal."""
     text = f'{{search(type:REPOSITORY,first:9,query:\\"{query}\\"){{nodes{{nameWithOwner}}}}}}'
     headers = {"Authorization": f"Bearer {viewer.token}", "Content-Type": "application/json"}
-    answer = (await ask(viewer.app, "POST", "/api/graphql", f'{{"query":"{text}"}}'.encode(), headers)).json
+    answer = (
+        await ask(viewer.app, "POST", "/api/graphql", f'{{"query":"{text}"}}'.encode(), headers)
+    ).json
     if "errors" in answer:
         return answer["errors"][0]["message"]
     return [each["nameWithOwner"] for each in answer["data"]["search"]["nodes"]]
 
 
 @pytest.mark.usefixtures("unpaced_queries")
-async def test_a_search_finds_each_readable_match_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_search_finds_each_readable_match_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with site(tmp_path) as here:
         ada = await here.account("ada")
         guest = here.stranger()
-        await here.edit({"acme": {"kind": "group", "members": {"ada": "read"}}, "zed": {"kind": "user"}})
+        await here.edit(
+            {"acme": {"kind": "group", "members": {"ada": "read"}}, "zed": {"kind": "user"}}
+        )
         for name, record in RECORDS.items():
             await here.create(name, **record)
         readable = sorted(RECORDS.keys() - {"zed/hidden"})
@@ -59,14 +70,22 @@ async def test_a_search_finds_each_readable_match_once(tmp_path: Path, monkeypat
                 monkeypatch.setattr(repositories, name, value)
             assert await found(ada, "/", "Invoice") == await found(ada, "/", "") == readable
             assert await found(ada, "/", "topic:go") == ["acme/billing", "zed/granted"]
-            assert await found(ada, "/", "topic:go+bill") == await found(ada, "/", "bill+payment") == ["acme/billing"]
+            assert (
+                await found(ada, "/", "topic:go+bill")
+                == await found(ada, "/", "bill+payment")
+                == ["acme/billing"]
+            )
             assert await found(ada, "/zed", "invoice") == ["zed/granted", "zed/handbook"]
             assert await found(guest, "/", "invoice") == ["acme/invoices-ui"]
             assert await found(ada, "/", "unpaid") == []
         assert "at most 256 characters" in await ada.reads("/?q=" + "a" * 257, 422)
 
         assert await searched(ada, "topic:go") == ["acme/billing", "zed/granted"]
-        assert await searched(ada, "user:acme invoice") == ["acme/billing", "acme/invoices", "acme/invoices-ui"]
+        assert await searched(ada, "user:acme invoice") == [
+            "acme/billing",
+            "acme/invoices",
+            "acme/invoices-ui",
+        ]
         assert await searched(ada, "invoice in:description is:internal") == ["zed/handbook"]
         assert await searched(ada, "org:zed go in:topics,description") == ["zed/granted"]
         for query in ("invoice", "topic:go in:readme", "topic:go stars:>1", "user:acme user:zed"):
@@ -77,10 +96,14 @@ async def test_every_label_is_shown_and_a_fork_does_not_name_its_parent(tmp_path
     async with site(tmp_path) as here:
         ada = await here.account("ada")
         await here.create("zed/hidden", {"README": "hello"})
-        await here.service.forks.fork(*map(RepositoryName.parse, ("zed/hidden", "ada/copy")), by=OPERATOR, key=None)
+        await here.service.forks.fork(
+            *map(RepositoryName.parse, ("zed/hidden", "ada/copy")), by=OPERATOR, key=None
+        )
         await here.edit({"ada/copy": {"public": True, "archived": True}})
         for topics, status in (("Go, go", 303), ("c++", 422)):
-            assert (await ada.post("/ada/copy/settings", {"do": "topics", "topics": topics})).status == status
+            assert (
+                await ada.post("/ada/copy/settings", {"do": "topics", "topics": topics})
+            ).status == status
         await here.create("ada/own")
         await here.create("zed/docs", internal=True)
         listed = await ada.reads("/")

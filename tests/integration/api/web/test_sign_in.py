@@ -20,7 +20,13 @@ async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
 
 
 def word(here: WebSite, to: str = operators.PAGE, age_s: int = 0) -> str:
-    return operators.secret("gitquorum", A, here.cluster[A].clock.wall_ms() // 1000 - age_s, here.cluster.signers[A].sign, to)
+    return operators.secret(
+        "gitquorum",
+        A,
+        here.cluster[A].clock.wall_ms() // 1000 - age_s,
+        here.cluster.signers[A].sign,
+        to,
+    )
 
 
 async def signed_in(visitor: Visitor) -> bool:
@@ -45,15 +51,26 @@ async def test_the_cookie_cannot_be_used_by_scripts_git_or_the_rest_api(here: We
     assert {"HttpOnly", "SameSite=lax", "Path=/", f"Max-Age={30 * 86400}"} <= set(given.split("; "))
     for path in ("/repos/ada/secret", "/ada/secret.git/info/refs?service=git-upload-pack"):
         assert (await ada.get(path)).status == 401
-    assert (await ask(ada.app, "GET", "/repos/ada/secret", headers={"Authorization": f"Bearer {ada.cookie}"})).status == 401
+    assert (
+        await ask(
+            ada.app, "GET", "/repos/ada/secret", headers={"Authorization": f"Bearer {ada.cookie}"}
+        )
+    ).status == 401
     assert not await signed_in(Visitor(ada.app, ada.token))
 
 
 async def test_the_cookie_has_the_secure_flag_if_the_public_url_uses_https(tmp_path: Path) -> None:
     async with site(tmp_path, public_url="https://git.example.org") as here:
         fields = {"token": word(here)}
-        assert (await here.stranger().post("/-/sign-in", fields, "http://git.example.org")).status == 403
-        assert "Secure" in (await here.stranger().post("/-/sign-in", fields, "https://git.example.org")).headers["set-cookie"]
+        assert (
+            await here.stranger().post("/-/sign-in", fields, "http://git.example.org")
+        ).status == 403
+        assert (
+            "Secure"
+            in (
+                await here.stranger().post("/-/sign-in", fields, "https://git.example.org")
+            ).headers["set-cookie"]
+        )
 
 
 async def test_signing_out_removes_the_cookie(here: WebSite) -> None:
@@ -63,7 +80,8 @@ async def test_signing_out_removes_the_cookie(here: WebSite) -> None:
 
 
 @pytest.mark.parametrize(
-    "origin", [None, "null", "http://127.0.0.1:3002", "http://evil.example", f"http://{HOST}.evil.example"]
+    "origin",
+    [None, "null", "http://127.0.0.1:3002", "http://evil.example", f"http://{HOST}.evil.example"],
 )
 async def test_a_form_from_another_origin_is_refused(here: WebSite, origin: str | None) -> None:
     visitor = here.stranger()
@@ -72,11 +90,21 @@ async def test_a_form_from_another_origin_is_refused(here: WebSite, origin: str 
 
 
 async def test_sign_in_redirects_only_to_this_server(here: WebSite) -> None:
-    back = {"/a/b?q=1": "/a/b?q=1"} | dict.fromkeys(("//evil", "/\\evil", "/\t/evil", "https://evil", "", "/-/sign-out"), "/")
+    back = {"/a/b?q=1": "/a/b?q=1"} | dict.fromkeys(
+        ("//evil", "/\\evil", "/\t/evil", "https://evil", "", "/-/sign-out"), "/"
+    )
     for given, wanted in back.items():
-        assert (await here.stranger().post("/-/sign-in", {"token": word(here), "next": given})).headers["location"] == wanted
-    assert b'value="/a/b"' in (await here.stranger().get("/-/sign-in", Referer=f"http://{HOST}/a/b")).body
-    assert b'value="/"' in (await here.stranger().get("/-/sign-in", Referer="http://evil.example/a/b")).body
+        assert (
+            await here.stranger().post("/-/sign-in", {"token": word(here), "next": given})
+        ).headers["location"] == wanted
+    assert (
+        b'value="/a/b"'
+        in (await here.stranger().get("/-/sign-in", Referer=f"http://{HOST}/a/b")).body
+    )
+    assert (
+        b'value="/"'
+        in (await here.stranger().get("/-/sign-in", Referer="http://evil.example/a/b")).body
+    )
 
 
 async def test_a_wrong_token_is_rejected_and_never_echoed(here: WebSite) -> None:
@@ -86,7 +114,9 @@ async def test_a_wrong_token_is_rejected_and_never_echoed(here: WebSite) -> None
     assert b"gqt_wrong" not in answer.body
 
 
-async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(here: WebSite) -> None:
+async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(
+    here: WebSite,
+) -> None:
     for secret, status in (
         (word(here, age_s=50), 303),
         (word(here, age_s=70), 422),
@@ -94,16 +124,37 @@ async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(
         (word(here, ""), 422),
     ):
         assert (await here.stranger().post("/-/sign-in", {"token": secret})).status == status
-    assert (await ask(here.apps[A], "GET", "/access", headers={"Authorization": f"Bearer {word(here)}"})).status == 401
+    assert (
+        await ask(here.apps[A], "GET", "/access", headers={"Authorization": f"Bearer {word(here)}"})
+    ).status == 401
 
 
 async def test_an_expired_or_altered_cookie_is_treated_as_anonymous(here: WebSite) -> None:
     signer = here.cluster.signers[A]
     for by, lasts_s in ((Credential("a" * 64), 30 * 86400), (Credential(operator=A), 3600)):
         cookie = sessions.begin(by, "gitquorum", A, 1000, signer.sign)
-        assert sessions.credential(cookie, "gitquorum", Now.exactly(1000 * (1000 + lasts_s)), signer.verify) == by
-        assert sessions.credential(cookie, "gitquorum", Now.exactly(1000 * (1001 + lasts_s)), signer.verify) == Credential()
-        assert sessions.credential(cookie, "another", Now.exactly(1_000_000), signer.verify) == Credential()
-        changed = [cookie[:at] + ("A" if cookie[at] != "A" else "B") + cookie[at + 1 :] for at in range(len(cookie) - 1)]
+        assert (
+            sessions.credential(
+                cookie, "gitquorum", Now.exactly(1000 * (1000 + lasts_s)), signer.verify
+            )
+            == by
+        )
+        assert (
+            sessions.credential(
+                cookie, "gitquorum", Now.exactly(1000 * (1001 + lasts_s)), signer.verify
+            )
+            == Credential()
+        )
+        assert (
+            sessions.credential(cookie, "another", Now.exactly(1_000_000), signer.verify)
+            == Credential()
+        )
+        changed = [
+            cookie[:at] + ("A" if cookie[at] != "A" else "B") + cookie[at + 1 :]
+            for at in range(len(cookie) - 1)
+        ]
         for each in (*changed, "", "ü", "=", cookie * 10):
-            assert sessions.credential(each, "gitquorum", Now.exactly(1_000_000), signer.verify) == Credential()
+            assert (
+                sessions.credential(each, "gitquorum", Now.exactly(1_000_000), signer.verify)
+                == Credential()
+            )

@@ -1,4 +1,5 @@
-"""``gitquorum audit`` on a history signed by three nodes, including after one journal was tampered with."""
+"""``gitquorum audit`` on a history signed by three nodes, including after one journal was tampered
+with."""
 
 import asyncio
 import csv
@@ -24,7 +25,16 @@ from node.service.write.command import Command
 from node.storage.journal.journal import SqliteJournal
 from tests.support.audit import Capture, Recorded, keep, lines, run
 from tests.support.in_process.git_node import git, git_node
-from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
+    A,
+    B,
+    InProcessCluster,
+    oid,
+    push_to,
+    simulated,
+)
 from tests.support.values.access import user
 from tests.support.values.old_history import compress, small_blocks
 
@@ -38,7 +48,9 @@ async def live(recorded: Recorded) -> None:
         await service.edits.edit(OPERATOR, {"carol": user("carol")})
         await service.edits.edit(OPERATOR, {"bob": {"kind": "user"}})
         await service.names.create(NAME, by=OPERATOR, head=None, key=None)
-        await service.edits.edit(OPERATOR, {NAME.key: {"grants": {"carol": "write", "bob": "read"}}})
+        await service.edits.edit(
+            OPERATOR, {NAME.key: {"grants": {"carol": "write", "bob": "read"}}}
+        )
         command = Command(MAIN, ZERO_OID, oid(1))
         await push_to(cluster[B].service, NAME, [command], by=Credential.of("carol-write"))
         await asyncio.sleep(1)
@@ -67,12 +79,21 @@ def edit(disk: Path, statement: str, *values: object) -> None:
         assert db.execute(statement, values).rowcount == 1
 
 
-def test_every_change_is_shown_with_its_author_and_origin(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_every_change_is_shown_with_its_author_and_origin(
+    recorded: Recorded, disk: Path, capsys: Capture
+) -> None:
     assert run(recorded, disk, Json()) == 0
     said = json.loads(capsys.readouterr().out)
-    assert [(each["who"], each["node"], each["what"], each["change"]) for each in said["changes"]] == [
+    assert [
+        (each["who"], each["node"], each["what"], each["change"]) for each in said["changes"]
+    ] == [
         ("operator/node-1", A, "repository", "created"),
-        ("operator/node-1", A, "carol", "added a user; token all: all; token read: read; token write: write"),
+        (
+            "operator/node-1",
+            A,
+            "carol",
+            "added a user; token all: all; token read: read; token write: write",
+        ),
         ("operator/node-1", A, "bob", "added a user"),
         ("operator/node-1", A, NAME.key, "first settings; grant bob: read; grant carol: write"),
         ("operator/node-1", A, "repository", "created"),
@@ -90,7 +111,9 @@ def test_every_change_is_shown_with_its_author_and_origin(recorded: Recorded, di
     assert "sha256" not in json.dumps(said)
 
 
-def test_only_entries_that_match_the_filters_are_shown(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_only_entries_that_match_the_filters_are_shown(
+    recorded: Recorded, disk: Path, capsys: Capture
+) -> None:
     def whats(**wanted: Any) -> list[str]:
         return [each["what"] for each in lines(recorded, disk, capsys, **wanted)]
 
@@ -108,8 +131,17 @@ PUSH = "repository = 'alice/project' AND version = 2"
 @pytest.mark.parametrize(
     ("statement", "words"),
     [
-        (f"UPDATE history SET change = replace(change, 'carol/write', 'eve/laptop') WHERE {PUSH}", "it was edited"),
-        (f"UPDATE history SET certificate = replace(certificate, ':1,', ':2,') WHERE {PUSH}", "signature of node-"),
+        (
+            (
+                "UPDATE history SET change = replace(change, 'carol/write', "
+                f"'eve/laptop') WHERE {PUSH}"
+            ),
+            "it was edited",
+        ),
+        (
+            f"UPDATE history SET certificate = replace(certificate, ':1,', ':2,') WHERE {PUSH}",
+            "signature of node-",
+        ),
         (f"UPDATE history SET certificate = NULL WHERE {PUSH}", "no certificate"),
         (f"UPDATE history SET change = 'x' WHERE {PUSH}", "cannot be read"),
         (f"UPDATE history SET version = 3 WHERE {PUSH}", "the wrong repository or version"),
@@ -146,30 +178,51 @@ def test_the_audit_output_is_unchanged_after_history_is_compressed(
     assert any("2 of its 4" in each["problem"] for each in lines(recorded, disk, capsys))
 
 
-def test_the_audit_order_does_not_depend_on_the_download_order(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_the_audit_order_does_not_depend_on_the_download_order(
+    recorded: Recorded, disk: Path, capsys: Capture
+) -> None:
     before = lines(recorded, disk, capsys)
-    edit(disk, "UPDATE history SET sequence = -1 WHERE repository = ? AND version = 3", ACCESS_REPOSITORY.key)
+    edit(
+        disk,
+        "UPDATE history SET sequence = -1 WHERE repository = ? AND version = 3",
+        ACCESS_REPOSITORY.key,
+    )
     assert lines(recorded, disk, capsys) == before
 
 
-def test_a_gap_in_history_is_detected_despite_a_duplicate_change(recorded: Recorded, disk: Path, capsys: Capture) -> None:
-    with closing(sqlite3.connect(disk / ".journal" / "journal.sqlite")) as db:  # copies the table without its constraints
-        db.executescript("CREATE TABLE new AS SELECT * FROM history; DROP TABLE history; ALTER TABLE new RENAME TO history")
+def test_a_gap_in_history_is_detected_despite_a_duplicate_change(
+    recorded: Recorded, disk: Path, capsys: Capture
+) -> None:
+    # Copies the table without its constraints.
+    with closing(sqlite3.connect(disk / ".journal" / "journal.sqlite")) as db:
+        db.executescript(
+            "CREATE TABLE new AS SELECT * FROM history; DROP TABLE history; "
+            "ALTER TABLE new RENAME TO history"
+        )
     edit(disk, f"DELETE FROM history WHERE {PUSH}")
     edit(disk, "INSERT INTO history SELECT * FROM history WHERE repository = 'alice/project'")
-    assert any("1 of its 2" in each["problem"] for each in lines(recorded, disk, capsys, account="bob"))
+    assert any(
+        "1 of its 2" in each["problem"] for each in lines(recorded, disk, capsys, account="bob")
+    )
 
 
-def test_a_change_without_a_certificate_is_verified_through_its_successor(recorded: Recorded, disk: Path) -> None:
+def test_a_change_without_a_certificate_is_verified_through_its_successor(
+    recorded: Recorded, disk: Path
+) -> None:
     first = "repository = 'alice/project' AND version = 1"
     edit(disk, f"UPDATE history SET certificate = NULL WHERE {first}")
     assert run(recorded, disk, Text()) == 0
-    edit(disk, f"UPDATE history SET change = replace(change, 'operator/node-1', 'eve/laptop') WHERE {first}")
+    edit(
+        disk,
+        "UPDATE history SET change = replace(change, 'operator/node-1', "
+        f"'eve/laptop') WHERE {first}",
+    )
     assert run(recorded, disk, Text()) == 1
 
 
 def test_unexpected_voter_sets_must_be_trusted_explicitly(recorded: Recorded, disk: Path) -> None:
-    """Otherwise the owner of one machine could forge changes that only their own node has signed."""
+    """Otherwise the owner of one machine could forge changes that only their own node has
+    signed."""
     fewer = recorded.config.model_copy(update={"members": recorded.config.members[:2]})
     with copied(disk) as db:
         assert all("--members" in each.flaw for each in Proofs(fewer).changes(db))
@@ -177,7 +230,9 @@ def test_unexpected_voter_sets_must_be_trusted_explicitly(recorded: Recorded, di
         assert not any(each.flaw for each in more.changes(db))
 
 
-def test_the_audit_supports_text_and_csv_output(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_the_audit_supports_text_and_csv_output(
+    recorded: Recorded, disk: Path, capsys: Capture
+) -> None:
     run(recorded, disk, Csv())
     rows = list(csv.DictReader(io.StringIO(capsys.readouterr().out)))
     assert rows[-1]["who"] == "carol/write"
@@ -189,7 +244,9 @@ def test_the_audit_supports_text_and_csv_output(recorded: Recorded, disk: Path, 
     assert said.endswith("disk of node-1: encrypted\n")
 
 
-def test_a_record_missing_on_this_node_is_reported(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_a_record_missing_on_this_node_is_reported(
+    recorded: Recorded, disk: Path, capsys: Capture
+) -> None:
     without = Recorded(recorded.entries, {}, recorded.config)
     assert run(without, disk, Text()) == 3
     assert "missing on this node" in capsys.readouterr().out
@@ -200,20 +257,41 @@ def test_the_command_reads_the_journal_from_the_given_node_folder(
 ) -> None:
     folder = tmp_path_factory.mktemp("etc")
     members = "".join(
-        f'[[members]]\nid = "{each.id}"\nurl = "{each.url}"\npublic_keys = ["{each.public_keys[0]}"]\n'
+        (
+            f'[[members]]\nid = "{each.id}"\nurl = "{each.url}"\n'
+            f'public_keys = ["{each.public_keys[0]}"]\n'
+        )
         for each in recorded.config.members
     )
-    settings = f'node_id = "node-1"\ncluster = "test"\ndata_dir = "{disk}"\nprivate_key = "key.pem"\n'
+    settings = (
+        f'node_id = "node-1"\ncluster = "test"\ndata_dir = "{disk}"\nprivate_key = "key.pem"\n'
+    )
     (folder / "node.toml").write_text(settings + members)
     bare = disk / "gitquorum" / "access.git"
     git("init", "--quiet", "--bare", str(bare))
     for blob in recorded.blobs.values():
         git("hash-object", "-w", "--stdin", cwd=bare, stdin=blob)
     before = sorted((path.name, path.stat().st_mtime_ns) for path in (disk / ".journal").iterdir())
-    arguments = ["-C", str(folder), "audit", "--repo", "Alice/Project", "--since", "2000-01-01", "--json"]
+    arguments = [
+        "-C",
+        str(folder),
+        "audit",
+        "--repo",
+        "Alice/Project",
+        "--since",
+        "2000-01-01",
+        "--json",
+    ]
     assert main(arguments) == 0
-    assert [each["what"] for each in json.loads(capsys.readouterr().out)["changes"]] == [NAME.key, "repository", MAIN]
-    assert sorted((path.name, path.stat().st_mtime_ns) for path in (disk / ".journal").iterdir()) == before
+    assert [each["what"] for each in json.loads(capsys.readouterr().out)["changes"]] == [
+        NAME.key,
+        "repository",
+        MAIN,
+    ]
+    assert (
+        sorted((path.name, path.stat().st_mtime_ns) for path in (disk / ".journal").iterdir())
+        == before
+    )
     edit(disk, f"DELETE FROM history WHERE {PUSH}")
     assert main(["-C", str(folder), "audit", "--csv"]) == 1
     assert "1 entries on node-1 failed verification" in capsys.readouterr().err
@@ -228,4 +306,7 @@ async def test_old_access_records_can_be_read_from_the_packs_of_a_node(tmp_path:
         history = await node.cluster[A].journal.history(ACCESS_REPOSITORY.key, 0, 10)
         wanted = set().union(*(blobs_of(entry.change) for entry in history))
         with records_of(tmp_path / "nodes" / A) as read:
-            assert set(read(wanted).values()) == {b'{"kind":"user"}', b'{"kind":"user","admin":true}'}
+            assert set(read(wanted).values()) == {
+                b'{"kind":"user"}',
+                b'{"kind":"user","admin":true}',
+            }

@@ -40,7 +40,8 @@ def clear(folder):
 
 
 def check_keys(folders):
-    """Checks that each node's configuration lists that node's key, and that the shared keys are identical on all nodes."""
+    """Checks that each node's configuration lists that node's key, and that the shared keys are
+    identical on all nodes."""
     for folder in folders:
         config = config_of(**read_toml(folder / "node.toml"))
         (me,) = (member for member in config.members if member.id == config.node_id)
@@ -50,7 +51,10 @@ def check_keys(folders):
 
 
 def modes(folder):
-    return {str(path.relative_to(folder)): stat.S_IMODE(path.stat().st_mode) for path in folder.rglob("*")}
+    return {
+        str(path.relative_to(folder)): stat.S_IMODE(path.stat().st_mode)
+        for path in folder.rglob("*")
+    }
 
 
 @pytest.mark.parametrize("force", [False, True])
@@ -60,7 +64,9 @@ def test_an_interrupted_init_is_finished_by_the_next_run(home, force):
         if force:
             init(home, nodes=1)
 
-    for _ in killed_at_each_step(lambda _: init(home, nodes=2, force=force), prepare=prepare, steps_min=20):
+    for _ in killed_at_each_step(
+        lambda _: init(home, nodes=2, force=force), prepare=prepare, steps_min=20
+    ):
         if home.exists:
             check_keys([node.folder for node in home.load().nodes])
         assert len(init(home, nodes=2, force=force and home.exists).nodes) == 2
@@ -81,7 +87,9 @@ def test_an_interrupted_purge_is_finished_by_the_next_run(home):
         for_prometheus(home, init(home, nodes=2, regions={"us": 1, "eu": 1}))
         link.configure(home, 10, None)
 
-    for _ in killed_at_each_step(lambda _: down(home, Recorder(), purge=True), prepare=prepare, steps_min=20):
+    for _ in killed_at_each_step(
+        lambda _: down(home, Recorder(), purge=True), prepare=prepare, steps_min=20
+    ):
         if home.exists:
             check_keys([node.folder for node in home.load().nodes])
         down(home, Recorder(), purge=True)
@@ -122,7 +130,11 @@ def test_adding_a_node_reuses_the_folder_of_an_interrupted_attempt(home, monkeyp
     monkeypatch.setattr(nodes, "survey", lambda _: {"nodes": []})
     for _ in killed_at_each_step(run, prepare=prepare, steps_min=10):
         run()
-        assert [node.id for node in home.load().nodes] == [folder.name for folder in home.node_folders] == ["node-1", "node-2"]
+        assert (
+            [node.id for node in home.load().nodes]
+            == [folder.name for folder in home.node_folders]
+            == ["node-1", "node-2"]
+        )
         check_keys(home.node_folders)
         assert "node-2" in (home.folder / "prometheus.yml").read_text()
 
@@ -134,7 +146,8 @@ def test_adding_a_node_skips_a_folder_that_contains_data(home):
 
 
 @pytest.mark.parametrize(
-    ("version", "state", "new"), [(0, "active", True), (2, "joining", True), (3, "active", False), (9, "removed", False)]
+    ("version", "state", "new"),
+    [(0, "active", True), (2, "joining", True), (3, "active", False), (9, "removed", False)],
 )
 async def test_a_node_is_new_until_the_node_list_shows_that_it_joined(home, version, state, new):
     node = init(home, nodes=2, regions={"us": 1, "eu": 1}).node("2")
@@ -146,11 +159,21 @@ async def test_a_node_is_new_until_the_node_list_shows_that_it_joined(home, vers
 def test_a_node_is_found_although_its_pid_was_never_recorded(home):
     (node,) = init(home, nodes=1, base_port=base_port(1)).nodes
     started = 0
-    for _ in killed_at_each_step(lambda _: processes.start(node), prepare=lambda _: processes.kill(node)):
-        if "command" in json.loads(node.process.read_text() if node.process.exists() else "{}") and node.log.exists():
-            started += bool(sockets.wait_for(lambda: processes.running(node) is not None, 0.2, 0.01))
+    for _ in killed_at_each_step(
+        lambda _: processes.start(node), prepare=lambda _: processes.kill(node)
+    ):
+        if (
+            "command" in json.loads(node.process.read_text() if node.process.exists() else "{}")
+            and node.log.exists()
+        ):
+            started += bool(
+                sockets.wait_for(lambda: processes.running(node) is not None, 0.2, 0.01)
+            )
         down(home, Recorder())
-        assert not any(str(node.config) in (each.info["cmdline"] or ()) for each in psutil.process_iter(["cmdline"]))
+        assert not any(
+            str(node.config) in (each.info["cmdline"] or ())
+            for each in psutil.process_iter(["cmdline"])
+        )
     assert started
 
 
@@ -162,7 +185,9 @@ def test_an_interrupted_first_start_is_finished_by_the_next_run(home):
     def run(_=None):
         up(home, options, Recorder())
 
-    for _ in killed_at_each_step(run, prepare=lambda _: down(home, Recorder(), purge=True), steps_min=20):
+    for _ in killed_at_each_step(
+        run, prepare=lambda _: down(home, Recorder(), purge=True), steps_min=20
+    ):
         run()
         assert home.load().account == "ada"
         assert all(git_credentials.secrets(home))
@@ -174,7 +199,9 @@ def test_the_down_command_stops_a_broker_left_by_an_interrupted_start(home, monk
     init(home)
     home.broker_folder.mkdir()
     (home.broker_folder / "place.json").touch()
-    monkeypatch.setattr(brokers.PrivateRabbitmq, "stop", lambda broker: stopped.append(broker.folder))
+    monkeypatch.setattr(
+        brokers.PrivateRabbitmq, "stop", lambda broker: stopped.append(broker.folder)
+    )
     down(home, Recorder())
     assert stopped == [home.broker_folder]
 
@@ -207,7 +234,11 @@ def test_an_interrupted_node_join_resumes_with_the_same_key(home, monkeypatch):
         assert joined == {public_text(read_private(home.folder / "key.pem"))}
 
     with pytest.raises(CommandError, match="already contains a node"):
-        run(invitation=InvitationText("node-2", invitation.inviter_url, (public_text(Ed25519PrivateKey.generate()),)))
+        run(
+            invitation=InvitationText(
+                "node-2", invitation.inviter_url, (public_text(Ed25519PrivateKey.generate()),)
+            )
+        )
     (home.folder / "data" / ".journal").mkdir(parents=True)
     with pytest.raises(CommandError, match="already contains a node"):
         run()

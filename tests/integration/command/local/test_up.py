@@ -30,10 +30,15 @@ def options() -> UpOptions:
 
 
 def pids(home: Home) -> dict[str, int | None]:
-    return {node.id: (process.pid if (process := processes.running(node)) else None) for node in home.load().nodes}
+    return {
+        node.id: (process.pid if (process := processes.running(node)) else None)
+        for node in home.load().nodes
+    }
 
 
-def test_up_creates_and_starts_three_nodes_and_reports_the_broker(home: Home, options: UpOptions) -> None:
+def test_up_creates_and_starts_three_nodes_and_reports_the_broker(
+    home: Home, options: UpOptions
+) -> None:
     output = Recorder()
     result = up(home, options, output)
     assert result["started"] == ["node-1", "node-2", "node-3"]
@@ -43,7 +48,9 @@ def test_up_creates_and_starts_three_nodes_and_reports_the_broker(home: Home, op
     assert f":{options.base_port}/alice/project.git" in next_steps(result, "gitquorum")
 
 
-def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(home: Home, options: UpOptions, monkeypatch) -> None:
+def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(
+    home: Home, options: UpOptions, monkeypatch
+) -> None:
     started = []
 
     def start(home, cluster, *_):
@@ -79,8 +86,14 @@ def test_up_creates_nothing_if_any_port_would_be_out_of_range(home: Home, port: 
 
 
 def test_status_lists_the_replicas_of_each_repository_in_a_large_cluster() -> None:
-    replicas = [{"node_id": "node-2", "version": 7, "state": "current"}, {"node_id": "node-29", "state": "unreachable"}]
-    repositories = [{"repo_id": "ada/web", "replicas": replicas}, {"repo_id": "ada/api", "replicas": []}]
+    replicas = [
+        {"node_id": "node-2", "version": 7, "state": "current"},
+        {"node_id": "node-29", "state": "unreachable"},
+    ]
+    repositories = [
+        {"repo_id": "ada/web", "replicas": replicas},
+        {"repo_id": "ada/api", "replicas": []},
+    ]
     shown = _versions_table(repositories, [f"node-{number}" for number in range(1, 31)])
     assert [[str(cell) for cell in column.cells] for column in shown.columns] == [
         ["ada/web", "ada/api"],
@@ -88,7 +101,9 @@ def test_status_lists_the_replicas_of_each_repository_in_a_large_cluster() -> No
     ]
 
 
-def test_up_starts_nothing_if_the_cluster_is_already_running(home: Home, options: UpOptions) -> None:
+def test_up_starts_nothing_if_the_cluster_is_already_running(
+    home: Home, options: UpOptions
+) -> None:
     up(home, options, Recorder())
     before = pids(home)
     output = Recorder()
@@ -111,9 +126,14 @@ def test_up_starts_only_the_nodes_that_are_not_running(home: Home, options: UpOp
     assert after["node-2"] not in (None, before["node-2"])
 
 
-def test_up_reports_which_process_uses_a_port_and_creates_nothing(home: Home, options: UpOptions) -> None:
+def test_up_reports_which_process_uses_a_port_and_creates_nothing(
+    home: Home, options: UpOptions
+) -> None:
     assert options.base_port is not None
-    with socket.create_server(("127.0.0.1", options.base_port + 1)), pytest.raises(CommandError) as raised:
+    with (
+        socket.create_server(("127.0.0.1", options.base_port + 1)),
+        pytest.raises(CommandError) as raised,
+    ):
         up(home, options, Recorder())
     assert f"port {options.base_port + 1} " in str(raised.value)
     assert f"kill {os.getpid()}" in str(raised.value)
@@ -129,7 +149,9 @@ def test_up_shows_the_last_log_line_of_a_node_that_exits(home: Home, options: Up
         up(home, UpOptions(), Recorder())
 
 
-def test_up_fails_with_the_reason_if_the_cluster_never_becomes_ready(home: Home, options: UpOptions) -> None:
+def test_up_fails_with_the_reason_if_the_cluster_never_becomes_ready(
+    home: Home, options: UpOptions
+) -> None:
     up(home, options, Recorder())
     node = home.load().node("node-1")
     (node.folder / "not-ready").touch()
@@ -137,14 +159,18 @@ def test_up_fails_with_the_reason_if_the_cluster_never_becomes_ready(home: Home,
         up(home, UpOptions(), Recorder(), ready_timeout_s=0.5)
 
 
-def test_up_refuses_options_that_differ_from_the_running_cluster(home: Home, options: UpOptions) -> None:
+def test_up_refuses_options_that_differ_from_the_running_cluster(
+    home: Home, options: UpOptions
+) -> None:
     up(home, options, Recorder())
     for other in (UpOptions(nodes=2), UpOptions(base_port=4001), UpOptions(broker="local")):
         with refused(Exit.USAGE):
             up(home, other, Recorder())
 
 
-def test_the_chosen_broker_is_remembered_after_the_cluster_stops(home: Home, options: UpOptions) -> None:
+def test_the_chosen_broker_is_remembered_after_the_cluster_stops(
+    home: Home, options: UpOptions
+) -> None:
     up(home, options, Recorder())
     down(home, Recorder())
     assert up(home, UpOptions(), Recorder())["broker"]["kind"] == "direct"
@@ -159,8 +185,11 @@ def test_down_ends_every_process_and_keeps_the_data(home: Home, options: UpOptio
     assert home.load().node("1").key.is_file()
 
 
-def test_down_kills_a_node_that_ignores_sigterm(home: Home, options: UpOptions, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.command.local.down.STOP_TIMEOUT_S", 3.0)  # the other two nodes must exit within this time
+def test_down_kills_a_node_that_ignores_sigterm(
+    home: Home, options: UpOptions, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The other two nodes must exit within this time.
+    monkeypatch.setattr("node.command.local.down.STOP_TIMEOUT_S", 3.0)
     up(home, options, Recorder())
     node = home.load().node("node-2")
     processes.kill(node)
@@ -194,7 +223,8 @@ def test_a_node_can_be_killed_and_started_again(home: Home, options: UpOptions) 
     assert killed == {"node": "node-3", "killed": True, "pid": process.pid}
     assert os.waitid(os.P_PID, process.pid, os.WEXITED).si_status == signal.SIGKILL  # type: ignore[union-attr]
     assert faults.kill_node(home, "3", Recorder())["killed"] is False
-    (home.load().node("3").config.parent / "alone").touch()  # a node counts as started even without a majority
+    # A node counts as started even without a majority.
+    (home.load().node("3").config.parent / "alone").touch()
     assert faults.start_node(home, "3", Recorder())["started"] is True
     assert faults.start_node(home, "3", Recorder())["started"] is False
 
@@ -205,7 +235,9 @@ def test_killing_an_unknown_node_fails_with_not_found(home: Home, options: UpOpt
         faults.kill_node(home, "node-4", Recorder())
 
 
-def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(home: Home, options: UpOptions) -> None:
+def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(
+    home: Home, options: UpOptions
+) -> None:
     up(home, options, Recorder())
     cluster = home.load()
     processes.kill(cluster.node("node-2"))

@@ -14,6 +14,7 @@ from node.storage.git.store import DiskObjects
 @pytest.fixture
 async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    with patch.object(repacker, "NICE", 0):  # at low priority, git would take seconds while other tests run
+    # At low priority, git would take seconds while other tests run.
+    with patch.object(repacker, "NICE", 0):
         yield store
     await store.close()

@@ -1,5 +1,5 @@
-"""Checks the table of accepted and refused objects in docs/use/git.md. Pushes one object for each ``git fsck`` message
-that a push can trigger, skipping messages unknown to the installed git."""
+"""Checks the table of accepted and refused objects in docs/use/git.md. Pushes one object for each
+``git fsck`` message that a push can trigger, skipping messages unknown to the installed git."""
 
 import re
 import subprocess
@@ -13,7 +13,19 @@ from node.storage.git.process import GitLimits
 from node.storage.git.receive.index_pack import IGNORED
 from node.storage.git.store import DiskObjects
 from tests import ROOT
-from tests.support.values.git import COMMIT, GIT_ENVIRONMENT, TAG, TREE, WHO, Thing, blob, commit, pack_of, receive, tree
+from tests.support.values.git import (
+    COMMIT,
+    GIT_ENVIRONMENT,
+    TAG,
+    TREE,
+    WHO,
+    Thing,
+    blob,
+    commit,
+    pack_of,
+    receive,
+    tree,
+)
 
 TAKEN = "accepted"
 REFUSED = "refused"
@@ -109,7 +121,10 @@ OBJECTS: dict[str, list[Thing]] = {
     "gitmodulesBlob": [nothing, tree((FILE, b".gitmodules", nothing))],
     "gitmodulesLarge": modules(b"\n" * (17 * 1024**2)),
     "gitmodulesMissing": names_only(),
-    "gitmodulesName": [(settings := blob(b'[submodule "../x"]\n\tpath = x\n')), tree((FILE, b".gitmodules", settings))],
+    "gitmodulesName": [
+        (settings := blob(b'[submodule "../x"]\n\tpath = x\n')),
+        tree((FILE, b".gitmodules", settings)),
+    ],
     "gitmodulesParse": modules(b"no setting [\n"),
     "gitmodulesPath": modules(b"\tpath = -x\n"),
     "gitmodulesSymlink": entry(LINK, b".gitmodules"),
@@ -138,7 +153,9 @@ def documented() -> Iterator[tuple[str, str]]:
 
 def known() -> list[str]:
     """Returns the fsck messages that the installed git knows."""
-    listed = subprocess.run(["git", "help", "--config"], env=GIT_ENVIRONMENT, capture_output=True, text=True, check=True).stdout
+    listed = subprocess.run(
+        ["git", "help", "--config"], env=GIT_ENVIRONMENT, capture_output=True, text=True, check=True
+    ).stdout
     found = re.findall(r"^fsck\.(\w+)$", listed, re.MULTILINE)
     return [message for message in found if message != "skipList"]
 
@@ -156,10 +173,13 @@ def test_every_relevant_fsck_message_is_documented_and_tested() -> None:
 
 
 @pytest.mark.parametrize("message", [message for message in KNOWN if message in OBJECTS])
-async def test_each_fsck_message_has_the_documented_effect_on_a_push(tmp_path: Path, message: str) -> None:
+async def test_each_fsck_message_has_the_documented_effect_on_a_push(
+    tmp_path: Path, message: str
+) -> None:
     pack = pack_of(file, root, good, *OBJECTS[message])
     said = strict_git(tmp_path, pack)
-    unnoticed = not said and TABLE[message] == TAKEN  # git up to 2.37 knows badFilemode but never reports it
+    # git up to 2.37 knows badFilemode but never reports it.
+    unnoticed = not said and TABLE[message] == TAKEN
     assert unnoticed or f" {message}: " in said or any(words in said for words in ALREADY), said
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
     try:
@@ -180,12 +200,33 @@ ALREADY = (
     "is a tree, not a blob",
     "did not receive expected object",
 )
-"""Errors that ``index-pack`` reports for an unreadable object or a broken link, before it reaches the fsck check."""
+"""Errors that ``index-pack`` reports for an unreadable object or a broken link, before it reaches
+the fsck check."""
 
 
 def strict_git(folder: Path, pack: bytes) -> str:
-    """Returns git's errors with all checks enabled, to confirm that the test object triggers the expected fsck message."""
-    subprocess.run(["git", "init", "--quiet", "--bare", "strict.git"], cwd=folder, env=GIT_ENVIRONMENT, check=True)
-    command = ["git", "-c", "core.bigFileThreshold=16m", "index-pack", "--stdin", "--strict=extraHeaderEntry=warn"]
-    done = subprocess.run(command, cwd=folder / "strict.git", env=GIT_ENVIRONMENT, input=pack, capture_output=True, check=False)
+    """Returns git's errors with all checks enabled, to confirm that the test object triggers the
+    expected fsck message."""
+    subprocess.run(
+        ["git", "init", "--quiet", "--bare", "strict.git"],
+        cwd=folder,
+        env=GIT_ENVIRONMENT,
+        check=True,
+    )
+    command = [
+        "git",
+        "-c",
+        "core.bigFileThreshold=16m",
+        "index-pack",
+        "--stdin",
+        "--strict=extraHeaderEntry=warn",
+    ]
+    done = subprocess.run(
+        command,
+        cwd=folder / "strict.git",
+        env=GIT_ENVIRONMENT,
+        input=pack,
+        capture_output=True,
+        check=False,
+    )
     return done.stderr.decode("utf-8", "replace")

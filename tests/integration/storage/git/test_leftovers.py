@@ -13,7 +13,9 @@ from tests.support.in_process.insides import remembered_repositories
 from tests.support.values.git import MAIN, NAME, created, git, history, pack_of, pushed
 
 
-async def test_cleanup_removes_leftover_files_without_damaging_the_repository(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_cleanup_removes_leftover_files_without_damaging_the_repository(
+    objects: DiskObjects, tmp_path: Path
+) -> None:
     things = history()
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
     folder = objects.path(str(NAME))
@@ -21,17 +23,36 @@ async def test_cleanup_removes_leftover_files_without_damaging_the_repository(ob
     while list((data / ".quarantine").iterdir()):  # noqa: ASYNC110 - a thread removes the push's own
         await asyncio.sleep(0.01)
     before = sorted(path for path in folder.rglob("*"))
-    for name in ("refs/heads/main.lock", "packed-refs.lock", "HEAD.lock", "objects/pack/tmp_pack_x", "objects/tmp_obj_y"):
+    for name in (
+        "refs/heads/main.lock",
+        "packed-refs.lock",
+        "HEAD.lock",
+        "objects/pack/tmp_pack_x",
+        "objects/tmp_obj_y",
+    ):
         (folder / name).write_text("half")
     (data / ".quarantine" / "push-1" / "pack").mkdir(parents=True)
     (data / ".quarantine" / ".create-1").mkdir()
     used = "a" * 64
     unused = "b" * 64
-    for name in (f"{used}.pack", f"{used}.idx", f"{used}.pack.part", f"{unused}.pack", f"{unused}.idx", f"{unused}.idx.part"):
+    for name in (
+        f"{used}.pack",
+        f"{used}.idx",
+        f"{used}.pack.part",
+        f"{unused}.pack",
+        f"{unused}.idx",
+        f"{unused}.idx.part",
+    ):
         (data / ".stage" / name).write_text("x")
     (data / ".trash" / "alice--old.git-1" / "objects").mkdir(parents=True)
-    assert await objects.cleanup.remove_leftovers({used}) == {"quarantines": 2, "stages": 1, "trash": 1}
-    assert await objects.cleanup.tidy(str(NAME), at_start=False) == {}, "this process may be writing them"
+    assert await objects.cleanup.remove_leftovers({used}) == {
+        "quarantines": 2,
+        "stages": 1,
+        "trash": 1,
+    }
+    assert await objects.cleanup.tidy(str(NAME), at_start=False) == {}, (
+        "this process may be writing them"
+    )
     assert await objects.cleanup.tidy(str(NAME), at_start=True) == {"locks": 3, "temporaries": 2}
     assert sorted(path for path in folder.rglob("*")) == before
     assert len(list((data / ".stage").iterdir())) == 3
@@ -40,13 +61,17 @@ async def test_cleanup_removes_leftover_files_without_damaging_the_repository(ob
     assert sum((await objects.cleanup.remove_leftovers({used})).values()) == 0
 
 
-async def test_folders_with_the_same_name_are_found_regardless_of_case(objects: DiskObjects) -> None:
+async def test_folders_with_the_same_name_are_found_regardless_of_case(
+    objects: DiskObjects,
+) -> None:
     for name in ("alice/Project", "Alice/pROJECT", "alice/other"):
         await created(objects, RepositoryName.parse(name))
     assert sorted(await objects.cleanup.namesakes(NAME.key)) == ["Alice/pROJECT", "alice/Project"]
 
 
-async def test_cached_state_about_repositories_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_cached_state_about_repositories_is_bounded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("node.storage.git.repositories.REMEMBERED_MAX", 2)
     monkeypatch.setattr("node.storage.git.locations.REMEMBERED_MAX", 2)
     objects = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
@@ -63,7 +88,9 @@ async def test_cached_state_about_repositories_is_bounded(tmp_path: Path, monkey
         await objects.close()
 
 
-async def test_cleanup_does_not_remove_unrelated_files(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_cleanup_does_not_remove_unrelated_files(
+    objects: DiskObjects, tmp_path: Path
+) -> None:
     data = tmp_path / "data"
     (data / "journal.db").write_text("truth")
     (data / "keys" / "private").mkdir(parents=True)

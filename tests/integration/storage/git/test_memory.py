@@ -1,4 +1,5 @@
-"""A node's git processes share one memory limit. If they exceed the limit, only the largest process is killed."""
+"""A node's git processes share one memory limit.
+If they exceed the limit, only the largest process is killed."""
 
 import asyncio
 import os
@@ -28,9 +29,12 @@ def _often(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def holder(git: Git, mib: int) -> Spawned:
-    """Starts a small process with a large child, imitating ``upload-pack`` and its ``pack-objects`` child."""
+    """Starts a small process with a large child, imitating ``upload-pack`` and its ``pack-objects``
+    child."""
     program = f"import sys; held = b'x' * {mib * MIB}; print(flush=True); sys.stdin.read()"
-    spawned = git.spawn(["-c", '"$0" -c "$1"; true', sys.executable, program], {}, git.home, binary="/bin/sh")
+    spawned = git.spawn(
+        ["-c", '"$0" -c "$1"; true', sys.executable, program], {}, git.home, binary="/bin/sh"
+    )
     assert spawned.process.stdout is not None
     assert spawned.process.stdout.read(1) == b"\n"
     git.memory.add(spawned)
@@ -59,11 +63,15 @@ def test_the_largest_process_is_killed_at_the_memory_limit(tmp_path: Path) -> No
     assert not watch.is_alive()
 
 
-async def test_a_push_or_fetch_killed_at_the_memory_limit_reports_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_push_or_fetch_killed_at_the_memory_limit_reports_why(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     roomy = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0))
     value = await filled(roomy)
     await roomy.close()
-    store = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0, memory_together_bytes_max=1))
+    store = DiskObjects(
+        tmp_path, GitLimits(warm_max=0, free_bytes_min=0, memory_together_bytes_max=1)
+    )
     pack = pack_of(blob(os.urandom(MIB)))
     watched = list[Spawned]()
     add = store._git.memory.add
@@ -83,14 +91,18 @@ async def test_a_push_or_fetch_killed_at_the_memory_limit_reports_why(tmp_path: 
         await store.receive(NAME, TxnId("ended"), pack[:1000], rest())
     assert not list((tmp_path / ".quarantine").iterdir())
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("node.storage.git.read.upload_pack._feed", lambda *_: asyncio.sleep(60))  # git waits for its request
+        # git waits for its request.
+        patch.setattr("node.storage.git.read.upload_pack._feed", lambda *_: asyncio.sleep(60))
         with pytest.raises(ShortOfMemory):
             await anext(store.reader.upload_pack(value.name, protocol="", request=b"0000"))
     await store.close()
 
 
 @pytest.mark.parametrize(("said", "limited"), [("max\n", False), (f"{64 * MIB}\n", True)])
-@pytest.mark.parametrize("file", ["memory.max", "a.slice/memory.max", "a.slice/b/memory.max", "memory/c/memory.limit_in_bytes"])
+@pytest.mark.parametrize(
+    "file",
+    ["memory.max", "a.slice/memory.max", "a.slice/b/memory.max", "memory/c/memory.limit_in_bytes"],
+)
 def test_the_memory_limit_of_a_container_or_service_is_respected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str, said: str, limited: bool
 ) -> None:

@@ -1,4 +1,5 @@
-"""Tests each step of removing an obsolete pack, including while git is running or a new change needs the pack again (K4)."""
+"""Tests each step of removing an obsolete pack, including while git is running or a new change
+needs the pack again (K4)."""
 
 import asyncio
 import os
@@ -60,9 +61,15 @@ async def joined(objects: DiskObjects) -> Joined:
     return Joined(objects, before, after)
 
 
-async def test_the_repository_passes_integrity_checks_after_each_removal_step(joined: Joined) -> None:
+async def test_the_repository_passes_integrity_checks_after_each_removal_step(
+    joined: Joined,
+) -> None:
     objects = joined.objects
-    for step in (lambda: joined.obsolete_packs.leave_out(REPOSITORY, joined.old), joined.hide, joined.delete):
+    for step in (
+        lambda: joined.obsolete_packs.leave_out(REPOSITORY, joined.old),
+        joined.hide,
+        joined.delete,
+    ):
         await step()
         assert not named_in_index(joined.folder) & joined.old
         assert git("-C", joined.folder, "fsck", "--strict", "--no-progress") == ""
@@ -70,7 +77,9 @@ async def test_the_repository_passes_integrity_checks_after_each_removal_step(jo
     assert pack_files(joined.folder) == files_of(joined.after)
 
 
-async def test_the_age_of_a_hidden_pack_starts_at_zero_when_it_is_hidden(joined: Joined, tmp_path: Path) -> None:
+async def test_the_age_of_a_hidden_pack_starts_at_zero_when_it_is_hidden(
+    joined: Joined, tmp_path: Path
+) -> None:
     base = f"{joined.folder}/objects/pack/{joined.first.name}"
     os.utime(f"{base}.idx", (0, 0))
     os.link(f"{base}.idx", tmp_path / "staged")
@@ -82,7 +91,8 @@ async def test_the_age_of_a_hidden_pack_starts_at_zero_when_it_is_hidden(joined:
 
 async def test_a_pack_owned_by_another_user_can_be_hidden(joined, monkeypatch):
     os.utime(f"{joined.folder}/objects/pack/{joined.first.name}.idx", (0, 0))
-    monkeypatch.setattr(os, "utime", Mock(side_effect=PermissionError(13, "Permission denied")))  # the error has no file name
+    # The error has no file name.
+    monkeypatch.setattr(os, "utime", Mock(side_effect=PermissionError(13, "Permission denied")))
     await joined.hide()
     assert (await joined.obsolete_packs.survey(REPOSITORY)).hidden_s[joined.first.name] < 600
     await joined.delete()
@@ -104,17 +114,23 @@ async def test_a_pack_stays_while_the_multi_pack_index_lists_it(joined: Joined) 
     assert joined.old <= await joined.shown()
 
 
-async def test_rewriting_the_multi_pack_index_does_not_add_obsolete_packs_back(joined: Joined) -> None:
+async def test_rewriting_the_multi_pack_index_does_not_add_obsolete_packs_back(
+    joined: Joined,
+) -> None:
     await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
     register = joined.after
     for number in range(NEW_PACKS):
         thing = blob(b"%d" % number)
-        register = await pushed(joined.objects, register, pack_of(thing), {"refs/tags/t": thing.oid}, f"more-{number}")
+        register = await pushed(
+            joined.objects, register, pack_of(thing), {"refs/tags/t": thing.oid}, f"more-{number}"
+        )
     assert await joined.objects.sync(REPOSITORY) == ""
     assert named_in_index(joined.folder) == set(register.packs)
 
 
-async def test_a_pack_is_removed_only_if_a_final_check_confirms_that_it_is_unneeded(joined: Joined) -> None:
+async def test_a_pack_is_removed_only_if_a_final_check_confirms_that_it_is_unneeded(
+    joined: Joined,
+) -> None:
     await joined.hide(needed=None)
     assert joined.old <= await joined.shown()
     await joined.hide(needed={joined.first.name})
@@ -136,8 +152,11 @@ async def test_a_change_that_is_already_on_disk_does_not_pin_its_packs(joined: J
     assert await joined.shown() == set(joined.after.packs)
 
 
-async def test_a_change_does_not_rely_on_a_pack_that_is_being_removed(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The pack is first chosen for removal. The change then looks it up, and is applied before the removal finishes."""
+async def test_a_change_does_not_rely_on_a_pack_that_is_being_removed(
+    joined: Joined, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The pack is first chosen for removal.
+    The change then looks it up, and is applied before the removal finishes."""
     began = threading.Event()
     go_on = threading.Event()
 
@@ -162,17 +181,29 @@ async def test_a_change_does_not_rely_on_a_pack_that_is_being_removed(joined: Jo
 async def test_a_hidden_pack_that_is_pushed_again_is_not_deleted(joined: Joined) -> None:
     await joined.hide()
     things = history(1)
-    after = await pushed(joined.objects, joined.after, pack_of(*things), {"refs/heads/again": things[-1].oid}, "again")
+    after = await pushed(
+        joined.objects,
+        joined.after,
+        pack_of(*things),
+        {"refs/heads/again": things[-1].oid},
+        "again",
+    )
     assert joined.first.name in after.packs
     assert await joined.delete() == len(joined.old) - 1
     assert pack_files(joined.folder) == files_of(after), "its hidden index is gone"
     assert not await joined.objects.checker.suspicion(REPOSITORY)
 
 
-async def test_pack_removal_waits_only_for_git_processes_that_were_already_running(joined: Joined) -> None:
+async def test_pack_removal_waits_only_for_git_processes_that_were_already_running(
+    joined: Joined,
+) -> None:
     large = blob(bytes(4 * 1024**2))
-    await pushed(joined.objects, joined.after, pack_of(large), {"refs/tags/large": large.oid}, "large")
-    earlier, later = (joined.objects.reader.export(REPOSITORY, Export("blob", large.oid)) for _ in range(2))
+    await pushed(
+        joined.objects, joined.after, pack_of(large), {"refs/tags/large": large.oid}, "large"
+    )
+    earlier, later = (
+        joined.objects.reader.export(REPOSITORY, Export("blob", large.oid)) for _ in range(2)
+    )
     async with aclosing(earlier), aclosing(later):
         await anext(earlier)
         waiting = asyncio.create_task(joined.obsolete_packs.wait_for_readers(REPOSITORY))
@@ -183,12 +214,16 @@ async def test_pack_removal_waits_only_for_git_processes_that_were_already_runni
         await asyncio.wait_for(waiting, 60)
 
 
-async def test_no_pack_is_removed_while_fsck_runs(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_pack_is_removed_while_fsck_runs(
+    joined: Joined, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
     go_on = threading.Event()
     monkeypatch.setattr("node.storage.git.repair.verify.verify_objects", lambda *_: go_on.wait(10))
     checking = asyncio.create_task(joined.objects.checker.verify_objects(REPOSITORY))
-    hiding = asyncio.create_task(joined.obsolete_packs.remove(joined.after, joined.old, set(), lambda: ()))
+    hiding = asyncio.create_task(
+        joined.obsolete_packs.remove(joined.after, joined.old, set(), lambda: ())
+    )
     await asyncio.sleep(0.2)
     shown = await joined.shown()
     go_on.set()
@@ -196,15 +231,21 @@ async def test_no_pack_is_removed_while_fsck_runs(joined: Joined, monkeypatch: p
     assert joined.old <= shown
 
 
-async def test_a_push_finds_an_object_even_if_a_pack_is_hidden_during_the_lookup(joined: Joined) -> None:
+async def test_a_push_finds_an_object_even_if_a_pack_is_hidden_during_the_lookup(
+    joined: Joined,
+) -> None:
     packs = joined.folder / "objects" / "pack"
-    with ref_targets.ObjectLookup(ObjectFormat.SHA1, [packs], [packs / joined.first.name]) as lookup:
+    with ref_targets.ObjectLookup(
+        ObjectFormat.SHA1, [packs], [packs / joined.first.name]
+    ) as lookup:
         await joined.hide()
         assert lookup.kind(joined.after.refs[MAIN].oid) is EntryKind.COMMIT
 
 
 @pytest.mark.parametrize("suffix", [".pack", ".idx"])
-async def test_replay_removes_a_partly_written_pack_and_the_multi_pack_index(joined: Joined, suffix: str) -> None:
+async def test_replay_removes_a_partly_written_pack_and_the_multi_pack_index(
+    joined: Joined, suffix: str
+) -> None:
     torn = joined.folder / "objects" / "pack" / f"{joined.first.name}{suffix}"
     size = torn.stat().st_size
     torn.unlink()

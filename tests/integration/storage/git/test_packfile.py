@@ -1,4 +1,5 @@
-"""Packs are read as git reads them (O2). Damage during a read raises an error and does not crash the process."""
+"""Packs are read as git reads them (O2).
+Damage during a read raises an error and does not crash the process."""
 
 import os
 from pathlib import Path
@@ -16,28 +17,46 @@ from tests.support.cluster.harness import git
 
 @pytest.fixture
 def base(tmp_path: Path) -> Path:
-    """Returns the base path of a pack with commits, trees, blobs and tags. Most of the tags are deltas."""
+    """Returns the base path of a pack with commits, trees, blobs and tags.
+    Most of the tags are deltas."""
     git("init", "--quiet", cwd=tmp_path)
     for number in range(5):
         (tmp_path / f"file-{number}").write_bytes(os.urandom(300))
         git("add", ".", cwd=tmp_path)
         git("commit", "--quiet", "--message", f"commit {number}", cwd=tmp_path)
-        git("tag", "--annotate", "--message", f"{'the same words ' * 200}{number}", f"v{number}", cwd=tmp_path)
+        git(
+            "tag",
+            "--annotate",
+            "--message",
+            f"{'the same words ' * 200}{number}",
+            f"v{number}",
+            cwd=tmp_path,
+        )
     git("repack", "-adq", "--depth=10", cwd=tmp_path)
     (index,) = tmp_path.glob(".git/objects/pack/*.idx")
     return index.with_suffix("")
 
 
 def test_types_and_tag_targets_match_git(base: Path) -> None:
-    said = git("cat-file", "--batch-all-objects", "--batch-check=%(objectname) %(objecttype) %(deltabase)", cwd=base.parent)
+    said = git(
+        "cat-file",
+        "--batch-all-objects",
+        "--batch-check=%(objectname) %(objecttype) %(deltabase)",
+        cwd=base.parent,
+    )
     objects = [line.split() for line in said.out.splitlines()]
     assert sum(kind == "tag" and delta != "0" * 40 for _, kind, delta in objects) >= 2
     with Pack(base, ObjectFormat.SHA1) as pack:
         assert len(pack) == len(objects)
-        assert [pack.kind(Oid(oid)) for oid, _, _ in objects] == [EntryKind[kind.upper()] for _, kind, _ in objects]
+        assert [pack.kind(Oid(oid)) for oid, _, _ in objects] == [
+            EntryKind[kind.upper()] for _, kind, _ in objects
+        ]
         assert pack.kind(Oid("f" * 40)) is None
         for oid in (Oid(oid) for oid, kind, _ in objects if kind == "tag"):
-            assert pack.tag_target(oid) == git("rev-parse", f"{oid}^{{commit}}", cwd=base.parent).out.strip()
+            assert (
+                pack.tag_target(oid)
+                == git("rev-parse", f"{oid}^{{commit}}", cwd=base.parent).out.strip()
+            )
 
 
 @pytest.mark.parametrize("suffix", [".idx", ".pack"])

@@ -46,7 +46,9 @@ async def output(git: Git, script: str, folder: Path) -> str:
     return text.decode()
 
 
-async def test_git_inherits_nothing_from_the_environment(git: Git, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_git_inherits_nothing_from_the_environment(
+    git: Git, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("GIT_DIR", "/somewhere")
     monkeypatch.setenv("GIT_SSH_COMMAND", "evil")
     monkeypatch.setenv("LD_PRELOAD", "")
@@ -54,13 +56,21 @@ async def test_git_inherits_nothing_from_the_environment(git: Git, tmp_path: Pat
     assert "/somewhere" not in text
     assert "evil" not in text
     assert "LD_PRELOAD" not in text
-    for line in ("GIT_NO_REPLACE_OBJECTS=1", "GIT_CONFIG_NOSYSTEM=1", "GIT_CONFIG_GLOBAL=/dev/null", "LC_ALL=C"):
+    for line in (
+        "GIT_NO_REPLACE_OBJECTS=1",
+        "GIT_CONFIG_NOSYSTEM=1",
+        "GIT_CONFIG_GLOBAL=/dev/null",
+        "LC_ALL=C",
+    ):
         assert line in text.splitlines()
 
 
 @pytest.mark.parametrize("name", ["shallow", "info/grafts", "objects/info/commit-graph"])
-async def test_files_left_by_other_programs_cannot_truncate_history(git: Git, objects: DiskObjects, name: str) -> None:
-    """Otherwise running ``git fetch --depth`` in the repository would silently truncate the history of every later clone."""
+async def test_files_left_by_other_programs_cannot_truncate_history(
+    git: Git, objects: DiskObjects, name: str
+) -> None:
+    """Otherwise running ``git fetch --depth`` in the repository would silently truncate the history
+    of every later clone."""
     value = await filled(objects)
     folder = objects.path(value.name)
     tip = value.refs[MAIN].oid
@@ -78,7 +88,9 @@ async def test_limits_are_set_before_git_receives_input(git: Git, tmp_path: Path
         assert resource.prlimit(pid, resource.RLIMIT_CORE) == (0, 0)
 
 
-async def test_limits_wait_until_git_has_dropped_the_saved_user_id_of_root(git: Git, tmp_path: Path, monkeypatch) -> None:
+async def test_limits_wait_until_git_has_dropped_the_saved_user_id_of_root(
+    git: Git, tmp_path: Path, monkeypatch
+) -> None:
     prlimit = resource.prlimit
     refusals = [PermissionError(), PermissionError()]
 
@@ -97,7 +109,9 @@ async def test_limits_wait_until_git_has_dropped_the_saved_user_id_of_root(git: 
 async def test_ending_git_also_kills_children_that_ignore_sigterm(git: Git, tmp_path: Path) -> None:
     """Otherwise a child that ignores SIGTERM would outlive git and run forever."""
     deaf = "sh -c 'trap \"\" TERM; echo $$; exec sleep 1000'"
-    process = await git.start(lambda: shell(git, f"trap : TERM; echo $$; {deaf} & read x; wait; wait", tmp_path))
+    process = await git.start(
+        lambda: shell(git, f"trap : TERM; echo $$; {deaf} & read x; wait; wait", tmp_path)
+    )
     pids: list[int] = []
     while len(pids) < 2:
         pids += [int(pid) for pid in (await process.read()).split()]
@@ -143,7 +157,10 @@ async def test_a_slow_reader_applies_backpressure_to_git(git: Git, tmp_path: Pat
 
 
 def test_git_errors_are_reported_without_paths() -> None:
-    text = "error: object 12ab: hasDotgit: contains '.git'\nfatal: cannot open '/srv/data/.quarantine/x/pack/tmp_1': No"
+    text = (
+        "error: object 12ab: hasDotgit: contains '.git'\nfatal: "
+        "cannot open '/srv/data/.quarantine/x/pack/tmp_1': No"
+    )
     assert error_line(text) == "object 12ab: hasDotgit: contains '.git'; cannot open tmp_1: No"
     assert error_line("") == ""
 
@@ -171,24 +188,43 @@ def test_only_a_valid_git_protocol_header_is_passed_on(text: str, safe: str) -> 
     assert safe_protocol(text) == safe
 
 
-async def test_the_beginning_of_a_fetch_is_buffered(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.storage.git.read.upload_pack.HELD_S", 0.0)  # this client wants no progress
+async def test_the_beginning_of_a_fetch_is_buffered(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # This client wants no progress.
+    monkeypatch.setattr("node.storage.git.read.upload_pack.HELD_S", 0.0)
     things = history(1, os.urandom(HELD_BYTES - 4096))
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
-    lines = [b"command=fetch", None, f"want {things[-1].oid}\n".encode(), b"no-progress\n", b"done\n", None]
-    request = b"".join(b"0001" if line is None and number == 1 else pkt_line(line) for number, line in enumerate(lines))
+    lines = [
+        b"command=fetch",
+        None,
+        f"want {things[-1].oid}\n".encode(),
+        b"no-progress\n",
+        b"done\n",
+        None,
+    ]
+    request = b"".join(
+        b"0001" if line is None and number == 1 else pkt_line(line)
+        for number, line in enumerate(lines)
+    )
     answer = objects.reader.upload_pack(str(NAME), protocol="version=2", request=request)
     assert b"packfile" in await anext(answer)
     (pack,) = objects.path(str(NAME)).glob("objects/pack/*.pack")
     os.truncate(pack, 0)
-    assert (await chunks_of(answer)).endswith(b"0000"), "git had read all of it before the first piece left"
+    assert (await chunks_of(answer)).endswith(b"0000"), (
+        "git had read all of it before the first piece left"
+    )
 
 
 async def test_a_failed_fetch_reports_the_error_and_output_of_git(objects: DiskObjects) -> None:
     await created(objects)
     for request, said, answer in (
         (b"zzzz", "protocol error: bad line length character: zzzz", b""),
-        (b"0032want " + b"12" * 20 + b"\n0000", "upload-pack: not our ref", b"ERR upload-pack: not our ref"),
+        (
+            b"0032want " + b"12" * 20 + b"\n0000",
+            "upload-pack: not our ref",
+            b"ERR upload-pack: not our ref",
+        ),
     ):
         with pytest.raises(FetchFailed, match=said) as broke:
             await anext(objects.reader.upload_pack(str(NAME), protocol="", request=request))
@@ -198,7 +234,8 @@ async def test_a_failed_fetch_reports_the_error_and_output_of_git(objects: DiskO
 async def test_a_running_node_recreates_its_own_folders(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Deleting a large data directory takes time, and the node may restart before the deletion has finished."""
+    """Deleting a large data directory takes time, and the node may restart before the deletion has
+    finished."""
     monkeypatch.setattr(store_module, "FREE_S", 0.0)
     things = history(1, os.urandom(MIB))
     data = objects.path(str(NAME)).parents[1]
@@ -223,7 +260,9 @@ async def test_an_absent_repository_is_reported_before_git_starts(objects: DiskO
 async def test_git_is_terminated_when_the_client_stops_reading(objects: DiskObjects) -> None:
     things = history(1, os.urandom(4 * MIB))
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
-    request = pkt_line(f"want {things[-1].oid} side-band-64k\n".encode()) + b"0000" + pkt_line(b"done\n")
+    request = (
+        pkt_line(f"want {things[-1].oid} side-band-64k\n".encode()) + b"0000" + pkt_line(b"done\n")
+    )
     answer = objects.reader.upload_pack(str(NAME), protocol="", request=request)
     assert await anext(answer)
     before = _children()
@@ -258,7 +297,9 @@ def test_startup_refuses_a_git_too_old_to_enforce_the_limits(
         Git(tmp_path, GitLimits(), Threads(1))
 
 
-async def test_a_sweep_of_a_larger_repository_gets_more_cpu_time(objects: DiskObjects, monkeypatch) -> None:
+async def test_a_sweep_of_a_larger_repository_gets_more_cpu_time(
+    objects: DiskObjects, monkeypatch
+) -> None:
     value = await filled(objects)
     given = []
     prlimit = resource.prlimit

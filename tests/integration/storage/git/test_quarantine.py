@@ -1,4 +1,5 @@
-"""Which packs a repository accepts, and the error messages for refused packs. A refused pack leaves no files behind."""
+"""Which packs a repository accepts, and the error messages for refused packs.
+A refused pack leaves no files behind."""
 
 import asyncio
 import os
@@ -52,12 +53,15 @@ MIB = 1024**2
 
 
 def oids_of(received: quarantine.ReceivedObjects) -> set[str]:
-    shown = subprocess.run(["git", "show-index"], input=received.inline[0].index, capture_output=True, check=True)
+    shown = subprocess.run(
+        ["git", "show-index"], input=received.inline[0].index, capture_output=True, check=True
+    )
     return set(shown.stdout.decode().split()[1::3])
 
 
 async def refusal(objects: DiskObjects, pack: bytes, shallow: tuple[Oid, ...] = ()) -> str:
-    earlier = set(left_in_quarantine(objects))  # a thread may still be removing the folder of an accepted push
+    # A thread may still be removing the folder of an accepted push.
+    earlier = set(left_in_quarantine(objects))
     with pytest.raises(PackRefused) as refused:
         await receive(objects, pack, shallow=shallow)
     assert set(left_in_quarantine(objects)) <= earlier
@@ -76,7 +80,9 @@ async def test_a_small_pack_is_stored_inline_with_valid_checksums(objects: DiskO
     assert left_in_quarantine(objects) == []
 
 
-async def test_promoting_a_large_pack_moves_it_out_of_quarantine(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_promoting_a_large_pack_moves_it_out_of_quarantine(
+    objects: DiskObjects, tmp_path: Path
+) -> None:
     things = history(1, os.urandom(TINY_PACK_BYTES_MAX))
     received = await receive(objects, pack_of(*things))
     assert received.inline == ()
@@ -84,7 +90,10 @@ async def test_promoting_a_large_pack_moves_it_out_of_quarantine(objects: DiskOb
     await received.promote()
     assert left_in_quarantine(objects) == []
     stage = tmp_path / "data" / ".stage"
-    assert sorted(path.name for path in stage.iterdir()) == [f"{pack.sha256}.idx", f"{pack.sha256}.pack"]
+    assert sorted(path.name for path in stage.iterdir()) == [
+        f"{pack.sha256}.idx",
+        f"{pack.sha256}.pack",
+    ]
     updates, refused = await received.examine([RefUpdate(MAIN, ZERO_OID, things[-1].oid)])
     assert updates
     assert not refused
@@ -151,7 +160,9 @@ async def test_a_push_without_objects_creates_no_pack(objects: DiskObjects) -> N
         ),
     ],
 )
-async def test_corrupt_packs_are_refused_with_the_error_from_git(objects: DiskObjects, spoil, words: str) -> None:  # type: ignore[no-untyped-def]
+async def test_corrupt_packs_are_refused_with_the_error_from_git(
+    objects: DiskObjects, spoil, words: str
+) -> None:  # type: ignore[no-untyped-def]
     text = await refusal(objects, spoil(pack_of(*history())))
     assert any(word in text for word in words.split("|")), text
 
@@ -161,7 +172,9 @@ async def test_a_large_truncated_pack_is_refused_too(objects: DiskObjects) -> No
 
 
 @pytest.mark.parametrize("name", [b".git", b".GIT", b"..", b"git~1", b"a/b"])
-async def test_file_names_that_are_unsafe_to_check_out_are_refused(objects: DiskObjects, name: bytes) -> None:
+async def test_file_names_that_are_unsafe_to_check_out_are_refused(
+    objects: DiskObjects, name: bytes
+) -> None:
     file = blob()
     root = tree((b"100644", name, file))
     assert "fsck error" in await refusal(objects, pack_of(file, root, commit(root)))
@@ -174,16 +187,20 @@ async def test_hostile_gitmodules_is_refused(objects: DiskObjects) -> None:
 
 
 async def test_links_to_missing_objects_are_refused(objects: DiskObjects) -> None:
-    """Every incoming object passes this check, so checking direct links is enough to prove connectivity
-    (docs/internals/design.md)."""
+    """Every incoming object passes this check, so checking direct links is enough to prove
+    connectivity (docs/internals/design.md)."""
     file, root, tip = history()
     child = commit(root, tip)
     for held, missing in (((root, tip), file), ((file, tip), root), ((file, root, child), tip)):
-        assert f"did not receive expected object {missing.oid}" in await refusal(objects, pack_of(*held))
+        assert f"did not receive expected object {missing.oid}" in await refusal(
+            objects, pack_of(*held)
+        )
     assert f"did not receive expected object {tip.oid}" in await refusal(objects, pack_of(tag(tip)))
 
 
-async def test_object_links_resolve_within_a_repository_but_not_across_repositories(objects: DiskObjects) -> None:
+async def test_object_links_resolve_within_a_repository_but_not_across_repositories(
+    objects: DiskObjects,
+) -> None:
     register = await created(objects)
     first = history()
     await pushed(objects, register, pack_of(*first), {MAIN: first[-1].oid}, "one")
@@ -211,7 +228,9 @@ async def test_a_thin_pack_is_completed_from_the_repository(objects: DiskObjects
     delta = varint(size) + varint(size + 4) + copy + b"\x04more"
     root = tree((b"100644", b"file", new))
     tip = commit(root, base[-1])
-    async with await receive(objects, pack_of(root, tip, extra=[ref_delta(old, delta)])) as received:
+    async with await receive(
+        objects, pack_of(root, tip, extra=[ref_delta(old, delta)])
+    ) as received:
         assert {new.oid, old.oid} <= oids_of(received)
 
 
@@ -225,25 +244,34 @@ async def test_a_tiny_delta_bomb_is_refused_without_running_git(objects: DiskObj
 
 
 async def test_a_delta_bomb_in_a_large_pack_hits_the_memory_limit(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=256 * MIB))
+    store = DiskObjects(
+        tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=256 * MIB)
+    )
     base = blob(bytes(65536))
     delta = varint(65536) + varint(65536 * 8000) + b"\x80" * 8000
     pack = pack_of(base, blob(os.urandom(TINY_PACK_BYTES_MAX)), extra=[ref_delta(base, delta)])
-    earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss  # peak memory of the children of earlier tests
+    # Peak memory of the children of earlier tests.
+    earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
     assert "ut of memory" in await refusal(store, pack)
     await store.close()
-    ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # a forked child starts with this process's peak memory
-    assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss <= max(600 * 1024, 1.1 * ours, earlier)
+    # A forked child starts with this process's peak memory.
+    ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss <= max(
+        600 * 1024, 1.1 * ours, earlier
+    )
 
 
 async def test_the_inflated_size_of_a_small_pack_is_limited(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, inflated_bytes_max=MIB))
+    store = DiskObjects(
+        tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, inflated_bytes_max=MIB)
+    )
     assert f"more than {MIB} bytes" in await refusal(store, pack_of(blob(bytes(2 * MIB))))
     await store.close()
 
 
 def deflated_zeros(mebibytes: int) -> bytes:
-    """Returns a zlib stream of zeros. Repeating one compressed block saves seconds of compression."""
+    """Returns a zlib stream of zeros.
+    Repeating one compressed block saves seconds of compression."""
     stream = zlib.compressobj(9, wbits=-zlib.MAX_WBITS)
     block = stream.compress(bytes(MIB)) + stream.flush(zlib.Z_FULL_FLUSH)
     adler32 = struct.pack(">HH", mebibytes * MIB % 65521, 1)
@@ -252,8 +280,11 @@ def deflated_zeros(mebibytes: int) -> bytes:
 
 @pytest.mark.slow
 async def test_a_zlib_bomb_is_accepted_with_bounded_memory(tmp_path: Path) -> None:
-    """The pack is 104 kB and inflates to 100 MiB. Git hashes the data as a stream, so it needs far less memory."""
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=50 * MIB))
+    """The pack is 104 kB and inflates to 100 MiB. Git hashes the data as a stream, so it needs far
+    less memory."""
+    store = DiskObjects(
+        tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=50 * MIB)
+    )
     body = b"PACK" + struct.pack(">LL", 2, 1) + entry_header(BLOB, 100 * MIB) + deflated_zeros(100)
     async with await receive(store, seal(body)) as received:
         assert len(received.packs) == 1
@@ -269,8 +300,12 @@ async def test_a_pack_is_refused_when_it_exceeds_the_cpu_time_limit(tmp_path: Pa
 
 
 async def test_a_pack_above_the_size_limit_is_refused_during_the_upload(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pack_bytes_max=100_000))
-    assert "exceeds maximum allowed size" in await refusal(store, pack_of(*history(1, os.urandom(MIB))))
+    store = DiskObjects(
+        tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pack_bytes_max=100_000)
+    )
+    assert "exceeds maximum allowed size" in await refusal(
+        store, pack_of(*history(1, os.urandom(MIB)))
+    )
     await store.close()
 
 
@@ -312,7 +347,9 @@ async def test_a_cancelled_push_stops_git_and_leaves_no_files(objects: DiskObjec
     assert git not in _children()
 
 
-async def test_only_large_packs_have_to_wait_for_an_upload_slot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_large_packs_have_to_wait_for_an_upload_slot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(quarantine, "TURN_WAIT_S", 0.05)
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pushes_max=1))
     stuck = asyncio.Event()
@@ -334,7 +371,9 @@ async def test_only_large_packs_have_to_wait_for_an_upload_slot(tmp_path: Path, 
     await store.close()
 
 
-async def test_a_slow_large_pack_loses_its_slot_to_waiting_pushes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_slow_large_pack_loses_its_slot_to_waiting_pushes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(quarantine, "PACE_GRACE_S", 0.1)
     monkeypatch.setattr(quarantine, "PACE_BYTES_PER_S", 1024**3)
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pushes_max=1))
@@ -358,7 +397,9 @@ async def test_a_slow_large_pack_loses_its_slot_to_waiting_pushes(tmp_path: Path
     await store.close()
 
 
-async def test_a_shallow_push_is_refused_only_if_it_would_leave_a_gap_in_history(objects: DiskObjects) -> None:
+async def test_a_shallow_push_is_refused_only_if_it_would_leave_a_gap_in_history(
+    objects: DiskObjects,
+) -> None:
     register = await created(objects)
     first = history()
     await pushed(objects, register, pack_of(*first), {MAIN: first[-1].oid}, "one")
@@ -366,7 +407,9 @@ async def test_a_shallow_push_is_refused_only_if_it_would_leave_a_gap_in_history
     async with await receive(objects, pack_of(child), shallow=[first[-1].oid]) as received:
         assert received.packs
     stranger = commit(first[1], commit(first[1], message=b"never sent\n"))
-    assert await refusal(objects, pack_of(stranger), (stranger.oid,)) == "shallow update not allowed"
+    assert (
+        await refusal(objects, pack_of(stranger), (stranger.oid,)) == "shallow update not allowed"
+    )
 
 
 async def test_examine_refuses_the_ref_updates_that_git_would_refuse(objects: DiskObjects) -> None:
@@ -406,7 +449,9 @@ async def test_the_depth_of_nested_tags_is_limited(objects: DiskObjects) -> None
     for number in range(40):
         things.append(tag(things[-1], b"v%d" % number))
     async with await receive(objects, pack_of(*things)) as received:
-        _, refused = await received.examine([RefUpdate(RefName("refs/tags/v"), ZERO_OID, things[-1].oid)])
+        _, refused = await received.examine(
+            [RefUpdate(RefName("refs/tags/v"), ZERO_OID, things[-1].oid)]
+        )
     assert "nested tags" in refused[RefName("refs/tags/v")]
 
 
@@ -416,7 +461,8 @@ async def test_a_prestarted_git_process_sees_later_changes(tmp_path: Path) -> No
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    # Use a new git process for this push, so that the prestarted process is older than the pushed objects.
+    # Use a new git process for this push, so that the prestarted process is older than the pushed
+    # objects.
     ((waiting, timer),) = warm_processes(store).items()
     warm_processes(store).clear()
     more = history(1, b"more\n", things[-1])
@@ -446,19 +492,24 @@ async def test_a_prestarted_git_process_sees_only_its_assigned_repository(tmp_pa
         await store.receive(other, TxnId("two"), pack_of(*more), None, ())
     assert waiting not in warm_processes(store)
     assert "two" not in left_in_quarantine(store)
-    async with await store.receive(other, TxnId("three"), pack_of(*things, *more), None, ()) as received:
+    async with await store.receive(
+        other, TxnId("three"), pack_of(*things, *more), None, ()
+    ) as received:
         assert len(received.inline) == 1
     await store.close()
 
 
-async def test_a_prestarted_git_process_is_not_used_if_its_folder_is_missing(tmp_path: Path) -> None:
+async def test_a_prestarted_git_process_is_not_used_if_its_folder_is_missing(
+    tmp_path: Path,
+) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
     (waiting,) = warm_processes(store)
-    os.rename(waiting.folder, tmp_path / "removed")  # rename, because deleting could race with git's writes
+    # Rename, because deleting could race with git's writes.
+    os.rename(waiting.folder, tmp_path / "removed")
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
     assert waiting._spawned.process.returncode is not None
@@ -466,7 +517,9 @@ async def test_a_prestarted_git_process_is_not_used_if_its_folder_is_missing(tmp
 
 
 @pytest.mark.parametrize("blind", [False, True])
-async def test_git_is_run_again_only_if_the_prestarted_process_missed_objects(tmp_path, monkeypatch, blind):
+async def test_git_is_run_again_only_if_the_prestarted_process_missed_objects(
+    tmp_path, monkeypatch, blind
+):
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
@@ -489,7 +542,9 @@ async def test_git_is_run_again_only_if_the_prestarted_process_missed_objects(tm
     await store.close()
 
 
-async def test_prestarted_processes_are_limited_and_exit_when_idle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_prestarted_processes_are_limited_and_exit_when_idle(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0, warm_idle_s=100, warm_max=1))
     before = _children()
     register = await created(store)
@@ -578,5 +633,6 @@ async def _until_warm(store: DiskObjects) -> None:
 
 
 def _children() -> set[int]:
-    """Returns the PIDs of child processes. Compare PIDs, not counts: an earlier test's child may exit at any time."""
+    """Returns the PIDs of child processes.
+    Compare PIDs, not counts: an earlier test's child may exit at any time."""
     return {child.pid for child in psutil.Process().children()}

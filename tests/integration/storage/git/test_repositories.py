@@ -1,4 +1,5 @@
-"""A repository on disk always ends up matching its register. This is true from any initial state, and after a crash."""
+"""A repository on disk always ends up matching its register.
+This is true from any initial state, and after a crash."""
 
 import asyncio
 import os
@@ -51,7 +52,9 @@ def agree(objects: DiskObjects, value: Register) -> None:
     assert not list((folder / "refs").rglob("*.lock"))
 
 
-async def apply(objects: DiskObjects, before: Register, change: Change, packs: tuple[InlinePack, ...] = ()) -> Register:
+async def apply(
+    objects: DiskObjects, before: Register, change: Change, packs: tuple[InlinePack, ...] = ()
+) -> Register:
     after = before.applied(change)
     await objects.apply((change,), after, packs)
     return after
@@ -60,7 +63,9 @@ async def apply(objects: DiskObjects, before: Register, change: Change, packs: t
 async def with_commits(objects: DiskObjects, count: int = 3) -> tuple[Register, list[Oid]]:
     """Creates a repository with ``count`` commits on main. Returns its register and the commits."""
     things = history(count)
-    value = await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "first")
+    value = await pushed(
+        objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "first"
+    )
     return value, [thing.oid for thing in things if thing.kind == 1]
 
 
@@ -96,7 +101,9 @@ async def test_applying_a_change_twice_has_no_further_effect(objects: DiskObject
 
 
 @pytest.mark.parametrize("count", [1, repositories.LOOSE_REFS_MAX * 2, 5])
-async def test_loose_and_packed_refs_are_created_moved_and_deleted(objects: DiskObjects, count: int) -> None:
+async def test_loose_and_packed_refs_are_created_moved_and_deleted(
+    objects: DiskObjects, count: int
+) -> None:
     value, commits = await with_commits(objects)
     names = [f"refs/heads/topic/{number}" for number in range(count)]
     value = await apply(objects, value, moved(value, dict.fromkeys(names, commits[0])))
@@ -105,7 +112,11 @@ async def test_loose_and_packed_refs_are_created_moved_and_deleted(objects: Disk
     agree(objects, value)
     value = await apply(objects, value, moved(value, {names[0]: None}))
     agree(objects, value)
-    value = await apply(objects, value, moved(value, dict.fromkeys(names[1:], None)) if count > 1 else moved(value, {}))
+    value = await apply(
+        objects,
+        value,
+        moved(value, dict.fromkeys(names[1:], None)) if count > 1 else moved(value, {}),
+    )
     agree(objects, value)
 
 
@@ -127,29 +138,41 @@ async def test_a_deleted_packed_ref_does_not_reappear(objects: DiskObjects) -> N
     agree(objects, value)
 
 
-async def test_a_branch_can_be_replaced_by_a_folder_of_branches_and_vice_versa(objects: DiskObjects) -> None:
+async def test_a_branch_can_be_replaced_by_a_folder_of_branches_and_vice_versa(
+    objects: DiskObjects,
+) -> None:
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/a": commits[0]}))
-    value = await apply(objects, value, moved(value, {"refs/heads/a": None, "refs/heads/a/b/c": commits[0]}))
+    value = await apply(
+        objects, value, moved(value, {"refs/heads/a": None, "refs/heads/a/b/c": commits[0]})
+    )
     agree(objects, value)
-    value = await apply(objects, value, moved(value, {"refs/heads/a/b/c": None, "refs/heads/a": commits[1]}))
+    value = await apply(
+        objects, value, moved(value, {"refs/heads/a/b/c": None, "refs/heads/a": commits[1]})
+    )
     agree(objects, value)
     (objects.path(FOLDER) / "refs" / "heads" / "empty" / "folder").mkdir(parents=True)
     value = await apply(objects, value, moved(value, {"refs/heads/empty": commits[0]}))
     agree(objects, value)
 
 
-async def test_loose_refs_are_packed_after_many_small_pushes(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_loose_refs_are_packed_after_many_small_pushes(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(repositories, "LOOSE_REFS_MAX", 5)
     value, commits = await with_commits(objects)
     for number in range(9):
-        value = await apply(objects, value, moved(value, {f"refs/heads/b{number}": commits[0]}, txn=f"t{number}"))
+        value = await apply(
+            objects, value, moved(value, {f"refs/heads/b{number}": commits[0]}, txn=f"t{number}")
+        )
     agree(objects, value)
     loose = [path for path in (objects.path(FOLDER) / "refs").rglob("*") if path.is_file()]
     assert len(loose) <= 5
 
 
-async def test_a_ref_name_longer_than_the_file_name_limit_does_not_block_writes(objects: DiskObjects) -> None:
+async def test_a_ref_name_longer_than_the_file_name_limit_does_not_block_writes(
+    objects: DiskObjects,
+) -> None:
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/" + "x" * 255: commits[0]}))
     await objects.write_refs(value)
@@ -183,7 +206,9 @@ async def test_peeled_tags_are_written_for_git(objects: DiskObjects) -> None:
         lambda folder: (folder / "refs" / "heads" / "link").symlink_to("/etc/passwd"),
     ],
 )
-async def test_materialise_repairs_any_damage_to_refs_and_config(objects: DiskObjects, spoil: Callable[[Path], Any]) -> None:
+async def test_materialise_repairs_any_damage_to_refs_and_config(
+    objects: DiskObjects, spoil: Callable[[Path], Any]
+) -> None:
     value, _ = await with_commits(objects)
     spoil(objects.path(FOLDER))
     await objects.write_refs(value)
@@ -192,7 +217,9 @@ async def test_materialise_repairs_any_damage_to_refs_and_config(objects: DiskOb
     agree(objects, value)
 
 
-async def test_materialise_creates_missing_repositories_and_removes_deleted_ones(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_materialise_creates_missing_repositories_and_removes_deleted_ones(
+    objects: DiskObjects, tmp_path: Path
+) -> None:
     value = register().applied(creation(register()))
     await objects.write_refs(value)
     agree(objects, value)
@@ -252,7 +279,9 @@ async def test_bytes_lost_in_a_power_cut_are_written_again(objects: DiskObjects)
     agree(objects, after)
 
 
-async def test_a_change_with_missing_objects_is_refused_and_moves_no_ref(objects: DiskObjects) -> None:
+async def test_a_change_with_missing_objects_is_refused_and_moves_no_ref(
+    objects: DiskObjects,
+) -> None:
     value, _ = await with_commits(objects)
     nowhere = PackRef("pack-" + "a" * 40, "b" * 64, 99, "c" * 64, 99)  # type: ignore[arg-type]
     change = moved(value, {MAIN: Oid("d" * 40)}, [nowhere])
@@ -275,7 +304,9 @@ async def test_two_repositories_can_share_one_staged_pack(objects: DiskObjects) 
         assert await objects.missing(change) == ()
 
 
-async def test_sync_covers_every_modified_file_and_folder(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_sync_covers_every_modified_file_and_folder(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
     value, _ = await with_commits(objects)
     synced: set[Path] = set()
     real = write_tracker.fsync
@@ -288,7 +319,13 @@ async def test_sync_covers_every_modified_file_and_folder(objects: DiskObjects, 
     await objects.sync(FOLDER)
     folder = objects.path(FOLDER)
     files = {path for path in folder.rglob("*") if path.is_file()}
-    assert {folder.parent.parent, folder.parent, folder, folder / "refs" / "heads", folder / "objects" / "pack"} <= synced
+    assert {
+        folder.parent.parent,
+        folder.parent,
+        folder,
+        folder / "refs" / "heads",
+        folder / "objects" / "pack",
+    } <= synced
     assert files <= synced
     synced.clear()
     await objects.sync(FOLDER)
@@ -300,7 +337,9 @@ async def test_sync_covers_every_modified_file_and_folder(objects: DiskObjects, 
     assert folder / "config" not in synced
 
 
-async def test_the_next_sync_includes_the_files_of_a_failed_sync(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_next_sync_includes_the_files_of_a_failed_sync(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await created(objects)
     real = write_tracker.fsync
     monkeypatch.setattr("node.storage.git.write_tracker.fsync", lambda path: os.fsync(9999))
@@ -320,7 +359,8 @@ async def test_the_next_sync_includes_the_files_of_a_failed_sync(objects: DiskOb
 async def test_a_sync_waits_for_a_concurrent_sync_of_the_same_files(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A repair syncs concurrently with the node's own syncs. When either sync returns, the files must be durable."""
+    """A repair syncs concurrently with the node's own syncs.
+    When either sync returns, the files must be durable."""
     await created(objects)
     begun = threading.Event()
     go_on = threading.Event()
@@ -342,7 +382,9 @@ async def test_a_sync_waits_for_a_concurrent_sync_of_the_same_files(
         await asyncio.gather(first, second)
 
 
-async def test_a_deleted_repository_is_removed_and_can_be_created_again(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_a_deleted_repository_is_removed_and_can_be_created_again(
+    objects: DiskObjects, tmp_path: Path
+) -> None:
     value, _ = await with_commits(objects)
     gone = await apply(objects, value, deletion(value))
     assert not objects.path(FOLDER).exists()
@@ -357,7 +399,9 @@ async def test_a_deleted_repository_is_removed_and_can_be_created_again(objects:
     assert list((tmp_path / "data" / ".trash").iterdir()) == []
 
 
-async def test_symlinks_are_not_followed_out_of_the_repository(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_symlinks_are_not_followed_out_of_the_repository(
+    objects: DiskObjects, tmp_path: Path
+) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     (tmp_path / "data" / "alice").symlink_to(outside)
@@ -368,8 +412,12 @@ async def test_symlinks_are_not_followed_out_of_the_repository(objects: DiskObje
         await objects.reader.size_bytes(FOLDER)
 
 
-@pytest.mark.parametrize("name", ["../x", "a/../b", ".quarantine/x", "a", "a/b/c", "a/.git", "a/b.lock", ""])
-async def test_an_invalid_repository_name_is_never_turned_into_a_path(objects: DiskObjects, name: str) -> None:
+@pytest.mark.parametrize(
+    "name", ["../x", "a/../b", ".quarantine/x", "a", "a/b/c", "a/.git", "a/b.lock", ""]
+)
+async def test_an_invalid_repository_name_is_never_turned_into_a_path(
+    objects: DiskObjects, name: str
+) -> None:
     with pytest.raises(BadRepositoryName):
         objects.path(name)
 
@@ -384,9 +432,17 @@ async def test_the_size_is_reported_only_for_an_existing_repository(objects: Dis
 
 async def test_refs_with_odd_names_are_kept(objects: DiskObjects) -> None:
     value, commits = await with_commits(objects)
-    names = ["refs/heads/ünïcode/❤", "refs/heads/a-b.c_d+e=f,g%h", "refs/notes/commits", "refs/heads/HEAD"]
+    names = [
+        "refs/heads/ünïcode/❤",
+        "refs/heads/a-b.c_d+e=f,g%h",
+        "refs/notes/commits",
+        "refs/heads/HEAD",
+    ]
     value = await apply(objects, value, moved(value, dict.fromkeys(names, commits[0])))
-    assert refs_by_git_bytes(objects.path(FOLDER)) == {**dict.fromkeys(names, commits[0]), MAIN: value.refs[MAIN].oid}
+    assert refs_by_git_bytes(objects.path(FOLDER)) == {
+        **dict.fromkeys(names, commits[0]),
+        MAIN: value.refs[MAIN].oid,
+    }
     await objects.write_refs(value)
     assert len(refs_by_git_bytes(objects.path(FOLDER))) == 5
 
@@ -395,7 +451,9 @@ def refs_by_git_bytes(folder: Path) -> dict[RefName, str]:
     return {RefName(ref): oid for ref, oid in refs_by_git(folder).items()}
 
 
-async def test_many_packs_get_a_multi_pack_index_and_stay_intact(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_many_packs_get_a_multi_pack_index_and_stay_intact(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(store_module, "NEW_PACKS", 4)
     value = await created(objects)
     parent = None

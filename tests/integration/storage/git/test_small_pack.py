@@ -17,7 +17,10 @@ def repeated(count):
 
 def test_objects_and_deltas_are_read():
     objects = SmallPack(pack_of(SOURCE, extra=[repeated(3)]), ObjectFormat.SHA1).objects
-    assert {name: each.content for name, each in objects.items()} == {SOURCE.raw: SOURCE.content, blob(b"000").raw: b"000"}
+    assert {name: each.content for name, each in objects.items()} == {
+        SOURCE.raw: SOURCE.content,
+        blob(b"000").raw: b"000",
+    }
 
 
 def test_a_decompression_bomb_is_not_inflated():

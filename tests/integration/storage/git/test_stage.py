@@ -1,4 +1,5 @@
-"""The stage stores the packs of unapplied changes. These tests cover pack verification, size limits and cleanup."""
+"""The stage stores the packs of unapplied changes.
+These tests cover pack verification, size limits and cleanup."""
 
 import asyncio
 import os
@@ -61,25 +62,37 @@ class Holder:
 
 
 async def large(source: DiskObjects) -> tuple[PackRef, Holder]:
-    async with await receive(source, pack_of(*history(1, os.urandom(3 * TINY_PACK_BYTES_MAX)))) as received:
+    async with await receive(
+        source, pack_of(*history(1, os.urandom(3 * TINY_PACK_BYTES_MAX)))
+    ) as received:
         await received.promote()
         (pack,) = received.packs
-        content = [b"".join([chunk async for chunk in await opened(source, pack, index)]) for index in (False, True)]
+        content = [
+            b"".join([chunk async for chunk in await opened(source, pack, index)])
+            for index in (False, True)
+        ]
         return pack, Holder(*content)
 
 
-async def opened(store: DiskObjects, pack: PackRef, index: bool, offset: int = 0) -> AsyncIterator[bytes]:
+async def opened(
+    store: DiskObjects, pack: PackRef, index: bool, offset: int = 0
+) -> AsyncIterator[bytes]:
     chunks = await store.reader.open_pack(str(NAME), pack, index, offset)
     assert chunks is not None
     return chunks
 
 
-async def test_a_small_pack_is_held_in_memory_and_served_from_there(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_small_pack_is_held_in_memory_and_served_from_there(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     pack, inline = await small(source)
     assert objects.inline([pack]) == ()
     await objects.stage_inline([(pack, inline)])
     assert objects.inline([pack]) == (inline,)
-    assert b"".join([chunk async for chunk in await opened(objects, pack, False, 10)]) == inline.pack[10:]
+    assert (
+        b"".join([chunk async for chunk in await opened(objects, pack, False, 10)])
+        == inline.pack[10:]
+    )
     assert b"".join([chunk async for chunk in await opened(objects, pack, True)]) == inline.index
 
 
@@ -93,15 +106,20 @@ async def test_a_small_pack_is_held_in_memory_and_served_from_there(objects: Dis
         lambda p: replace(p, sha256=Digest("0" * 64)),
     ],
 )
-async def test_a_small_pack_with_a_wrong_checksum_is_refused(objects: DiskObjects, source: DiskObjects, spoil) -> None:  # type: ignore[no-untyped-def]
+async def test_a_small_pack_with_a_wrong_checksum_is_refused(
+    objects: DiskObjects, source: DiskObjects, spoil
+) -> None:  # type: ignore[no-untyped-def]
     pack, inline = await small(source)
     with pytest.raises(PackRefused):
         await objects.stage_inline([(pack, spoil(inline))])
     assert objects.inline([pack]) == ()
 
 
-async def test_matching_checksums_do_not_hide_an_invalid_pack(objects: DiskObjects, source: DiskObjects) -> None:
-    """A faulty sender can sign an invalid pack, so the trailers of the pack and its index are checked too."""
+async def test_matching_checksums_do_not_hide_an_invalid_pack(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
+    """A faulty sender can sign an invalid pack, so the trailers of the pack and its index are
+    checked too."""
     pack, inline = await small(source)
     other, another = await small_of(source, b"other")
     for packed, index in (
@@ -127,7 +145,9 @@ async def medium(source: DiskObjects) -> tuple[PackRef, InlinePack]:
     return pack, InlinePack(pack.sha256, *holder.content)
 
 
-async def test_a_medium_pack_is_staged_on_disk_if_the_buffer_is_half_full(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_medium_pack_is_staged_on_disk_if_the_buffer_is_half_full(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     first = await medium(source)
     second = await medium(source)
     tiny = await small(source)
@@ -138,8 +158,11 @@ async def test_a_medium_pack_is_staged_on_disk_if_the_buffer_is_half_full(object
     assert [objects._stage.has(pack) for pack in packs] == [False, True, False]
 
 
-async def test_a_medium_pack_staged_on_disk_is_not_also_kept_in_memory(objects: DiskObjects, source: DiskObjects) -> None:
-    """The journal stores no copy of a pack that is already on disk, so the node must use the synced files."""
+async def test_a_medium_pack_staged_on_disk_is_not_also_kept_in_memory(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
+    """The journal stores no copy of a pack that is already on disk, so the node must use the synced
+    files."""
     pack, inline = await medium(source)
     await objects.stage_downloaded(pack, Holder(inline.pack, inline.index).read)
     await objects.stage_inline([(pack, inline)])
@@ -147,7 +170,9 @@ async def test_a_medium_pack_staged_on_disk_is_not_also_kept_in_memory(objects: 
     assert objects._stage.has(pack)
 
 
-async def test_a_medium_pack_is_not_verified_on_the_event_loop(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_medium_pack_is_not_verified_on_the_event_loop(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     pack, inline = await medium(source)
     spoiled = replace(inline, pack=inline.pack[:-1])
     assert objects.at_hand(moved(await created(objects), {}, packs=(pack,)), [spoiled]) is None
@@ -177,7 +202,9 @@ def test_memory_is_bounded_and_pending_packs_are_never_dropped() -> None:
 
 def test_the_pack_of_an_aborted_change_stays_in_memory_for_the_retry() -> None:
     packs = SmallPacks(200)
-    old, retried, third, fourth = (InlinePack(Digest(letter * 64), bytes(50), bytes(50)) for letter in "abcd")
+    old, retried, third, fourth = (
+        InlinePack(Digest(letter * 64), bytes(50), bytes(50)) for letter in "abcd"
+    )
     packs.add([old, retried])
     packs.release(old.sha256)
     packs.release(retried.sha256)
@@ -202,7 +229,9 @@ async def test_a_large_pack_is_downloaded_and_verified_only_once(
     assert tail == holder.content[0][1000:]
 
 
-async def test_an_interrupted_download_resumes_where_it_stopped(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_an_interrupted_download_resumes_where_it_stopped(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     pack, holder = await large(source)
     holder.fail_after = 100_000
     with pytest.raises(NoAnswer):
@@ -217,7 +246,11 @@ async def test_an_interrupted_download_resumes_where_it_stopped(objects: DiskObj
 
 @pytest.mark.parametrize("looked_for", [False, True])
 async def test_an_abandoned_partial_download_is_deleted(
-    objects: DiskObjects, source: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, looked_for: bool
+    objects: DiskObjects,
+    source: DiskObjects,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    looked_for: bool,
 ) -> None:
     """The partial file may contain a secret that garbage collection is meant to remove (K3)."""
     monkeypatch.setattr(stage_module, "UNPROPOSED_S", 0.2)
@@ -248,10 +281,14 @@ async def test_a_resumed_download_keeps_its_partial_file(
     await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_concurrent_requests_for_the_same_pack_share_one_download(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_concurrent_requests_for_the_same_pack_share_one_download(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     pack, holder = await large(source)
     holder.gate.clear()
-    first, second, third = (asyncio.create_task(objects.stage_downloaded(pack, holder.read)) for _ in range(3))
+    first, second, third = (
+        asyncio.create_task(objects.stage_downloaded(pack, holder.read)) for _ in range(3)
+    )
     downloads = objects._stage._downloads
     await until(lambda: [len(waiters) for _, waiters in downloads.values()] == [3])
     first.cancel()
@@ -263,7 +300,9 @@ async def test_concurrent_requests_for_the_same_pack_share_one_download(objects:
     assert first.cancelled()
 
 
-async def test_a_download_is_cancelled_when_no_caller_is_waiting(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_download_is_cancelled_when_no_caller_is_waiting(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     pack, holder = await large(source)
     holder.gate.clear()
     task = asyncio.create_task(objects.stage_downloaded(pack, holder.read))
@@ -274,21 +313,27 @@ async def test_a_download_is_cancelled_when_no_caller_is_waiting(objects: DiskOb
     assert not [task for task in asyncio.all_tasks() if task.get_name().startswith("stage ")]
 
 
-async def test_a_download_longer_than_announced_is_refused(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_download_longer_than_announced_is_refused(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     pack, holder = await large(source)
     holder.extra = b"x"
     with pytest.raises(PackRefused, match="more than"):
         await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_a_download_shorter_than_announced_is_refused(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_download_shorter_than_announced_is_refused(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     pack, holder = await large(source)
     holder.content = (holder.content[0][:-1], holder.content[1])
     with pytest.raises(PackRefused, match="only"):
         await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_a_corrupt_download_is_discarded_and_restarted(objects: DiskObjects, source: DiskObjects, tmp_path: Path) -> None:
+async def test_a_corrupt_download_is_discarded_and_restarted(
+    objects: DiskObjects, source: DiskObjects, tmp_path: Path
+) -> None:
     pack, holder = await large(source)
     right = holder.content
     holder.content = (right[0][:5000] + bytes([right[0][5000] ^ 1]) + right[0][5001:], right[1])
@@ -299,7 +344,9 @@ async def test_a_corrupt_download_is_discarded_and_restarted(objects: DiskObject
     await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_a_download_is_refused_when_the_disk_is_full(source: DiskObjects, tmp_path: Path) -> None:
+async def test_a_download_is_refused_when_the_disk_is_full(
+    source: DiskObjects, tmp_path: Path
+) -> None:
     pack, holder = await large(source)
     store = DiskObjects(tmp_path / "full", GitLimits(warm_max=0, free_bytes_min=1 << 62))
     with pytest.raises(DiskRefused):
@@ -307,7 +354,9 @@ async def test_a_download_is_refused_when_the_disk_is_full(source: DiskObjects, 
     await store.close()
 
 
-async def test_a_pack_staged_in_memory_or_on_disk_is_not_reported_as_missing(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_pack_staged_in_memory_or_on_disk_is_not_reported_as_missing(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     value = await created(objects)
     little, inline = await small(source)
     big, holder = await large(source)
@@ -319,10 +368,14 @@ async def test_a_pack_staged_in_memory_or_on_disk_is_not_reported_as_missing(obj
     assert await objects.missing(change) == ()
     await objects.apply((change,), value.applied(change), ())
     folder = objects.path(str(NAME)) / "objects" / "pack"
-    assert {path.name for path in folder.iterdir()} == {f"{p.name}{s}" for p in (little, big) for s in (".pack", ".idx")}
+    assert {path.name for path in folder.iterdir()} == {
+        f"{p.name}{s}" for p in (little, big) for s in (".pack", ".idx")
+    }
 
 
-async def test_the_search_for_missing_packs_handles_uppercase_names(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_the_search_for_missing_packs_handles_uppercase_names(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     name = RepositoryName("Alice", "Project")
     value = await created(objects, name)
     pack, inline = await small(source)
@@ -353,7 +406,9 @@ async def test_discarding_a_change_keeps_packs_needed_by_another_change(
     assert await objects.missing(again) == (pack,)
 
 
-async def test_a_small_pack_is_eventually_evicted_from_memory(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_small_pack_is_eventually_evicted_from_memory(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Otherwise small packs would stay in memory until they reached 64 MiB."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
@@ -369,7 +424,8 @@ async def test_a_small_pack_is_eventually_evicted_from_memory(objects: DiskObjec
 async def test_applying_a_snapshot_releases_the_staged_packs_of_older_changes(
     objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise a rejoin or a snapshot would leave even replaced or deleted packs staged until the node restarts."""
+    """Otherwise a rejoin or a snapshot would leave even replaced or deleted packs staged until the
+    node restarts."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
     values = [await created(objects)]
@@ -385,7 +441,9 @@ async def test_applying_a_snapshot_releases_the_staged_packs_of_older_changes(
     await until(lambda: staged(objects.path(str(NAME)).parents[1]) == {packs[2].sha256}, 5.0, 0.01)
 
 
-async def test_a_discarded_pack_can_be_reused_for_a_short_time(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_discarded_pack_can_be_reused_for_a_short_time(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     value = await created(objects)
     pack, holder = await large(source)
     await objects.stage_downloaded(pack, holder.read)
@@ -398,12 +456,16 @@ async def test_no_pack_can_be_opened_before_the_repository_is_created(objects: D
     assert await objects.reader.open_pack("", pack, False, 0) is None
 
 
-async def test_open_pack_returns_none_for_an_absent_pack(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_open_pack_returns_none_for_an_absent_pack(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     pack, _ = await large(source)
     assert await objects.reader.open_pack(str(NAME), pack, False, 0) is None
 
 
-async def test_a_pack_can_be_read_from_the_repository_and_closed_early(objects: DiskObjects) -> None:
+async def test_a_pack_can_be_read_from_the_repository_and_closed_early(
+    objects: DiskObjects,
+) -> None:
     value = await created(objects)
     async with await receive(objects, pack_of(*history(1, os.urandom(900_000)))) as received:
         await received.promote()
@@ -447,7 +509,9 @@ async def test_two_pushes_of_one_transaction_do_not_share_a_folder(objects: Disk
     await received.discard()
 
 
-async def test_a_cancelled_lookup_does_not_discard_a_needed_pack(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_cancelled_lookup_does_not_discard_a_needed_pack(
+    objects: DiskObjects, source: DiskObjects
+) -> None:
     value = await created(objects)
     pack, holder = await large(source)
     await objects.stage_downloaded(pack, holder.read)

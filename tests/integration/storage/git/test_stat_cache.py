@@ -1,4 +1,5 @@
-"""The stat cache reports changes made to a repository by other programs, and ignores the node's own writes."""
+"""The stat cache reports changes made to a repository by other programs, and ignores the node's own
+writes."""
 
 import asyncio
 import os
@@ -28,7 +29,11 @@ async def test_writes_by_the_node_itself_are_not_reported(objects: DiskObjects) 
     value = await filled(objects)
     await trusted(objects, value.name)
     for number in range(40):
-        change = moved(value, {f"refs/heads/c{number % 20}": next(iter(value.refs.values())).oid}, txn=f"t{number}")
+        change = moved(
+            value,
+            {f"refs/heads/c{number % 20}": next(iter(value.refs.values())).oid},
+            txn=f"t{number}",
+        )
         after = value.applied(change)
         await objects.apply((change,), after, ())
         value = after
@@ -38,12 +43,16 @@ async def test_writes_by_the_node_itself_are_not_reported(objects: DiskObjects) 
         await write(value)
         assert await objects.checker.suspicion(value.name) == NONE
     git("-C", objects.path(value.name), "multi-pack-index", "write")
-    assert set((await objects.checker.suspicion(value.name)).files) == {INDEX_OVER_PACKS}, "git called by hand is somebody else"
+    assert set((await objects.checker.suspicion(value.name)).files) == {INDEX_OVER_PACKS}, (
+        "git called by hand is somebody else"
+    )
     await objects.repairer.repair_index(value.name)
     assert await objects.checker.suspicion(value.name) == NONE
 
 
-async def test_a_repository_is_not_reported_as_modified_during_a_write(objects: DiskObjects) -> None:
+async def test_a_repository_is_not_reported_as_modified_during_a_write(
+    objects: DiskObjects,
+) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     seen: list[Suspicion] = []
@@ -79,9 +88,19 @@ def replaced(path: Path) -> None:
     path.with_name("copy").replace(path)
 
 
-@pytest.mark.parametrize("harm", [emptied, flipped, replaced, Path.unlink, lambda path: path.chmod(0)])
 @pytest.mark.parametrize(
-    "pattern", ["HEAD", "config", "packed-refs", "refs/heads/new", "objects/pack/*.pack", "objects/pack/*.idx"]
+    "harm", [emptied, flipped, replaced, Path.unlink, lambda path: path.chmod(0)]
+)
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        "HEAD",
+        "config",
+        "packed-refs",
+        "refs/heads/new",
+        "objects/pack/*.pack",
+        "objects/pack/*.idx",
+    ],
 )
 async def test_every_file_modified_by_another_program_is_reported(
     objects: DiskObjects, pattern: str, harm: Callable[[Path], None]
@@ -99,7 +118,9 @@ async def test_every_file_modified_by_another_program_is_reported(
 
 
 @pytest.mark.parametrize("name", FOREIGN)
-async def test_a_stray_file_that_affects_git_is_reported_and_removed(objects: DiskObjects, name: str) -> None:
+async def test_a_stray_file_that_affects_git_is_reported_and_removed(
+    objects: DiskObjects, name: str
+) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     path = objects.path(value.name) / name
@@ -113,12 +134,17 @@ async def test_a_stray_file_that_affects_git_is_reported_and_removed(objects: Di
 
 
 @pytest.mark.parametrize("name", [".", "objects/pack", "refs"])
-async def test_an_unreadable_or_missing_folder_is_detected_and_repaired(objects: DiskObjects, name: str) -> None:
+async def test_an_unreadable_or_missing_folder_is_detected_and_repaired(
+    objects: DiskObjects, name: str
+) -> None:
     value = await filled(objects)
     await objects.write_refs(value)  # packs all refs, so that no loose ref remains
     await trusted(objects, value.name)
     folder = objects.path(value.name) / name
-    for harm in (lambda: folder.chmod(0), lambda: folder.rename(objects.path(value.name).with_name("elsewhere"))):
+    for harm in (
+        lambda: folder.chmod(0),
+        lambda: folder.rename(objects.path(value.name).with_name("elsewhere")),
+    ):
         harm()
         assert name in (await objects.checker.suspicion(value.name)).files
         assert [found.part for found in await objects.checker.verify_refs(value)] == ["repository"]
@@ -137,7 +163,9 @@ async def test_a_file_is_not_trusted_if_it_changes_during_the_check(objects: Dis
     assert set((await objects.checker.suspicion(value.name)).files) == {"HEAD"}
 
 
-async def test_a_folder_that_is_missing_or_replaced_by_a_link_is_detected(objects: DiskObjects) -> None:
+async def test_a_folder_that_is_missing_or_replaced_by_a_link_is_detected(
+    objects: DiskObjects,
+) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     folder = objects.path(value.name)
@@ -163,7 +191,9 @@ def test_memory_is_bounded(tmp_path: Path) -> None:
     assert list(stat_cache._known) == ["17", "18", "19"], "files that are written count too"
 
 
-async def test_a_modified_pack_is_detected_even_after_a_restart(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_a_modified_pack_is_detected_even_after_a_restart(
+    objects: DiskObjects, tmp_path: Path
+) -> None:
     value = await filled(objects)
     (pack,) = objects.path(value.name).glob("objects/pack/*.pack")
 

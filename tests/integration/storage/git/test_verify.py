@@ -1,4 +1,5 @@
-"""The scrub's checks on a real repository: which damage to its files is detected, and how it is repaired."""
+"""The scrub's checks on a real repository: which damage to its files is detected, and how it is
+repaired."""
 
 import shutil
 from collections.abc import AsyncIterator, Callable
@@ -34,7 +35,9 @@ async def test_no_damage_is_found_in_an_intact_repository(objects: DiskObjects) 
 
 
 @pytest.mark.parametrize("name", ["HEAD", "config", "refs/heads/new", "refs/heads/b03"])
-async def test_any_flipped_byte_in_a_small_file_is_detected_and_repaired(objects: DiskObjects, name: str) -> None:
+async def test_any_flipped_byte_in_a_small_file_is_detected_and_repaired(
+    objects: DiskObjects, name: str
+) -> None:
     value = await filled(objects)
     path = objects.path(value.name) / name
     for offset in range(len(path.read_bytes())):
@@ -47,13 +50,24 @@ async def test_any_flipped_byte_in_a_small_file_is_detected_and_repaired(objects
     assert refs_by_git(objects.path(value.name)) == refs_of(value)
 
 
-async def test_damage_to_packed_refs_is_detected_unless_a_loose_ref_overrides_it(objects: DiskObjects) -> None:
+async def test_damage_to_packed_refs_is_detected_unless_a_loose_ref_overrides_it(
+    objects: DiskObjects,
+) -> None:
     value = await filled(objects)
     folder = objects.path(value.name)
     path = folder / "packed-refs"
     content = path.read_bytes()
-    loose = [b" " + str(each.relative_to(folder)).encode() + b"\n" for each in (folder / "refs").rglob("*") if each.is_file()]
-    overridden = {at for name in loose if name in content for at in range(content.index(name) - 40, content.index(name))}
+    loose = [
+        b" " + str(each.relative_to(folder)).encode() + b"\n"
+        for each in (folder / "refs").rglob("*")
+        if each.is_file()
+    ]
+    overridden = {
+        at
+        for name in loose
+        if name in content
+        for at in range(content.index(name) - 40, content.index(name))
+    }
     assert overridden
     unseen = 0
     for offset in range(0, len(content), 7):
@@ -69,7 +83,9 @@ async def test_damage_to_packed_refs_is_detected_unless_a_loose_ref_overrides_it
     assert await objects.checker.verify_refs(value) == []
 
 
-async def test_a_ref_name_with_invalid_utf8_is_reported_in_encodable_text(objects: DiskObjects) -> None:
+async def test_a_ref_name_with_invalid_utf8_is_reported_in_encodable_text(
+    objects: DiskObjects,
+) -> None:
     value = await filled(objects)
     path = objects.path(value.name) / "packed-refs"
     content = path.read_bytes()
@@ -116,7 +132,9 @@ HARMS = [_ghost, _gone, _link, _folder, _no_refs, _shallow, _alternates, shutil.
 
 
 @pytest.mark.parametrize("harm", HARMS, ids=lambda harm: harm.__name__)
-async def test_wrong_or_missing_files_are_detected_and_repaired(objects: DiskObjects, harm: Callable[[Path], None]) -> None:
+async def test_wrong_or_missing_files_are_detected_and_repaired(
+    objects: DiskObjects, harm: Callable[[Path], None]
+) -> None:
     value = await filled(objects)
     folder = objects.path(value.name)
     harm(folder)
@@ -150,7 +168,9 @@ def ref_of(path: Path, index: Path) -> PackRef:
 
 
 @pytest.mark.parametrize("part", ["pack", "index"])
-async def test_a_repair_downloads_a_damaged_pack_even_if_a_copy_is_staged(objects: DiskObjects, part: str) -> None:
+async def test_a_repair_downloads_a_damaged_pack_even_if_a_copy_is_staged(
+    objects: DiskObjects, part: str
+) -> None:
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref = ref_of(path, index)
@@ -206,19 +226,32 @@ async def test_the_multi_pack_index_is_checked_and_rebuilt(objects: DiskObjects)
     assert await objects.checker.verify_objects(value.name) is None
 
 
-async def test_unsynced_files_are_synced_before_they_are_rescued(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unsynced_files_are_synced_before_they_are_rescued(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Otherwise a power cut could leave the rescued repository without its last packs."""
     value = await filled(objects)
     folder = objects.path(value.name)
-    files = {path.relative_to(folder) for path in folder.rglob("*.pack")} | {Path("HEAD"), Path("objects/pack"), Path()}
+    files = {path.relative_to(folder) for path in folder.rglob("*.pack")} | {
+        Path("HEAD"),
+        Path("objects/pack"),
+        Path(),
+    }
     synced: list[Path] = []
-    monkeypatch.setattr("node.storage.git.repair.rescue.fsync", lambda path: synced.append(Path(path)))
+    monkeypatch.setattr(
+        "node.storage.git.repair.rescue.fsync", lambda path: synced.append(Path(path))
+    )
     place = Path(await objects.cleanup.rescue(value, "node-3-7"))
-    assert {folder / name for name in files} <= set(synced[: synced.index(place.parent)]), "before it gets its new name"
+    assert {folder / name for name in files} <= set(synced[: synced.index(place.parent)]), (
+        "before it gets its new name"
+    )
 
 
-async def test_syncing_a_repository_also_syncs_a_repaired_pack(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A separate sync of the pack could fail. The next check would then trust a pack that looks intact but is not durable."""
+async def test_syncing_a_repository_also_syncs_a_repaired_pack(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A separate sync of the pack could fail.
+    The next check would then trust a pack that looks intact but is not durable."""
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref = ref_of(path, index)
@@ -229,18 +262,25 @@ async def test_syncing_a_repository_also_syncs_a_repaired_pack(objects: DiskObje
 
     await objects.repairer.restage(ref, right)
     synced: list[Path] = []
-    monkeypatch.setattr("node.storage.git.write_tracker.fsync", lambda path: synced.append(Path(path)))
+    monkeypatch.setattr(
+        "node.storage.git.write_tracker.fsync", lambda path: synced.append(Path(path))
+    )
     await objects.repairer.restore_pack(value.name, ref)
     assert synced == []
     await objects.sync(value.name)
     assert {path, index, path.parent} <= set(synced)
 
 
-async def test_rescuing_a_repository_takes_it_out_of_service_and_keeps_its_data(objects: DiskObjects) -> None:
+async def test_rescuing_a_repository_takes_it_out_of_service_and_keeps_its_data(
+    objects: DiskObjects,
+) -> None:
     value = await filled(objects)
     place = Path(await objects.cleanup.rescue(value, "node-3-7"))
     assert not objects.path(value.name).exists()
-    expected = {ref.replace("refs/", "refs/rescued/node-3-7/", 1): oid for ref, oid in refs_of(value).items()}
+    expected = {
+        ref.replace("refs/", "refs/rescued/node-3-7/", 1): oid
+        for ref, oid in refs_of(value).items()
+    }
     assert refs_by_git(place) == expected
     assert "error" not in git("-C", place, "fsck", "--strict", "--full")
     assert await objects.cleanup.rescue(value, "again") == ""
@@ -249,7 +289,9 @@ async def test_rescuing_a_repository_takes_it_out_of_service_and_keeps_its_data(
 
 
 @pytest.mark.parametrize("which", [0, 1])
-async def test_a_small_pack_is_intact_only_if_both_of_its_files_are_intact(objects: DiskObjects, which: int) -> None:
+async def test_a_small_pack_is_intact_only_if_both_of_its_files_are_intact(
+    objects: DiskObjects, which: int
+) -> None:
     value = await filled(objects)
     files = pack_here(objects, value)
     ref = ref_of(*files)
@@ -258,6 +300,8 @@ async def test_a_small_pack_is_intact_only_if_both_of_its_files_are_intact(objec
     path.chmod(0o644)
     for content in (right, b"?" + right[1:], right + b"?", b""):
         path.write_bytes(content)
-        assert await objects.checker.intact_packs(value.name, [ref]) == ({ref} if content == right else set())
+        assert await objects.checker.intact_packs(value.name, [ref]) == (
+            {ref} if content == right else set()
+        )
     path.unlink()
     assert not await objects.checker.intact_packs(value.name, [ref])

@@ -1,4 +1,5 @@
-"""If the journal's files are moved or overwritten, no write is acknowledged, and the replacement files are not trusted."""
+"""If the journal's files are moved or overwritten, no write is acknowledged, and the replacement
+files are not trusted."""
 
 import asyncio
 import os
@@ -77,7 +78,8 @@ def replace_log(data: Path, old: Path) -> None:
 
 
 def link(data: Path, old: Path) -> None:
-    """Moves the data directory aside, and replaces it with a directory of hard links to the same files."""
+    """Moves the data directory aside, and replaces it with a directory of hard links to the same
+    files."""
     rename(data, old)
     shutil.copytree(data.with_name("aside"), data, copy_function=os.link)
 
@@ -91,7 +93,8 @@ def overwrite_log(data: Path, old: Path) -> None:
 
 
 def cut_log(data: Path, old: Path) -> None:
-    """Truncates the log to its first frame. Removing less might affect only the unused space at the end of the file."""
+    """Truncates the log to its first frame.
+    Removing less might affect only the unused space at the end of the file."""
     os.truncate(data / f"{DATABASE}-wal", 32 + 24 + 4096)
 
 
@@ -105,13 +108,26 @@ def cut_database(data: Path, old: Path) -> None:
 
 Strike = Callable[[Path, Path], None]
 STRIKES: list[Strike] = [
-    *(remove, remove_folder, remove_database, remove_log, rename, empty, replace, replace_folder, replace_log, link, overwrite),
+    *(
+        remove,
+        remove_folder,
+        remove_database,
+        remove_log,
+        rename,
+        empty,
+        replace,
+        replace_folder,
+        replace_log,
+        link,
+        overwrite,
+    ),
     *(overwrite_log, cut_log, empty_database, cut_database),
 ]
 
 
 async def lived(tmp_path: Path) -> tuple[SqliteJournal, Path, Path]:
-    """Returns an open journal, its data directory, and a copy of the directory made before the last promise."""
+    """Returns an open journal, its data directory, and a copy of the directory made before the last
+    promise."""
     data = tmp_path / "data"
     old = tmp_path / "old"
     journal = await asyncio.to_thread(open_, data)
@@ -123,11 +139,17 @@ async def lived(tmp_path: Path) -> tuple[SqliteJournal, Path, Path]:
 
 
 def contents(folder: Path) -> dict[str, bytes]:
-    return {str(path.relative_to(folder)): path.read_bytes() for path in sorted(folder.rglob("*")) if path.is_file()}
+    return {
+        str(path.relative_to(folder)): path.read_bytes()
+        for path in sorted(folder.rglob("*"))
+        if path.is_file()
+    }
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_no_promise_is_made_after_the_journal_files_are_moved_or_replaced(tmp_path: Path, strike: Strike) -> None:
+async def test_no_promise_is_made_after_the_journal_files_are_moved_or_replaced(
+    tmp_path: Path, strike: Strike
+) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     with pytest.raises(StorageError, match="while this node was running"):
@@ -139,7 +161,9 @@ async def test_no_promise_is_made_after_the_journal_files_are_moved_or_replaced(
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_the_loss_of_the_journal_is_detected_even_without_a_write(tmp_path: Path, strike: Strike) -> None:
+async def test_the_loss_of_the_journal_is_detected_even_without_a_write(
+    tmp_path: Path, strike: Strike
+) -> None:
     journal, data, old = await lived(tmp_path)
     await journal.check_gone()
     assert not journal.gone
@@ -150,7 +174,9 @@ async def test_the_loss_of_the_journal_is_detected_even_without_a_write(tmp_path
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_closing_a_journal_does_not_modify_files_that_replaced_its_own(tmp_path: Path, strike: Strike) -> None:
+async def test_closing_a_journal_does_not_modify_files_that_replaced_its_own(
+    tmp_path: Path, strike: Strike
+) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     before = contents(data) if data.exists() else {}
@@ -159,19 +185,22 @@ async def test_closing_a_journal_does_not_modify_files_that_replaced_its_own(tmp
 
 
 def checkpoint(journal: SqliteJournal) -> "asyncio.Future[list[tuple[int, ...]]]":
-    """Runs a checkpoint, as SQLite does periodically. Earlier promises are then only in the database file."""
+    """Runs a checkpoint, as SQLite does periodically.
+    Earlier promises are then only in the database file."""
     return alone(journal, "PRAGMA wal_checkpoint(RESTART)")
 
 
 async def closed_copy(data: Path, old: Path) -> SqliteJournal:
-    """Closes the journal so that no write-ahead log remains, and copies the database. Returns the reopened journal."""
+    """Closes the journal so that no write-ahead log remains, and copies the database.
+    Returns the reopened journal."""
     await (await asyncio.to_thread(open_, data)).close()
     shutil.copy(data / DATABASE, old)
     return await asyncio.to_thread(open_, data)
 
 
 async def backed_up(data: Path, old: Path) -> SqliteJournal:
-    """Copies the open journal with SQLite's backup API, as described in ``docs/run/backup.md``. Returns the journal."""
+    """Copies the open journal with SQLite's backup API, as described in ``docs/run/backup.md``.
+    Returns the journal."""
     journal = await asyncio.to_thread(open_, data)
     await promised(journal, 1)
     with closing(sqlite3.connect(old)) as copy, closing(sqlite3.connect(data / DATABASE)) as db:
@@ -184,7 +213,8 @@ async def backed_up(data: Path, old: Path) -> SqliteJournal:
 async def test_an_older_database_paired_with_an_intact_log_is_detected(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], idle: bool
 ) -> None:
-    """The log still has the current write count. Without this check, the next startup would trust the outdated database."""
+    """The log still has the current write count.
+    Without this check, the next startup would trust the outdated database."""
     data = tmp_path / "data"
     old = tmp_path / "old"
     journal = await copied(data, old)
@@ -227,7 +257,8 @@ async def test_a_node_must_rejoin_if_its_database_is_older_than_its_log(
 
 
 async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) -> None:
-    """A checkpoint would give the older database the newest stamp, although that database lacks earlier writes."""
+    """A checkpoint would give the older database the newest stamp, although that database lacks
+    earlier writes."""
     data = tmp_path / "data"
     old = tmp_path / "old"
     journal = await closed_copy(data, old)
@@ -240,8 +271,11 @@ async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) 
     assert (data / DATABASE).read_bytes() == old.read_bytes()
 
 
-async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The files can be copied after any write and are still trusted, even if the scrub and VACUUM are running."""
+async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The files can be copied after any write and are still trusted, even if the scrub and VACUUM
+    are running."""
     monkeypatch.setattr(wal_guard, "BUSY_FACTOR", 1)
     monkeypatch.setattr(wal_guard, "CHECKPOINT_PAGES", 20)
     monkeypatch.setattr(wal_guard, "RETRY_PAGES", 5)
@@ -249,7 +283,9 @@ async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path:
     journal = await asyncio.to_thread(open_, data)
     stamps = set[int]()
     for round_ in range(1, 60):
-        await asyncio.gather(promised(journal, round_), journal.integrity.verify_database(0.0), journal.check_gone())
+        await asyncio.gather(
+            promised(journal, round_), journal.integrity.verify_database(0.0), journal.check_gone()
+        )
         stamps.add(stamp_of(data / DATABASE))
         if round_ % 20 == 0:
             await alone(journal, "VACUUM")
@@ -264,7 +300,8 @@ async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path:
 
 
 async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> None:
-    """Another program blocks the node's checkpoint and then checkpoints the log itself. This leaves an older stamp behind."""
+    """Another program blocks the node's checkpoint and then checkpoints the log itself.
+    This leaves an older stamp behind."""
     journal, data, _ = await lived(tmp_path)
     with closing(sqlite3.connect(data / DATABASE, isolation_level=None)) as reader:
         reader.execute("BEGIN")
@@ -285,7 +322,11 @@ async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path
 
 async def test_an_untouched_journal_is_never_reported_as_missing(tmp_path: Path) -> None:
     journal, data, _ = await lived(tmp_path)
-    for statement in ("PRAGMA wal_checkpoint(TRUNCATE)", "VACUUM", "PRAGMA wal_checkpoint(TRUNCATE)"):
+    for statement in (
+        "PRAGMA wal_checkpoint(TRUNCATE)",
+        "VACUUM",
+        "PRAGMA wal_checkpoint(TRUNCATE)",
+    ):
         await alone(journal, statement)
         await promised(journal, 3)
         await journal.check_gone()
@@ -306,8 +347,11 @@ async def test_no_promise_is_made_after_the_log_was_emptied(tmp_path: Path) -> N
     await journal.close()
 
 
-async def test_briefly_missing_files_are_still_reported_as_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without this report, the failed journal would stay unusable until an operator restarted the node."""
+async def test_briefly_missing_files_are_still_reported_as_missing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without this report, the failed journal would stay unusable until an operator restarted the
+    node."""
     journal, _, _ = await lived(tmp_path)
     answers = ["it was removed", ""]
     monkeypatch.setattr(writer(journal), "_moved", lambda: answers.pop(0))
@@ -318,7 +362,8 @@ async def test_briefly_missing_files_are_still_reported_as_missing(tmp_path: Pat
 
 
 async def test_a_write_to_a_full_disk_is_not_mistaken_for_a_restored_backup(tmp_path: Path) -> None:
-    """The failed write raises the write count but is rolled back. The next transaction then finds an unexpectedly low count."""
+    """The failed write raises the write count but is rolled back.
+    The next transaction then finds an unexpectedly low count."""
     journal, _, _ = await lived(tmp_path)
 
     def refuse(db: sqlite3.Connection) -> None:
@@ -346,11 +391,15 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("hurry")
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_a_reopened_journal_does_not_trust_replacement_files(tmp_path: Path, strike: Strike) -> None:
+async def test_a_reopened_journal_does_not_trust_replacement_files(
+    tmp_path: Path, strike: Strike
+) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     await journal.check_gone()
-    following = await reopen.reopen_journal(journal, lambda lost: open_(data, lost), lambda wants: None)
+    following = await reopen.reopen_journal(
+        journal, lambda lost: open_(data, lost), lambda wants: None
+    )
     assert following.epochs.member_record.state is MemberState.REJOINING
     assert following.epochs.member_record.reason
     await promised(following, 9)
@@ -364,13 +413,17 @@ async def test_journal_files_are_trusted_again_after_they_are_moved_back(tmp_pat
     with pytest.raises(StorageError, match="was removed"):
         await promised(journal, 3)
     data.with_name("aside").rename(data)
-    following = await reopen.reopen_journal(journal, lambda lost: open_(data, lost), lambda wants: None)
+    following = await reopen.reopen_journal(
+        journal, lambda lost: open_(data, lost), lambda wants: None
+    )
     assert following.epochs.member_record.state is MemberState.MEMBER
     assert following.identity.journal == journal.identity.journal
     await following.close()
 
 
-async def test_journal_files_are_not_trusted_after_an_older_copy_overwrites_them(tmp_path: Path) -> None:
+async def test_journal_files_are_not_trusted_after_an_older_copy_overwrites_them(
+    tmp_path: Path,
+) -> None:
     data = tmp_path / "data"
     old = tmp_path / "old"
     journal = await closed_copy(data, old)
@@ -386,7 +439,9 @@ async def test_journal_files_are_not_trusted_after_an_older_copy_overwrites_them
 
 
 @pytest.mark.usefixtures("hurry")
-async def test_a_journal_is_reopened_only_when_its_disk_is_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_journal_is_reopened_only_when_its_disk_is_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     journal, data, old = await lived(tmp_path)
     remove(data, old)
     await journal.check_gone()
@@ -407,7 +462,9 @@ async def test_a_journal_is_reopened_only_when_its_disk_is_ready(tmp_path: Path,
     await following.close()
 
 
-def test_an_unmounted_mount_point_is_not_accepted_as_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unmounted_mount_point_is_not_accepted_as_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     database = tmp_path / "disk" / "data" / DATABASE
     database.parent.mkdir(parents=True)
     for path in (database, Path(f"{database}-wal")):
@@ -427,7 +484,9 @@ def test_an_unmounted_mount_point_is_not_accepted_as_the_disk(tmp_path: Path, mo
 
 
 @pytest.mark.parametrize("place", [FOLDER_NAME, str(DATABASE), f"{DATABASE}-wal"])
-async def test_a_node_restarts_and_rejoins_after_its_journal_is_removed(tmp_path: Path, place: str) -> None:
+async def test_a_node_restarts_and_rejoins_after_its_journal_is_removed(
+    tmp_path: Path, place: str
+) -> None:
     node = Subject(tmp_path / "data", (A,), lambda kind, **facts: None, None, [], "first")
     await node.start()
     assert await node.create()
@@ -439,5 +498,7 @@ async def test_a_node_restarts_and_rejoins_after_its_journal_is_removed(tmp_path
     after = Subject(tmp_path / "data", (A,), lambda kind, **facts: None, None, [], "second")
     await after.start()
     assert after.journal.epochs.member_record.state is MemberState.REJOINING
-    assert "refs/heads/main" in git("-C", after.store.path(str(NAME)), "for-each-ref"), "what is left is not thrown away"
+    assert "refs/heads/main" in git("-C", after.store.path(str(NAME)), "for-each-ref"), (
+        "what is left is not thrown away"
+    )
     await after.stop()

@@ -37,15 +37,27 @@ def server() -> Iterator[Bucket]:
 async def cluster(server: Bucket, tmp_path: Path) -> AsyncIterator[InProcessCluster]:
     async with InProcessCluster(disks=tmp_path, **server.settings) as made:
         await made.create()
-        await until(lambda: not any(box.service.status.state().problem for box in made.boxes.values()))
-        # The first check of the bucket runs in the background, and must not meet the faults that a test injects.
-        await until(lambda: not any(box.service.status.state().lfs_store_problem for box in made.boxes.values()))
+        await until(
+            lambda: not any(box.service.status.state().problem for box in made.boxes.values())
+        )
+        # The first check of the bucket runs in the background, and must not meet the faults that a
+        # test injects.
+        await until(
+            lambda: (
+                not any(box.service.status.state().lfs_store_problem for box in made.boxes.values())
+            )
+        )
         yield made
 
 
-async def test_every_node_can_serve_a_file_from_the_bucket(cluster: InProcessCluster, tmp_path: Path) -> None:
+async def test_every_node_can_serve_a_file_from_the_bucket(
+    cluster: InProcessCluster, tmp_path: Path
+) -> None:
     assert (await upload(cluster, A, LOGO)).kind is OutcomeKind.COMMITTED
-    assert [await download(cluster, node, LOGO, offset=at) for node, at in ((B, 0), (C, 9))] == [LOGO, LOGO[9:]]
+    assert [await download(cluster, node, LOGO, offset=at) for node, at in ((B, 0), (C, 9))] == [
+        LOGO,
+        LOGO[9:],
+    ]
     assert not list(tmp_path.glob("*/.lfs"))
 
 
@@ -67,7 +79,9 @@ async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     assert len((await cluster.read(A)).files) == 0
 
 
-async def test_corrupt_content_is_neither_stored_nor_served(cluster: InProcessCluster, server: Bucket) -> None:
+async def test_corrupt_content_is_neither_stored_nor_served(
+    cluster: InProcessCluster, server: Bucket
+) -> None:
     server.verifies = False
     with pytest.raises(FileRefused):
         await upload(cluster, A, LOGO, pieces=stream(LOGO[::-1]))
@@ -78,7 +92,9 @@ async def test_corrupt_content_is_neither_stored_nor_served(cluster: InProcessCl
         await download(cluster, B, LOGO)
     assert not await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)])
     server.objects.clear()
-    assert await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)]), "it may be sent again"
+    assert await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)]), (
+        "it may be sent again"
+    )
 
 
 async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(server, tmp_path):
@@ -93,7 +109,9 @@ async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(
         assert len((await cluster.read(A)).files) == 2
 
 
-async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(cluster, server, monkeypatch):
+async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(
+    cluster, server, monkeypatch
+):
     monkeypatch.setattr(s3, "RETRY_PAUSES_S", (0, 0))
     await upload(cluster, A, b"logo")
     service = cluster[A].service
@@ -130,7 +148,9 @@ async def test_the_files_of_a_batch_are_looked_up_concurrently():
     assert await in_bucket.missing(SimpleNamespace(has=has), files) == set(files[::2])
 
 
-async def test_offering_a_lost_file_for_upload_needs_no_permission_to_list_the_bucket(cluster, server):
+async def test_offering_a_lost_file_for_upload_needs_no_permission_to_list_the_bucket(
+    cluster, server
+):
     server.fault, files = "unlisted", cluster[A].service.files
     await upload(cluster, A, b"logo")
     assert not await files.offer(await cluster.read(A), [file_of(b"logo")])
@@ -140,13 +160,23 @@ async def test_offering_a_lost_file_for_upload_needs_no_permission_to_list_the_b
         await cluster[A].service.bucket.prune("00", delete=False)
 
 
-async def test_the_health_check_reports_revoked_permissions_until_they_are_restored(server, tmp_path, monkeypatch):
+async def test_the_health_check_reports_revoked_permissions_until_they_are_restored(
+    server, tmp_path, monkeypatch
+):
     for name in ("CHECK_S", "RECHECK_S"):
         monkeypatch.setattr(f"node.service.lfs.in_bucket.{name}", 0.02)
     async with InProcessCluster((A,), disks=tmp_path, **server.settings) as cluster:
         await cluster.create()
-        for server.fault, problem in (("", ""), ("revoked", "the bucket answers 403 InvalidAccessKeyId"), ("", "")):
-            await until(lambda problem=problem: cluster[A].service.status.state().lfs_store_problem == problem)
+        for server.fault, problem in (
+            ("", ""),
+            ("revoked", "the bucket answers 403 InvalidAccessKeyId"),
+            ("", ""),
+        ):
+            await until(
+                lambda problem=problem: (
+                    cluster[A].service.status.state().lfs_store_problem == problem
+                )
+            )
         server.fault = "read-only"
         with pytest.raises(BucketFailed):
             await upload(cluster, A, b"logo")
@@ -166,7 +196,9 @@ async def test_the_right_bytes_are_served_even_if_the_store_ignores_a_range(clus
 
 async def test_an_expired_session_token_is_reported(server, tmp_path):
     server.token = "first-token"
-    async with InProcessCluster((A,), disks=tmp_path, **server.settings, lfs_session_token="first-token") as cluster:
+    async with InProcessCluster(
+        (A,), disks=tmp_path, **server.settings, lfs_session_token="first-token"
+    ) as cluster:
         await cluster.create()
         await upload(cluster, A, b"logo")
         server.token = "second-token"
@@ -178,8 +210,16 @@ async def test_an_expired_session_token_is_reported(server, tmp_path):
 async def test_renewed_credentials_are_used_without_a_restart(server, tmp_path):
     file = tmp_path / "credentials"
     keys = {"AccessKeyId": "key", "SecretAccessKey": "secret"}
-    settings = {**server.settings, "lfs_access_key": "", "lfs_secret_key": "", "lfs_credentials_file": file}
-    profile = "[other]\r\n; a comment\r\n[default]\r\nAWS_ACCESS_KEY_ID=key\r\naws_secret_access_key: 100%\r\n"
+    settings = {
+        **server.settings,
+        "lfs_access_key": "",
+        "lfs_secret_key": "",
+        "lfs_credentials_file": file,
+    }
+    profile = (
+        "[other]\r\n; a comment\r\n[default]\r\nAWS_ACCESS_KEY_ID=key\r\naws_secret_access_key: "
+        "100%\r\n"
+    )
     async with InProcessCluster((A,), disks=tmp_path, **settings) as cluster:
         await cluster.create()
         with pytest.raises(BucketFailed, match="lfs_credentials_file cannot be read"):
@@ -195,7 +235,10 @@ async def test_renewed_credentials_are_used_without_a_restart(server, tmp_path):
             assert await download(cluster, A, b"logo") == b"logo"
         server.token = "d"
         for text, reason in (
-            (profile + "aws_session_token = c", "have expired; write new ones to lfs_credentials_file"),
+            (
+                profile + "aws_session_token = c",
+                "have expired; write new ones to lfs_credentials_file",
+            ),
             ("aws_secret_access_key = secret", "is neither an AWS credentials file nor JSON"),
             (profile + "aws_session_token = d\n  e", "has a key or token with invalid characters"),
             ("[profile default]", r"has no profile \[default]"),
@@ -205,14 +248,18 @@ async def test_renewed_credentials_are_used_without_a_restart(server, tmp_path):
                 await download(cluster, A, b"logo")
 
 
-async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster, server: Bucket) -> None:
+async def test_only_old_unreferenced_files_are_pruned(
+    cluster: InProcessCluster, server: Bucket
+) -> None:
     prefix = file_of(b"logo").sha256[:2]
     bucket = cluster[B].service.bucket
     for _ in range(3):  # each upload gets its own key
         await upload(cluster, A, b"logo")
     for node in cluster.nodes:  # A lagging node would still list an earlier upload.
         await cluster.read(node)
-    await cluster[A].service.forks.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
+    await cluster[A].service.forks.fork(
+        NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None
+    )
     await cluster.delete()
     await asyncio.sleep(0.5)
     server.put_at, before = "2999-01-01T00:00:00.000Z", server.put_at
@@ -222,11 +269,17 @@ async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster,
     with pytest.raises(ReadUnavailable, match="node-3"):
         await bucket.prune(prefix, delete=True)
     cluster.network.down.clear()
-    assert [len(await bucket.prune(prefix, delete=delete)) for delete in (False, True, True)] == [2, 2, 0]
+    assert [len(await bucket.prune(prefix, delete=delete)) for delete in (False, True, True)] == [
+        2,
+        2,
+        0,
+    ]
     assert await download(cluster, A, b"logo", fork) == b"logo"
 
 
-async def test_recent_files_are_not_pruned_even_if_the_node_clock_is_ahead(cluster: InProcessCluster, server: Bucket) -> None:
+async def test_recent_files_are_not_pruned_even_if_the_node_clock_is_ahead(
+    cluster: InProcessCluster, server: Bucket
+) -> None:
     await upload(cluster, A, b"logo")
     await cluster.delete()
     await cluster.create()
@@ -235,4 +288,7 @@ async def test_recent_files_are_not_pruned_even_if_the_node_clock_is_ahead(clust
     server.put_at = datetime.fromtimestamp(cluster[A].clock.wall_ms() / 1000, UTC).isoformat()
     for node, pruned in ((B, 0), (C, 1)):
         cluster[node].clock.ahead_ms = 30 * 86_400_000
-        assert len(await cluster[B].service.bucket.prune(file_of(b"logo").sha256[:2], delete=True)) == pruned
+        assert (
+            len(await cluster[B].service.bucket.prune(file_of(b"logo").sha256[:2], delete=True))
+            == pruned
+        )

@@ -1,8 +1,8 @@
 """Example histories: invalid ones, each with an explanation, and valid ones that look invalid.
 
 Each line has the form ``client start–end what = answer``, with letters as values.
-``tests/longruns/nemesis/checks/test_linearizability.py`` requires the checker to reject every bad history and accept every good
-one.
+``tests/longruns/nemesis/checks/test_linearizability.py`` requires the checker to reject every bad
+history and accept every good one.
 """
 
 import re
@@ -54,7 +54,13 @@ def _operation(number: int, match: re.Match[str]) -> Operation:
     reads = kind in (Kind.READ, Kind.LOCAL_READ)
     version = next((int(word[1:]) for word in answer if re.fullmatch(r"v\d+", word)), None)
     said = [word for word in answer if not re.fullmatch(r"v\d+", word)]
-    value = None if said == ["gone"] else refs(tuple(word.split(":")) for word in said) if reads else None
+    value = (
+        None
+        if said == ["gone"]
+        else refs(tuple(word.split(":")) for word in said)
+        if reads
+        else None
+    )
     return Operation(
         number=number,
         client=match["client"],
@@ -64,7 +70,9 @@ def _operation(number: int, match: re.Match[str]) -> Operation:
         start=float(match["start"]),
         end=float(match["end"]),
         outcome=Outcome.COMMITTED if reads else Outcome(said[0]),
-        updates=tuple(Update(ref, _oid(old), _oid(new)) for ref, old, new in _UPDATE.findall(match["what"])),
+        updates=tuple(
+            Update(ref, _oid(old), _oid(new)) for ref, old, new in _UPDATE.findall(match["what"])
+        ),
         value=value,
         version=version,
     )
@@ -86,7 +94,8 @@ BAD: Sequence[Written] = (
     ),
     Written(
         "lost update",
-        "both pushes replace a; one of the two acknowledged values is nowhere, whichever stood first",
+        "both pushes replace a; one of the two acknowledged values is nowhere, "
+        "whichever stood first",
         """
         A 0–1 create =committed
         A 2–3 push main:none→a =committed
@@ -115,7 +124,8 @@ BAD: Sequence[Written] = (
     ),
     Written(
         "two clients that go back in time",
-        "while A's push is under way either answer is right, but once B was shown a, C, who asks later, must be, too",
+        "while A's push is under way either answer is right, but once B was shown a, C, "
+        "who asks later, must be, too",
         """
         A 0–1 create =committed
         A 2–9 push main:none→a =committed
@@ -135,7 +145,8 @@ BAD: Sequence[Written] = (
     ),
     Written(
         "split brain",
-        "two halves, each with a writer and a reader of its own, each consistent in itself, together impossible",
+        "two halves, each with a writer and a reader of its own, each consistent in itself, "
+        "together impossible",
         """
         A 0–1 create =committed
         A 2–3 push main:none→a =committed
@@ -167,7 +178,8 @@ BAD: Sequence[Written] = (
     ),
     Written(
         "a deleted ref that comes back",
-        "the deletion was acknowledged; the unknown push needs a ref that is not there, and has had its effect before",
+        "the deletion was acknowledged; the unknown push needs a ref that is not there, "
+        "and has had its effect before",
         """
         A 0–1 create =committed
         A 2–3 push main:none→a =unknown
@@ -179,7 +191,8 @@ BAD: Sequence[Written] = (
     ),
     Written(
         "write skew between a deletion and a creation",
-        "the deletion took the repository that A had pushed to; the new one begins empty, and yet shows the old ref",
+        "the deletion took the repository that A had pushed to; the new one begins empty, "
+        "and yet shows the old ref",
         """
         A 0–1 create =committed
         A 2–3 push main:none→a =committed
@@ -207,7 +220,8 @@ BAD: Sequence[Written] = (
     ),
     Written(
         "an unknown write that takes effect twice",
-        "the ref is deleted in between, which the unknown push did once survive; a second time is once too often",
+        "the ref is deleted in between, which the unknown push did once survive; "
+        "a second time is once too often",
         """
         A 0–1 create =committed
         A 2–3 push main:none→a =unknown
@@ -226,7 +240,8 @@ BAD: Sequence[Written] = (
     ),
     Written(
         "two readers, two writers, two orders",
-        "each ref by itself is fine; together the first reader says a before b, the second b before a",
+        "each ref by itself is fine; together the first reader says a before b, "
+        "the second b before a",
         """
         A 0–1 create =committed
         A 2–9 push main:none→a =committed

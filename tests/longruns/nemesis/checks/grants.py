@@ -1,7 +1,8 @@
-"""Checks that a revocation holds within ``access_max_age_s``, and that an acknowledged grant is never lost.
+"""Checks that a revocation holds within ``access_max_age_s``, and that an acknowledged grant is
+never lost.
 
-The changes of one account's access follow each other, so at any time one of them is the latest to have begun. A probe is
-judged against that change, once it has been acknowledged.
+The changes of one account's access follow each other, so at any time one of them is the latest to
+have begun. A probe is judged against that change, once it has been acknowledged.
 """
 
 from collections import Counter
@@ -36,10 +37,16 @@ class GrantFindings:
     bad: list[str] = field(default_factory=list)
 
 
-def check_grants(changes: Mapping[str, Sequence[Change]], probes: Iterable[Probe], max_age_s: float) -> GrantFindings:
+def check_grants(
+    changes: Mapping[str, Sequence[Change]], probes: Iterable[Probe], max_age_s: float
+) -> GrantFindings:
     found = GrantFindings()
     for probe in probes:
-        latest = max((each for each in changes[probe.account] if each.start <= probe.end), key=lambda c: c.start, default=None)
+        latest = max(
+            (each for each in changes[probe.account] if each.start <= probe.end),
+            key=lambda c: c.start,
+            default=None,
+        )
         if latest is None or (since_s := probe.start - latest.acknowledged_at) <= 0:
             continue
         what = f"node-{probe.node} at {probe.start:.1f} s, {since_s:.1f} s after"
@@ -52,6 +59,8 @@ def check_grants(changes: Mapping[str, Sequence[Change]], probes: Iterable[Probe
             found.counts["reads after a revocation"] += 1
             found.bad += [f"{probe.account} was allowed by {what} a revocation"] * probe.allowed
     found.bad += [
-        f"there were no {each}" for each in ("reads after a grant", "reads after a revocation") if not found.counts[each]
+        f"there were no {each}"
+        for each in ("reads after a grant", "reads after a revocation")
+        if not found.counts[each]
     ]
     return found

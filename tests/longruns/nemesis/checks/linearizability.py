@@ -1,17 +1,22 @@
-"""Checks whether the operations could have run one at a time, each at an instant between its start and its end.
+"""Checks whether the operations could have run one at a time, each at an instant between its start
+and its end.
 
-The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) as improved by Lowe ("Testing for
-linearizability", 2017). It is *just in time*: an operation is linearized only when that is needed to explain the result of a
-returning operation. It is *memoized*: a configuration is (the bit set of pending operations already linearized, the state), and
-none is visited twice. A history is linearizable if and only if each object's subhistory is (Herlihy and Wing 1990;
-for testing, Horn and Kroening 2015, "P-compositionality"), so ``check_each`` checks one object at a time. An object here is a
-repository, the protocol's unit of replication.
+The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) as
+improved by Lowe ("Testing for linearizability", 2017). It is *just in time*: an operation is
+linearized only when that is needed to explain the result of a returning operation. It is
+*memoized*: a configuration is (the bit set of pending operations already linearized, the state),
+and none is visited twice. A history is linearizable if and only if each object's subhistory is
+(Herlihy and Wing 1990; for testing, Horn and Kroening 2015, "P-compositionality"), so
+``check_each`` checks one object at a time. An object here is a repository, the protocol's unit of
+replication.
 
-An operation with an unknown outcome never returns: it may be linearized at any time after its start, or never. A read whose
-result matches the current state is linearized at once. That is safe, because a read changes no state.
+An operation with an unknown outcome never returns: it may be linearized at any time after its
+start, or never. A read whose result matches the current state is linearized at once. That is safe,
+because a read changes no state.
 
-The search is not recursive. If one return needs more than ``CONFIGURATIONS_MAX`` configurations, the verdict is ``UNDECIDED``.
-A ``Model`` defines the sequential behavior, so this module knows nothing about Git.
+The search is not recursive. If one return needs more than ``CONFIGURATIONS_MAX`` configurations,
+the verdict is ``UNDECIDED``. A ``Model`` defines the sequential behavior, so this module knows
+nothing about Git.
 """
 
 import math
@@ -21,7 +26,8 @@ from enum import Enum
 from typing import Generic, Protocol, TypeVar
 
 CONFIGURATIONS_MAX = 200_000
-"""The most configurations visited for one response. Real histories need a few hundred. Reaching the limit takes seconds."""
+"""The most configurations visited for one response. Real histories need a few hundred.
+Reaching the limit takes seconds."""
 
 State = TypeVar("State", bound=Hashable)
 Action = TypeVar("Action", contravariant=True)
@@ -34,7 +40,8 @@ class Model(Protocol[State, Action]):
     initial: State
 
     def step(self, state: State, action: Action) -> tuple[State, ...]:
-        """Returns the possible states after ``action``, or an empty tuple if the action's result is impossible in ``state``."""
+        """Returns the possible states after ``action``, or an empty tuple if the action's result is
+        impossible in ``state``."""
 
     def reads(self, action: Action) -> bool:
         """Whether the action is read-only."""
@@ -58,7 +65,8 @@ class Verdict(Enum):
 
 @dataclass(frozen=True)
 class Finding(Generic[Act]):
-    """A verdict. ``stuck`` is the call that no order explains. ``states`` and ``pending`` are taken just before it returns."""
+    """A verdict. ``stuck`` is the call that no order explains.
+    ``states`` and ``pending`` are taken just before it returns."""
 
     verdict: Verdict
     configurations: int
@@ -68,13 +76,19 @@ class Finding(Generic[Act]):
     pending: tuple[Call[Act], ...] = ()
 
 
-def check(model: Model[State, Act], calls: Sequence[Call[Act]], configurations_max: int = CONFIGURATIONS_MAX) -> Finding[Act]:
+def check(
+    model: Model[State, Act],
+    calls: Sequence[Call[Act]],
+    configurations_max: int = CONFIGURATIONS_MAX,
+) -> Finding[Act]:
     """Checks whether the calls on one object are linearizable."""
     return _Search(model, configurations_max).run(calls)
 
 
 def check_each(
-    model: Model[State, Act], calls: Mapping[str, Sequence[Call[Act]]], configurations_max: int = CONFIGURATIONS_MAX
+    model: Model[State, Act],
+    calls: Mapping[str, Sequence[Call[Act]]],
+    configurations_max: int = CONFIGURATIONS_MAX,
 ) -> dict[str, Finding[Act]]:
     """Checks each object separately, and returns one finding per object."""
     return {name: check(model, each, configurations_max) for name, each in calls.items()}
@@ -117,7 +131,9 @@ class _Search(Generic[State, Act]):
             self._bits += 1
         if self._model.reads(call.action):
             self._reads[bit] = call
-            self._configurations = {(state, self._looked(state, done)) for state, done in self._configurations}
+            self._configurations = {
+                (state, self._looked(state, done)) for state, done in self._configurations
+            }
         else:
             self._writes[bit] = call
         return bit
@@ -135,7 +151,8 @@ class _Search(Generic[State, Act]):
         return done
 
     def _return(self, bit: int) -> bool:
-        """Discards the configurations that cannot explain this call's response. Returns False if the search grows too large."""
+        """Discards the configurations that cannot explain this call's response.
+        Returns False if the search grows too large."""
         kept: set[tuple[State, int]] = set()
         todo = list(self._configurations)
         seen = set(todo)
@@ -158,13 +175,20 @@ class _Search(Generic[State, Act]):
         self._configurations = kept
         return True
 
-    def _finding(self, verdict: Verdict, stuck: Call[Act], before: set[tuple[State, int]]) -> Finding[Act]:
-        pending = tuple(call for call in (*self._writes.values(), *self._reads.values()) if call is not stuck)
+    def _finding(
+        self, verdict: Verdict, stuck: Call[Act], before: set[tuple[State, int]]
+    ) -> Finding[Act]:
+        pending = tuple(
+            call for call in (*self._writes.values(), *self._reads.values()) if call is not stuck
+        )
         return Finding(verdict, self._most, stuck, tuple({state for state, _ in before}), pending)
 
 
 def _events(calls: Sequence[Call[Act]]) -> list[tuple[float, bool, int]]:
-    """Returns sorted (time, is a return, call index) tuples. Starts sort first, so equal times count as concurrent."""
+    """Returns sorted (time, is a return, call index) tuples.
+    Starts sort first, so equal times count as concurrent."""
     starts = [(call.start, False, number) for number, call in enumerate(calls)]
-    returns = [(call.end, True, number) for number, call in enumerate(calls) if not math.isinf(call.end)]
+    returns = [
+        (call.end, True, number) for number, call in enumerate(calls) if not math.isinf(call.end)
+    ]
     return sorted(starts + returns)

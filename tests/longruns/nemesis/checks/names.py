@@ -1,11 +1,15 @@
-"""Checks operations on names that move between repositories (N4, N5). Repositories are identified by their IDs.
+"""Checks operations on names that move between repositories (N4, N5). Repositories are identified
+by their IDs.
 
-1. A push is attributed to the repository whose history contains it. A read is attributed to the one whose objects it returned.
+1. A push is attributed to the repository whose history contains it. A read is attributed to the one
+   whose objects it returned.
 2. Each repository's history must be a linearization of the operations that belong to it.
-3. Each name is a register that holds an ID. A rename to the name writes the register, and every other use of the name reads
-   it. That register must be linearizable, so a request reaches a repository only if the name resolved to it during the request.
+3. Each name is a register that holds an ID. A rename to the name writes the register, and every
+   other use of the name reads it. That register must be linearizable, so a request reaches a
+   repository only if the name resolved to it during the request.
 
-Names and refs are not linearizable together, and need not be: a push may commit just after another repository took its name.
+Names and refs are not linearizable together, and need not be: a push may commit just after another
+repository took its name.
 """
 
 import math
@@ -23,11 +27,15 @@ class Use:
 
     operation: Operation
     ids: tuple[str, ...]
-    """The ID of the repository that the request reached. For a rename, the IDs of all repositories that it may have renamed."""
+    """The ID of the repository that the request reached.
+    For a rename, the IDs of all repositories that it may have renamed."""
     takes: bool = False
 
     def __str__(self) -> str:
-        return f"{self.operation} ({'gives the name to' if self.takes else 'reached'} {' or '.join(self.ids)})"
+        return (
+            f"{self.operation} ({'gives the name to' if self.takes else 'reached'} "
+            f"{' or '.join(self.ids)})"
+        )
 
 
 @dataclass(frozen=True)
@@ -55,24 +63,37 @@ class FamilyFindings:
     names: dict[str, Finding[Use]]
 
 
-def check_family(operations: Sequence[Operation], histories: Mapping[str, Mapping[int, Sequence[Change]]]) -> FamilyFindings:
-    """Checks the operations on repositories that swap names. ``histories`` is keyed by repository ID, then by node. The ID
-    equals the repository's original name. All pushes must have distinct updates, and no read may see an empty repository."""
+def check_family(
+    operations: Sequence[Operation], histories: Mapping[str, Mapping[int, Sequence[Change]]]
+) -> FamilyFindings:
+    """Checks the operations on repositories that swap names. ``histories`` is keyed by repository
+    ID, then by node. The ID equals the repository's original name. All pushes must have distinct
+    updates, and no read may see an empty repository."""
     chains = {id_: max(each.values(), key=len, default=()) for id_, each in histories.items()}
     belonging, violations = _attributed(operations, chains)
     for id_, own in belonging.items():
         violations += [*check_chains(own, histories[id_]), *_out_of_order(own, chains[id_])]
     calls = _calls(operations, belonging)
-    names = {name: check(NameModel(name if name in chains else None), each) for name, each in calls.items()}
+    names = {
+        name: check(NameModel(name if name in chains else None), each)
+        for name, each in calls.items()
+    }
     return FamilyFindings(belonging, violations, names)
 
 
 def _attributed(
     operations: Sequence[Operation], chains: Mapping[str, Sequence[Change]]
 ) -> tuple[dict[str, list[Operation]], list[Violation]]:
-    """Groups the operations by repository ID, and reports any that belong to no repository or to several."""
-    pushed = {id_: {request.updates for change in chain for request in change.requests} for id_, chain in chains.items()}
-    values = {id_: {(update.ref, update.new) for updates in each for update in updates} for id_, each in pushed.items()}
+    """Groups the operations by repository ID, and reports any that belong to no repository or to
+    several."""
+    pushed = {
+        id_: {request.updates for change in chain for request in change.requests}
+        for id_, chain in chains.items()
+    }
+    values = {
+        id_: {(update.ref, update.new) for updates in each for update in updates}
+        for id_, each in pushed.items()
+    }
     belonging: dict[str, list[Operation]] = {id_: [] for id_ in chains}
     violations = []
     for each in operations:
@@ -82,13 +103,17 @@ def _attributed(
         elif each.kind is Kind.PUSH:
             ids = [id_ for id_ in chains if each.updates in pushed[id_]]
             if len(ids) > 1:
-                violations.append(Violation(Fault.GHOST, f"in the histories of {' and '.join(ids)}: {each}"))
+                violations.append(
+                    Violation(Fault.GHOST, f"in the histories of {' and '.join(ids)}: {each}")
+                )
             elif answered and not ids:
                 violations.append(Violation(Fault.LOST, f"in no history: {each}"))
         elif each.kind is Kind.READ and answered:
             ids = [id_ for id_ in chains if each.value and values[id_].issuperset(each.value)]
             if not ids:
-                violations.append(Violation(Fault.WRONG_VALUE, f"no repository ever had these refs: {each}"))
+                violations.append(
+                    Violation(Fault.WRONG_VALUE, f"no repository ever had these refs: {each}")
+                )
         else:
             ids = []
         for id_ in ids:
@@ -97,9 +122,15 @@ def _attributed(
 
 
 def _out_of_order(operations: Sequence[Operation], chain: Sequence[Change]) -> Iterable[Violation]:
-    """Checks that the history's order agrees with real time. Unlike ``check_chains``, this covers pushes with an unknown
-    outcome. Those pushes never conflict, so a general search for a valid order would take too long."""
-    versions = {request.updates: change.version for change in chain for request in change.requests if request.updates}
+    """Checks that the history's order agrees with real time. Unlike ``check_chains``, this covers
+    pushes with an unknown outcome. Those pushes never conflict, so a general search for a valid
+    order would take too long."""
+    versions = {
+        request.updates: change.version
+        for change in chain
+        for request in change.requests
+        if request.updates
+    }
 
     def place(each: Operation) -> tuple[int, bool, float]:
         return versions.get(each.updates) or each.version or 0, each.kind is Kind.READ, each.start
@@ -107,14 +138,19 @@ def _out_of_order(operations: Sequence[Operation], chain: Sequence[Change]) -> I
     latest: Operation | None = None
     for each in sorted((each for each in operations if each.kind is not Kind.CREATE), key=place):
         if latest is not None and each.outcome is Outcome.COMMITTED and each.end < latest.start:
-            yield Violation(Fault.STALE, f"{latest} precedes {each} in the history, but began after its end")
+            yield Violation(
+                Fault.STALE, f"{latest} precedes {each} in the history, but began after its end"
+            )
         if latest is None or each.start > latest.start:
             latest = each
 
 
-def _calls(operations: Sequence[Operation], belonging: Mapping[str, Sequence[Operation]]) -> dict[str, list[Call[Use]]]:
-    """Returns the uses of each name. An operation with an unknown outcome may have run at any time after its start. Such a push
-    counts as a lookup if it took effect. Such a rename may have renamed any one repository, or none."""
+def _calls(
+    operations: Sequence[Operation], belonging: Mapping[str, Sequence[Operation]]
+) -> dict[str, list[Call[Use]]]:
+    """Returns the uses of each name. An operation with an unknown outcome may have run at any time
+    after its start. Such a push counts as a lookup if it took effect. Such a rename may have
+    renamed any one repository, or none."""
     calls: dict[str, list[Call[Use]]] = {}
     last_end = max((each.end for each in operations), default=0.0)
 
@@ -124,7 +160,11 @@ def _calls(operations: Sequence[Operation], belonging: Mapping[str, Sequence[Ope
     for id_, own in belonging.items():
         for each in own:
             if each.kind is not Kind.CREATE:
-                add(each.repository, each.end if each.outcome is Outcome.COMMITTED else last_end, Use(each, (id_,)))
+                add(
+                    each.repository,
+                    each.end if each.outcome is Outcome.COMMITTED else last_end,
+                    Use(each, (id_,)),
+                )
     for each in (each for each in operations if each.kind is Kind.RENAME):
         if each.outcome is Outcome.COMMITTED:
             add(each.repository, each.end, Use(each, (each.renamed,)))

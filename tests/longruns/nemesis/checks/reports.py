@@ -11,7 +11,8 @@ It must find a different command for each write, so it also detects a command th
 A second write is allowed in two cases, in which a copy of a POST looks exactly like a new push:
 
 - The copy reaches its node only after git has ended.
-- Between the two copies, one push overwrites the ref, and another with the same token reads the refs.
+- Between the two copies, one push overwrites the ref, and another with the same token reads the
+  refs.
 """
 
 import re
@@ -137,7 +138,9 @@ def _wrong_failures(reports: Sequence[Report], outages: Sequence[Outage]) -> Ite
             yield f"unknown without a cause: {report}\n{report.output}"
 
 
-def _calls(reports: Sequence[Report], of_all_refs: Sequence[Report]) -> Iterator[Call[Report | None]]:
+def _calls(
+    reports: Sequence[Report], of_all_refs: Sequence[Report]
+) -> Iterator[Call[Report | None]]:
     for report in reports:
         if report.told is not Told.REFUSED:
             call = Call(report.start, inf if report.told is Told.UNKNOWN else report.end, report)

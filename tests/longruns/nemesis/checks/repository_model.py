@@ -1,7 +1,9 @@
-"""A sequential model of a repository, whose state is a ref table or ``None``. Converts recorded operations into model calls.
+"""A sequential model of a repository, whose state is a ref table or ``None``. Converts recorded
+operations into model calls.
 
-Aborted, rejected and unsent operations are left out, because they change nothing. A read must never return a value from such
-an operation. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
+Aborted, rejected and unsent operations are left out, because they change nothing. A read must never
+return a value from such an operation. A refusal is never a violation: the server may refuse for its
+own reasons, such as being behind.
 """
 
 import math
@@ -12,7 +14,8 @@ from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Refs,
 
 
 class RepositoryModel:
-    """The sequential semantics of pushes, creations, deletions and reads. Initially the repository does not exist."""
+    """The sequential semantics of pushes, creations, deletions and reads.
+    Initially the repository does not exist."""
 
     initial: Value = None
 
@@ -35,7 +38,8 @@ class RepositoryModel:
 
 
 def pushed(state: Value, updates: Sequence[Update]) -> Value:
-    """Returns the ref table after an atomic push, or ``None`` if an old value does not match. No ref may be updated twice."""
+    """Returns the ref table after an atomic push, or ``None`` if an old value does not match.
+    No ref may be updated twice."""
     if state is None or not all(_fits(state, update) for update in updates):
         return None
     table = dict(state) | {update.ref: update.new for update in updates}
@@ -43,7 +47,8 @@ def pushed(state: Value, updates: Sequence[Update]) -> Value:
 
 
 def _fits(state: Refs, update: Update) -> bool:
-    """Whether the update's old value matches the ref. It runs often for each pending push, so it avoids building a table."""
+    """Whether the update's old value matches the ref.
+    It runs often for each pending push, so it avoids building a table."""
     if update.old != ZERO:
         return (update.ref, update.old) in state
     return all(ref != update.ref for ref, _ in state)
@@ -52,7 +57,9 @@ def _fits(state: Refs, update: Update) -> bool:
 def calls_of(operations: Iterable[Operation]) -> list[Call[Operation]]:
     """Converts the operations into calls. Omits those that are irrelevant to linearizability."""
     relevant = [
-        each for each in operations if each.may_have_effect or (each.kind is Kind.READ and each.outcome is Outcome.COMMITTED)
+        each
+        for each in operations
+        if each.may_have_effect or (each.kind is Kind.READ and each.outcome is Outcome.COMMITTED)
     ]
     seen = {ZERO} | {oid for each in relevant for _, oid in each.value or ()}
     seen |= {update.old for each in relevant for update in each.updates}
@@ -64,7 +71,8 @@ def calls_of(operations: Iterable[Operation]) -> list[Call[Operation]]:
 
 
 def _explains_nothing(operation: Operation, seen: set[str]) -> bool:
-    """Whether this is a push with an unknown outcome, whose commits were never read or built on. Any valid order stays valid
-    without it. An overloaded machine causes many such pushes, and each would multiply the orders to search."""
+    """Whether this is a push with an unknown outcome, whose commits were never read or built on.
+    Any valid order stays valid without it. An overloaded machine causes many such pushes, and each
+    would multiply the orders to search."""
     unknown = operation.kind is Kind.PUSH and operation.outcome is Outcome.UNKNOWN
     return unknown and all(update.new not in seen for update in operation.updates)

@@ -33,9 +33,14 @@ def test_a_good_run_has_no_violation() -> None:
 
 
 def test_a_push_with_an_unknown_outcome_may_be_missing_from_the_history() -> None:
-    told = EPOCH + "D 2–3 push main:none→c =unknown\nD 4–5 push main:a→e =aborted\nD 4–5 push main:q→f =rejected"
+    told = EPOCH + (
+        "D 2–3 push main:none→c =unknown\nD 4–5 push main:a→e =aborted\n"
+        "D 4–5 push main:q→f =rejected"
+    )
     assert faults(told, CHAIN) == []
-    assert faults(EPOCH.replace("push main:a→b =committed v3", "push main:a→b =unknown"), CHAIN) == []
+    assert (
+        faults(EPOCH.replace("push main:a→b =committed v3", "push main:a→b =unknown"), CHAIN) == []
+    )
 
 
 @pytest.mark.parametrize(
@@ -47,16 +52,34 @@ def test_a_push_with_an_unknown_outcome_may_be_missing_from_the_history() -> Non
             [created(), MAIN_A, update(3, ("main", "a", "c"))],
             [Fault.GHOST, Fault.LOST, Fault.WRONG_VALUE],
         ),
-        (EPOCH.replace("push main:a→b =committed v3", "push main:a→b =aborted"), CHAIN, [Fault.GHOST]),
-        (EPOCH.replace("push main:a→b =committed v3", "push main:a→b =rejected"), CHAIN, [Fault.GHOST]),
+        (
+            EPOCH.replace("push main:a→b =committed v3", "push main:a→b =aborted"),
+            CHAIN,
+            [Fault.GHOST],
+        ),
+        (
+            EPOCH.replace("push main:a→b =committed v3", "push main:a→b =rejected"),
+            CHAIN,
+            [Fault.GHOST],
+        ),
         (EPOCH.replace("b =committed v3", "b =committed v4"), CHAIN, [Fault.LOST, Fault.STALE]),
         (EPOCH.replace("C 6–7 read =main:b v3", "C 6–7 read =main:a v2"), CHAIN, [Fault.STALE]),
         (EPOCH.replace("local =main:a v2", "local =main:c v2"), CHAIN, [Fault.WRONG_VALUE]),
         (EPOCH + "D 1.5–1.6 local =main:b v3", CHAIN, [Fault.FUTURE]),
-        (EPOCH, [created(), MAIN_A, update(3, ("main", "c", "b"))], [Fault.BROKEN, Fault.GHOST, Fault.LOST]),
         (
             EPOCH,
-            [created(), MAIN_A, MAIN_B, update(4, ("main", "b", "a")), update(5, ("main", "a", "b"))],
+            [created(), MAIN_A, update(3, ("main", "c", "b"))],
+            [Fault.BROKEN, Fault.GHOST, Fault.LOST],
+        ),
+        (
+            EPOCH,
+            [
+                created(),
+                MAIN_A,
+                MAIN_B,
+                update(4, ("main", "b", "a")),
+                update(5, ("main", "a", "b")),
+            ],
             [Fault.GHOST, Fault.GHOST],
         ),
     ],
@@ -86,7 +109,10 @@ def test_nodes_with_different_histories_are_reported_as_divergent() -> None:
 def test_a_gap_in_versions_or_digests_is_reported_as_a_broken_chain() -> None:
     gap = Change(4, "d4", "d3", "update", MAIN_B.requests)
     loose = Change(3, "d3", "other", "update", MAIN_B.requests)
-    assert [each.fault for each in replay([created(), MAIN_A, gap])[1]] == [Fault.BROKEN, Fault.BROKEN]
+    assert [each.fault for each in replay([created(), MAIN_A, gap])[1]] == [
+        Fault.BROKEN,
+        Fault.BROKEN,
+    ]
     assert [each.fault for each in replay([created(), MAIN_A, loose])[1]] == [Fault.BROKEN]
 
 

@@ -26,4 +26,6 @@ def test_a_probe_is_judged_by_the_latest_acknowledged_change(start, end, allowed
 
 
 def test_a_run_that_has_checked_no_revocation_fails():
-    assert check_grants(CHANGES, GOOD[:1], max_age_s=3).bad == ["there were no reads after a revocation"]
+    assert check_grants(CHANGES, GOOD[:1], max_age_s=3).bad == [
+        "there were no reads after a revocation"
+    ]

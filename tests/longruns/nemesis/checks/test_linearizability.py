@@ -1,4 +1,5 @@
-"""Tests the checker on fixed valid and invalid histories, and compares its verdicts with those of a brute-force checker."""
+"""Tests the checker on fixed valid and invalid histories, and compares its verdicts with those of a
+brute-force checker."""
 
 import math
 from collections.abc import Sequence
@@ -38,7 +39,9 @@ def test_a_good_history_is_accepted(history: Written) -> None:
 def test_removing_one_operation_makes_a_bad_history_linearizable(history: Written) -> None:
     """This proves that each history contains only the intended violation."""
     operations = history.operations
-    without = [verdict([each for each in operations if each is not left_out]) for left_out in operations]
+    without = [
+        verdict([each for each in operations if each is not left_out]) for left_out in operations
+    ]
     assert Verdict.LINEARIZABLE in without
 
 
@@ -51,8 +54,12 @@ def test_the_finding_identifies_the_unexplained_call() -> None:
 
 
 def test_the_verdict_is_undecided_when_there_are_too_many_configurations() -> None:
-    """Twelve pushes to different refs have unknown outcomes. Each may or may not have happened, which gives 4,096 states."""
-    lines = ["A 0–1 create =committed", *(f"B 2–3 push r{number}:none→x{number} =unknown" for number in range(12))]
+    """Twelve pushes to different refs have unknown outcomes.
+    Each may or may not have happened, which gives 4,096 states."""
+    lines = [
+        "A 0–1 create =committed",
+        *(f"B 2–3 push r{number}:none→x{number} =unknown" for number in range(12)),
+    ]
     built_on = (f"D 6–7 push r{number}:x{number}→none =unknown" for number in range(12))
     operations = parse("\n".join([*lines, "C 4–5 push last:none→y =committed", *built_on]))
     few = check(MODEL, calls_of(operations), configurations_max=1000)
@@ -74,11 +81,14 @@ def test_objects_are_checked_independently() -> None:
 
 @pytest.mark.slow
 def test_one_stale_read_is_found_in_a_long_history_of_many_clients() -> None:
-    """Ten clients run 10,000 operations on one repository, some with unknown outcomes. One read near the end is made stale."""
+    """Ten clients run 10,000 operations on one repository, some with unknown outcomes.
+    One read near the end is made stale."""
     operations = simulated(Random(7), clients=10, count=10_000, unknown=0.01)
     finding = check(MODEL, calls_of(operations))
     assert finding.verdict is Verdict.LINEARIZABLE
-    reads = [number for number, each in enumerate(operations) if each.kind is Kind.READ and each.value]
+    reads = [
+        number for number, each in enumerate(operations) if each.kind is Kind.READ and each.value
+    ]
     at = reads[-5]
     operations[at] = replace(operations[at], value=operations[reads[0]].value)
     assert verdict(operations) is Verdict.NOT_LINEARIZABLE
@@ -88,7 +98,8 @@ def test_one_stale_read_is_found_in_a_long_history_of_many_clients() -> None:
 
 
 def by_brute_force(calls: Sequence[Call[Operation]]) -> bool:
-    """Whether some order of the calls fits the model and real time. Calls with an unknown outcome may be omitted."""
+    """Whether some order of the calls fits the model and real time.
+    Calls with an unknown outcome may be omitted."""
     known = [call for call in calls if not math.isinf(call.end)]
     unknown = [call for call in calls if math.isinf(call.end)]
     for count in range(len(unknown) + 1):
@@ -119,7 +130,9 @@ TIMES = st.integers(0, 8)
 
 @st.composite
 def any_operation(draw: st.DrawFn) -> Operation:
-    kind = draw(st.sampled_from((Kind.PUSH, Kind.PUSH, Kind.READ, Kind.READ, Kind.CREATE, Kind.DELETE)))
+    kind = draw(
+        st.sampled_from((Kind.PUSH, Kind.PUSH, Kind.READ, Kind.READ, Kind.CREATE, Kind.DELETE))
+    )
     start = draw(TIMES)
     updates: tuple[Update, ...] = ()
     value = None
@@ -145,7 +158,8 @@ def any_operation(draw: st.DrawFn) -> Operation:
 
 
 def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Operation]:
-    """Simulates a correct server: every operation takes effect at a random instant between its start and its end."""
+    """Simulates a correct server: every operation takes effect at a random instant between its
+    start and its end."""
     drawn = []
     free_at = [0.0] * clients
     for number in range(count):
@@ -157,7 +171,14 @@ def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Ope
     state: dict[str, str] | None = None
     found = []
     for _, start, end, client, number in sorted(drawn):
-        said = {"number": number, "client": f"c{client}", "repository": "r", "node": 1, "start": start, "end": end}
+        said = {
+            "number": number,
+            "client": f"c{client}",
+            "repository": "r",
+            "node": 1,
+            "start": start,
+            "end": end,
+        }
         if state is None:
             state = {}
             found.append(Operation(kind=Kind.CREATE, outcome=Outcome.COMMITTED, **said))  # type: ignore[arg-type]
@@ -181,12 +202,20 @@ def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Ope
 @pytest.mark.slow
 @settings(deadline=None, max_examples=400)
 @given(st.lists(any_operation(), max_size=5))
-def test_the_checker_agrees_with_brute_force_on_any_small_history(operations: list[Operation]) -> None:
+def test_the_checker_agrees_with_brute_force_on_any_small_history(
+    operations: list[Operation],
+) -> None:
     """Brute force also gets the pushes with an unknown outcome that ``calls_of`` leaves out."""
     calls = calls_of(operations)
     unknown = (each for each in operations if each.writes and each.outcome is Outcome.UNKNOWN)
-    omitted = [Call(each.start, math.inf, each) for each in unknown if all(each is not call.action for call in calls)]
-    assert (check(MODEL, calls).verdict is Verdict.LINEARIZABLE) == by_brute_force([*calls, *omitted])
+    omitted = [
+        Call(each.start, math.inf, each)
+        for each in unknown
+        if all(each is not call.action for call in calls)
+    ]
+    assert (check(MODEL, calls).verdict is Verdict.LINEARIZABLE) == by_brute_force(
+        [*calls, *omitted]
+    )
 
 
 @settings(deadline=None, max_examples=300)

@@ -26,9 +26,16 @@ TRUE = {
     "deleting twice": ([report(ZERO, 3), report(ZERO, 4)], ["a", "b", ZERO]),
     "an unknown push without effect": ([report("c", 3, Told.UNKNOWN, posts=REPEATED)], "ab"),
     "an unknown push with a late effect": ([report("c", 0, Told.UNKNOWN, posts=REPEATED)], "abc"),
-    "a copy that arrives after git has ended": ([report("c", 3, posts=OVERTAKEN), report("b", 4)], "abcbc"),
+    "a copy that arrives after git has ended": (
+        [report("c", 3, posts=OVERTAKEN), report("b", 4)],
+        "abcbc",
+    ),
     "a repeat that looks like a new push": (
-        [report("c", 3, seconds=5, posts=REPEATED), report("b", 4), report("b", 5, Told.UP_TO_DATE)],
+        [
+            report("c", 3, seconds=5, posts=REPEATED),
+            report("b", 4),
+            report("b", 5, Told.UP_TO_DATE),
+        ],
         "abcbc",
     ),
 }
@@ -40,7 +47,10 @@ FALSE = {
     "a success before its write": ([report("c", 0)], "abc"),
     "a refusal that was written": ([report("a", 3, Told.REFUSED)], "aba"),
     "a stale listing": ([report("a", 3, Told.LISTED)], "ab"),
-    "a push that wrote twice": ([report("c", 3, seconds=5, posts=REPEATED), report("b", 4)], "abcbc"),
+    "a push that wrote twice": (
+        [report("c", 3, seconds=5, posts=REPEATED), report("b", 4)],
+        "abcbc",
+    ),
 }
 
 
@@ -74,7 +84,11 @@ def test_exit_code_0_needs_a_success():
         (f"-\t:{REF}\t[deleted]", "", Told.SUCCESS),
         (f"=\ta:{REF}\t[up to date]", "", Told.UP_TO_DATE),
         (f"*\ta:{REF}2\t[new branch]\n!\ta:{REF}\t[remote rejected] (busy)", "", Told.REFUSED),
-        ("", "fatal: unable to access 'http://h/': The requested URL returned error: 503", Told.REFUSED),
+        (
+            "",
+            "fatal: unable to access 'http://h/': The requested URL returned error: 503",
+            Told.REFUSED,
+        ),
         (f"!\ta:{REF}\t[remote failure] (remote failed to report status)", "", Told.UNKNOWN),
         ("", "error: RPC failed; HTTP 503 curl 22", Told.UNKNOWN),
     ],

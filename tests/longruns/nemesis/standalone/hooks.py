@@ -1,11 +1,13 @@
-"""Tests that no webhook event is lost when the receiver fails, hangs or is down, or when the sending node is killed.
+"""Tests that no webhook event is lost when the receiver fails, hangs or is down, or when the
+sending node is killed.
 
     python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
 
-Bob has a hook for a group's repositories that still belongs to him, as after an upgrade, and he leaves the group. He keeps
-access to all but a few secret repositories, which also get pushes. Nothing may connect to the *trap*, a server missing from
-``hook_targets``. Some redirects and an imported hook point to the trap, which is also set as the nodes' HTTP proxy. The
-receiver is down at the end of the run.
+Bob has a hook for a group's repositories that still belongs to him, as after an upgrade, and he
+leaves the group. He keeps access to all but a few secret repositories, which also get pushes.
+Nothing may connect to the *trap*, a server missing from ``hook_targets``. Some redirects and an
+imported hook point to the trap, which is also set as the nodes' HTTP proxy. The receiver is down at
+the end of the run.
 """
 
 import argparse
@@ -74,8 +76,12 @@ class Judge:
         return (204 if fate == "taken" else 500), {}
 
     def _fate(self) -> str:
-        """Picks the receiver's next response. Unused kinds of response come first, so that even a short run covers them all."""
-        return next((fate for fate in FATES if not self.faults[fate]), self._chance.choices([*FATES], [*FATES.values()])[0])
+        """Picks the receiver's next response.
+        Unused kinds of response come first, so that even a short run covers them all."""
+        return next(
+            (fate for fate in FATES if not self.faults[fate]),
+            self._chance.choices([*FATES], [*FATES.values()])[0],
+        )
 
     def _check(self, posted: Posted) -> None:
         try:
@@ -110,27 +116,48 @@ class Run:
         """Limits how many pushes may start, so that every fault overlaps with some pushes."""
 
     def prepare(self, receiver: str, trap: str) -> None:
-        self._ask("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "admin"}}})
+        self._ask(
+            "PATCH",
+            "/access",
+            {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "admin"}}},
+        )
         for name in (*self.names, *SECRET):
             self._cluster.create(name)
-        bob = {"Authorization": f"Bearer {self._ask('POST', '/tokens', {'for': 'bob', 'name': 'x', 'may': 'all'})['token']}"}
+        bob = {
+            "Authorization": (
+                "Bearer "
+                f"{self._ask('POST', '/tokens', {'for': 'bob', 'name': 'x', 'may': 'all'})['token']}"
+            )
+        }
         url = self._cluster.node(1).url
         hook = {"name": "ci", "repos": ["acme/*"]}
         assert request(url, "POST", "/hooks", body={**hook, "url": trap}, headers=bob).status == 422
-        self._judge.secret = request(url, "POST", "/hooks", body={**hook, "url": receiver}, headers=bob).body["secret"]
-        patch = {"acme": {"members": {"bob": None}}, "hook:trap": {"url": trap, "repos": ["*"], "by": "operator", "since": 0}}
+        self._judge.secret = request(
+            url, "POST", "/hooks", body={**hook, "url": receiver}, headers=bob
+        ).body["secret"]
+        patch = {
+            "acme": {"members": {"bob": None}},
+            "hook:trap": {"url": trap, "repos": ["*"], "by": "operator", "since": 0},
+        }
         patch["hook:ci"] = {"owned": False}
-        self._ask("PATCH", "/access", patch | {name: {"grants": {"bob": "read"}} for name in self.names})
+        self._ask(
+            "PATCH", "/access", patch | {name: {"grants": {"bob": "read"}} for name in self.names}
+        )
 
     def push(self, numbers: range) -> None:
-        """Retries each push until a node acknowledges it. After every tenth push, also pushes to a secret repository."""
+        """Retries each push until a node acknowledges it.
+        After every tenth push, also pushes to a secret repository."""
         for number in numbers:
             assert self._allowed.acquire(timeout=600), "the faults have stopped"
-            for name in (self._chance.choice(self.names), *([self._chance.choice(SECRET)] * (number % 10 == 0))):
+            for name in (
+                self._chance.choice(self.names),
+                *([self._chance.choice(SECRET)] * (number % 10 == 0)),
+            ):
                 wait(lambda name=name: self._pushed(name), 120, f"a push to {name}")  # type: ignore[misc]
 
     def disturb(self, receiver: HttpReceiver) -> None:
-        """Kills the sending node repeatedly, then stops the receiver and waits. The receiver is still down on return."""
+        """Kills the sending node repeatedly, then stops the receiver and waits.
+        The receiver is still down on return."""
         options = self._options
         share = options.pushes // (options.kills + 2)
         for _ in range(options.kills):
@@ -140,7 +167,8 @@ class Run:
             self._judge.heard.clear()
             self._allowed.release(share - share // 2)
             self._judge.heard.wait(15)
-            self._kill(self._sender(self._judge.sent_last))  # the sender is probably waiting for the response now
+            # The sender is probably waiting for the response now.
+            self._kill(self._sender(self._judge.sent_last))
         self._allow(share, 3.0)
         receiver.leave()
         self._judge.faults["away"] += 1
@@ -150,14 +178,22 @@ class Run:
         """Returns the version and refs of each repository that was pushed to."""
         found = {name: self._ask("GET", f"/repos/{name}/refs?limit=1000") for name in self.names}
         return {
-            name: (self._last_push(name, each["version"]), {ref["name"]: ref["oid"] for ref in each["refs"]})
+            name: (
+                self._last_push(name, each["version"]),
+                {ref["name"]: ref["oid"] for ref in each["refs"]},
+            )
             for name, each in found.items()
             if each["refs"]
         }
 
     def _last_push(self, name: str, version: int) -> int:
         """Returns the version of the last push. A repack adds a version but sends no event."""
-        while self._ask("GET", f"/repos/{name}/history?since={version - 1}&limit=1")["changes"][0]["kind"] == "pack":
+        while (
+            self._ask("GET", f"/repos/{name}/history?since={version - 1}&limit=1")["changes"][0][
+                "kind"
+            ]
+            == "pack"
+        ):
             version -= 1
         return version
 
@@ -199,11 +235,17 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
     with HttpReceiver() as trap, HttpReceiver() as receiver:
         judge = Judge(options.seed, trap.url)
         receiver.answer = judge.answer
-        os.environ |= {"GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url]), "http_proxy": trap.url, "no_proxy": ""}
+        os.environ |= {
+            "GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url]),
+            "http_proxy": trap.url,
+            "no_proxy": "",
+        }
         with lab(access="tokens") as cluster, ThreadPoolExecutor(CLIENTS) as pool:
             done = Run(cluster, judge, options)
             done.prepare(f"{receiver.url}/events", trap.url)
-            pushing = pool.map(done.push, [range(first, options.pushes, CLIENTS) for first in range(CLIENTS)])
+            pushing = pool.map(
+                done.push, [range(first, options.pushes, CLIENTS) for first in range(CLIENTS)]
+            )
             done.disturb(receiver)
             list(pushing)
             truth = done.truth()
@@ -212,9 +254,19 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
             receiver.come()
             back_at = time.monotonic()
             with suppress(AssertionError):  # reported below
-                wait(lambda: all(judge.last[name] >= version for name, (version, _) in truth.items()), 60, "all events")
+                wait(
+                    lambda: all(
+                        judge.last[name] >= version for name, (version, _) in truth.items()
+                    ),
+                    60,
+                    "all events",
+                )
             back_s = time.monotonic() - back_at
-            logs = [path.read_text(errors="replace") for node in cluster.nodes for path in node.folder.glob("log*")]
+            logs = [
+                path.read_text(errors="replace")
+                for node in cluster.nodes
+                for path in node.folder.glob("log*")
+            ]
     wrong = [
         f"{name} is not as its events say"
         for name, (version, refs) in truth.items()
@@ -222,7 +274,11 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
     ]
     wrong += [f"{trap.connections} connections to the trap"] * bool(trap.connections)
     wrong += ["a traceback in a node's log" for log in logs if "Traceback" in log]
-    wrong += [f"never happened: {fault}" for fault in (*FATES, "sender killed", "away") if not judge.faults[fault]]
+    wrong += [
+        f"never happened: {fault}"
+        for fault in (*FATES, "sender killed", "away")
+        if not judge.faults[fault]
+    ]
     return {
         "pushes": dict(done.pushes),
         "receiver_and_nodes": dict(judge.faults),
@@ -234,11 +290,20 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.standalone.hooks", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.longruns.nemesis.standalone.hooks", description=__doc__
+    )
     for name, default in {"pushes": 1000, "repositories": 50, "kills": 10, "seed": 1}.items():
         parser.add_argument(f"--{name}", type=int, default=default, help=f"({default})")
-    parser.add_argument("--away", type=float, default=60, help="seconds for which the receiver is away (60)")
-    parser.add_argument("--within", type=float, default=5, help="seconds after its return in which it must be current (5)")
+    parser.add_argument(
+        "--away", type=float, default=60, help="seconds for which the receiver is away (60)"
+    )
+    parser.add_argument(
+        "--within",
+        type=float,
+        default=5,
+        help="seconds after its return in which it must be current (5)",
+    )
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     result = run(options)

@@ -1,9 +1,11 @@
-"""Revokes tokens while nodes are cut off, frozen and killed. After ``access_max_age_s``, no node may accept a revoked token.
+"""Revokes tokens while nodes are cut off, frozen and killed. After ``access_max_age_s``, no node
+may accept a revoked token.
 
     python -m tests.longruns.nemesis.standalone.revocations --count 1000 --seed 1 --json
 
-Each client creates a token, uses it, revokes it, and keeps trying to read and push with it on every node. Only a request's
-start time counts. ``served_after_s`` reports how long revoked tokens kept working, which proves that the test can observe this.
+Each client creates a token, uses it, revokes it, and keeps trying to read and push with it on every
+node. Only a request's start time counts. ``served_after_s`` reports how long revoked tokens kept
+working, which proves that the test can observe this.
 """
 
 import argparse
@@ -64,22 +66,33 @@ class Client:
 
     def revoke_one(self, number: int) -> None:
         label = f"t{number}"
-        secret = self._until_done("POST", "/tokens", {"for": self.name, "name": label, "rotate": True})["token"]
+        secret = self._until_done(
+            "POST", "/tokens", {"for": self.name, "name": label, "rotate": True}
+        )["token"]
         used = False
         while not used:
-            used = self._reads(secret, self._node()) == 200 and self._pushes(secret, self._node(), label)
-        self._until_done("PATCH", "/access", {self.name: {"tokens": {label: None, f"{label}~": None}}})
+            used = self._reads(secret, self._node()) == 200 and self._pushes(
+                secret, self._node(), label
+            )
+        self._until_done(
+            "PATCH", "/access", {self.name: {"tokens": {label: None, f"{label}~": None}}}
+        )
         revoked_at = time.monotonic()
         last = 0.0
         while (after := time.monotonic() - revoked_at) < WATCHED_S:
             url = self._node()
             push = self._chance.random() < 0.5
-            if self._pushes(secret, url, f"{label}-late") if push else self._reads(secret, url) == 200:
+            if (
+                self._pushes(secret, url, f"{label}-late")
+                if push
+                else self._reads(secret, url) == 200
+            ):
                 last = after
                 if after > PROMISED_S:
                     with self._seen.lock:
                         self._seen.violations.append(
-                            f"{self.name}/{label} {'pushed' if push else 'read'} at {url} {after:.2f} s late"
+                            f"{self.name}/{label} {'pushed' if push else 'read'} at {url} "
+                            f"{after:.2f} s late"
                         )
             time.sleep(self._chance.uniform(0.1, 0.5))
         with self._seen.lock:
@@ -99,10 +112,15 @@ class Client:
                 assert answer.status in (202, 409, 503), answer
             time.sleep(0.2)
 
-    def _ask(self, secret: str, url: str, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
+    def _ask(
+        self, secret: str, url: str, method: str, path: str, body: bytes = b""
+    ) -> tuple[int, bytes]:
         host, _, port = url.removeprefix("http://").partition(":")
         connection = HTTPConnection(host, int(port), timeout=5)
-        headers = {"Authorization": f"Bearer {secret}", "Content-Type": "application/x-git-receive-pack-request"}
+        headers = {
+            "Authorization": f"Bearer {secret}",
+            "Content-Type": "application/x-git-receive-pack-request",
+        }
         try:
             connection.request(method, path, body, headers)
             answer = connection.getresponse()
@@ -118,19 +136,24 @@ class Client:
         return status, said
 
     def _reads(self, secret: str, url: str) -> int:
-        return self._ask(secret, url, "GET", f"/{self.name}/work.git/info/refs?service=git-upload-pack")[0]
+        return self._ask(
+            secret, url, "GET", f"/{self.name}/work.git/info/refs?service=git-upload-pack"
+        )[0]
 
     def _pushes(self, secret: str, url: str, label: str) -> bool:
         """Pushes to a new branch, so that only the token can cause a refusal."""
         new, pack = commit(ZERO, f"{label} {time.monotonic()}")
         line = f"{ZERO} {new} refs/heads/{label}-{new[:8]}\0{CAPABILITIES}".encode()
         body = b"%04x%b0000%b" % (len(line) + 4, line, pack)
-        status, said = self._ask(secret, url, "POST", f"/{self.name}/work.git/git-receive-pack", body)
+        status, said = self._ask(
+            secret, url, "POST", f"/{self.name}/work.git/git-receive-pack", body
+        )
         return status == 200 and meaning(said)[0] is Fate.ACKNOWLEDGED
 
 
 def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
-    """Injects faults into one node at a time. Some faults last long enough for the node's cached permissions to expire."""
+    """Injects faults into one node at a time.
+    Some faults last long enough for the node's cached permissions to expire."""
     chance = random.Random(seed)
     while not over.is_set():
         node = chance.choice(cluster.nodes)
@@ -140,7 +163,9 @@ def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
         assert process is not None
         seen.faults[fault] += 1
         if fault == "cut off":
-            answer = request(node.url, "PUT", "/drill/isolation", body={"seconds": lasts_s}, timeout_s=60)
+            answer = request(
+                node.url, "PUT", "/drill/isolation", body={"seconds": lasts_s}, timeout_s=60
+            )
             assert answer.ok, answer
             over.wait(lasts_s)
         elif fault == "frozen":
@@ -157,7 +182,9 @@ def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.standalone.revocations", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.longruns.nemesis.standalone.revocations", description=__doc__
+    )
     parser.add_argument("--count", type=int, default=1000, help="revocations (1000)")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--json", action="store_true")
@@ -166,7 +193,11 @@ def main() -> int:
     seen = Seen()
     over = threading.Event()
     with lab(access="tokens") as cluster, ThreadPoolExecutor(CLIENTS + 1) as pool:
-        clients = list(pool.map(lambda n: Client(cluster, seen, n, options.seed), range(min(CLIENTS, options.count))))
+        clients = list(
+            pool.map(
+                lambda n: Client(cluster, seen, n, options.seed), range(min(CLIENTS, options.count))
+            )
+        )
         disturbing = pool.submit(disturb, cluster, seen, options.seed, over)
         try:
             shares = [range(first, options.count, len(clients)) for first in range(len(clients))]
@@ -179,7 +210,11 @@ def main() -> int:
         "revoked": seen.revoked,
         "faults": dict(seen.faults),
         "answers": {str(status): count for status, count in sorted(seen.answers.items())},
-        "served_after_s": {"median": served[len(served) // 2], "p99": served[len(served) * 99 // 100], "most": served[-1]},
+        "served_after_s": {
+            "median": served[len(served) // 2],
+            "p99": served[len(served) * 99 // 100],
+            "most": served[-1],
+        },
         "violations": seen.violations,
     }
     sys.stdout.write(json.dumps(result, indent=2 if not options.json else None) + "\n")

@@ -1,14 +1,17 @@
-"""``python -m tests.longruns.nemesis.standalone.unknowns --count 100``: every ``unknown`` must be resolved correctly.
+"""``python -m tests.longruns.nemesis.standalone.unknowns --count 100``: every ``unknown`` must be
+resolved correctly.
 
-In each round, a node receives pushes to a few repositories. It answers ``unknown``, as its peers fail in one of these ways:
+In each round, a node receives pushes to a few repositories. It answers ``unknown``, as its peers
+fail in one of these ways:
 
     frozen     the peers are paused, and receive the node's messages when they resume
     killed     the peers are paused and then killed, so they never see the push
     accepting  the peers die after accepting the first push, before they vote
 
-Then the node is killed and loses its disk. In every second round, another client now pushes too. Each client polls the status
-URL of its push on a random node, until the answer is no longer ``unknown``. Later another push advances each repository.
-All nodes must then give the same answer. They must have the pushed ref if and only if that answer is ``committed``.
+Then the node is killed and loses its disk. In every second round, another client now pushes too.
+Each client polls the status URL of its push on a random node, until the answer is no longer
+``unknown``. Later another push advances each repository. All nodes must then give the same answer.
+They must have the pushed ref if and only if that answer is ``committed``.
 """
 
 import argparse
@@ -46,7 +49,8 @@ class Rounds:
     def play(self, fault: str, together: int, *, rival: bool) -> None:
         taker, *peers = self._chance.sample(NODES, 3)
         names = [self._cluster.create(f"unknown/r{next(self._numbers)}") for _ in range(together)]
-        for name in names:  # after one commit the node owns the round, so it can propose without sending a claim first
+        # After one commit the node owns the round, so it can propose without sending a claim first.
+        for name in names:
             self._commit(taker, name)
         unknown = self._push_into_fault(fault, taker, peers, names)
         self._lose_disk(fault, taker, peers)
@@ -63,9 +67,16 @@ class Rounds:
             return client.push(f"refs/heads/b{number}", ZERO, *commit(ZERO, str(number)))
 
     def _commit(self, node: int, name: str) -> None:
-        wait(lambda: self._push(node, name).fate is Fate.ACKNOWLEDGED, PATIENCE_S, f"a push to {name}", 0.2)
+        wait(
+            lambda: self._push(node, name).fate is Fate.ACKNOWLEDGED,
+            PATIENCE_S,
+            f"a push to {name}",
+            0.2,
+        )
 
-    def _push_into_fault(self, fault: str, taker: int, peers: list[int], names: list[str]) -> dict[str, Pushed]:
+    def _push_into_fault(
+        self, fault: str, taker: int, peers: list[int], names: list[str]
+    ) -> dict[str, Pushed]:
         cluster = self._cluster
         for peer in peers:
             if fault == "accepting":
@@ -75,7 +86,9 @@ class Rounds:
             else:
                 cluster.signal(peer, signal.SIGSTOP)
         with ThreadPoolExecutor(len(names)) as pool:
-            pushes = dict(zip(names, pool.map(lambda name: self._push(taker, name), names), strict=True))
+            pushes = dict(
+                zip(names, pool.map(lambda name: self._push(taker, name), names), strict=True)
+            )
         return {name: pushed for name, pushed in pushes.items() if pushed.fate is Fate.UNKNOWN}
 
     def _lose_disk(self, fault: str, taker: int, peers: list[int]) -> None:
@@ -97,7 +110,9 @@ class Rounds:
         assert found, pushed.reason
         node = self._chance.choice(NODES)
         address = found[0]
-        self.counts["not known by its id alone"] += get(self._cluster.node(node).url, address.partition("?")[0]).status == 404
+        self.counts["not known by its id alone"] += (
+            get(self._cluster.node(node).url, address.partition("?")[0]).status == 404
+        )
         outcome, how = self._ask(node, address)
         self.counts[outcome] += 1
         self.counts[f"told by {how}"] += 1
@@ -108,7 +123,8 @@ class Rounds:
             later, _ = self._ask(other, address)
             if {outcome, later} != {"committed" if there else "aborted"}:
                 self.violations.append(
-                    f"{address}: node-{node} said {outcome}; node-{other} says {later}, has the ref: {there}"
+                    f"{address}: node-{node} said {outcome}; node-{other} says {later}, "
+                    f"has the ref: {there}"
                 )
 
     def _ask(self, node: int, address: str) -> tuple[str, str]:
@@ -122,7 +138,14 @@ class Rounds:
             elif answer.ok and answer.body["outcome"] != "unknown":
                 settled = "blocking set" in answer.body["settled_by"]
                 told.append(
-                    (answer.body["outcome"], "a record" if answer.body["node_id"] else "settling" if settled else "history")
+                    (
+                        answer.body["outcome"],
+                        "a record"
+                        if answer.body["node_id"]
+                        else "settling"
+                        if settled
+                        else "history",
+                    )
                 )
             return bool(told)
 
@@ -131,7 +154,9 @@ class Rounds:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--count", type=int, default=100, help="unknown outcomes, at least")
     parser.add_argument("--together", type=int, default=4, help="pushes in each round")
     parser.add_argument("--broker", default="direct", choices=("direct", "local"))
@@ -140,13 +165,21 @@ def main() -> int:
     with lab(options.broker) as cluster:
         rounds = Rounds(cluster, options.seed)
         unknowns = 0
-        for number, fault in zip(range(options.count + 10), cycle(FAULTS)):  # a round may produce no unknown outcome
+        # A round may produce no unknown outcome.
+        for number, fault in zip(range(options.count + 10), cycle(FAULTS)):
             rounds.play(fault, options.together, rival=number % 2 == 1)
-            unknowns = sum(rounds.counts[outcome] for outcome in ("committed", "aborted", "not known"))
+            unknowns = sum(
+                rounds.counts[outcome] for outcome in ("committed", "aborted", "not known")
+            )
             sys.stderr.write(f"round {number + 1}, peers {fault}: {unknowns} unknown so far\n")
             if unknowns >= options.count and rounds.counts["not known by its id alone"]:
                 break
-    result = {"unknown": unknowns, "not known": 0, **dict(sorted(rounds.counts.items())), "violations": rounds.violations}
+    result = {
+        "unknown": unknowns,
+        "not known": 0,
+        **dict(sorted(rounds.counts.items())),
+        "violations": rounds.violations,
+    }
     sys.stdout.write(json.dumps(result, indent=2) + "\n")
     return int(bool(rounds.violations) or unknowns < options.count)
 

@@ -1,10 +1,12 @@
-"""Uploads large files while nodes are killed. Status 200 means that a quorum has the file, so it survives a lost disk.
+"""Uploads large files while nodes are killed. Status 200 means that a quorum has the file, so it
+survives a lost disk.
 
     python -m tests.longruns.nemesis.standalone.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
 
-Every third kill also erases the node's disk, after waiting until all nodes have all files (L6). In the end every node must
-serve every acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other bucket variables are set, the files go to that bucket.
-``--bucket`` starts an in-memory bucket. That bucket is killed, slowed down, filled up and corrupted, one fault at a time.
+Every third kill also erases the node's disk, after waiting until all nodes have all files (L6). In
+the end every node must serve every acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other
+bucket variables are set, the files go to that bucket. ``--bucket`` starts an in-memory bucket. That
+bucket is killed, slowed down, filled up and corrupted, one fault at a time.
 """
 
 import argparse
@@ -35,7 +37,8 @@ CLIENTS = 3
 TRIES = 60
 BUCKET_FAULTS = ("killed", "slow", "full", "damages")
 EXTRA_UPLOADS_MAX = 500
-"""Kills follow the clock, so a fast machine may finish early. It then goes on uploading until a disk has been lost."""
+"""Kills follow the clock, so a fast machine may finish early.
+It then goes on uploading until a disk has been lost."""
 
 
 class Run:
@@ -47,7 +50,8 @@ class Run:
         self.counts: Counter[str] = Counter()
         self.wrong: list[str] = []
         self._disks = threading.Lock()
-        """A lock that prevents a disk from being destroyed while the disks are being checked after an upload."""
+        """A lock that prevents a disk from being destroyed while the disks are being checked after
+        an upload."""
 
     def upload(self, number: int) -> None:
         """Uploads a file, retrying until the server responds with 200, as git-lfs does."""
@@ -57,7 +61,10 @@ class Run:
         for _ in range(TRIES):
             wipes = self.counts["disks lost"]
             status = 0
-            with closing(connection_to(self.cluster.node(rng.choice(NODES)).url, 40)) as to, suppress(OSError, HTTPException):
+            with (
+                closing(connection_to(self.cluster.node(rng.choice(NODES)).url, 40)) as to,
+                suppress(OSError, HTTPException),
+            ):
                 to.request("PUT", f"/{NAME}.git/info/lfs/objects/{file.sha256}", content)
                 status = to.getresponse().status
             self.counts[f"answered {status or 'nothing'}"] += 1
@@ -69,9 +76,14 @@ class Run:
     def _check_disks(self, file: LargeFile, wipes: int) -> None:
         with self._disks:
             self.acknowledged.append(file)
-            paths = (self.cluster.node(node).data / ".lfs" / file.sha256[:2] / file.sha256 for node in NODES)
+            paths = (
+                self.cluster.node(node).data / ".lfs" / file.sha256[:2] / file.sha256
+                for node in NODES
+            )
             copies = sum(path.exists() and path.stat().st_size == file.size_bytes for path in paths)
-            if copies + self.counts["disks lost"] - wipes < 2 and not os.environ.get("GITQUORUM_LFS_STORE"):
+            if copies + self.counts["disks lost"] - wipes < 2 and not os.environ.get(
+                "GITQUORUM_LFS_STORE"
+            ):
                 self.wrong.append(f"{file.sha256} was acknowledged with {copies} copies")
 
     def kill(self, enough: threading.Event, every_s: float) -> None:
@@ -101,29 +113,42 @@ class Run:
 
     def settle(self) -> None:
         for node in NODES:
-            wait(lambda node=node: self.cluster.local(node, "/health").get("lfs_missing") == 0, 600, "it has all files")  # type: ignore[misc]
+            wait(
+                lambda node=node: self.cluster.local(node, "/health").get("lfs_missing") == 0,
+                600,
+                "it has all files",
+            )  # type: ignore[misc]
 
     def download_all(self, node: int) -> None:
         for file in self.acknowledged:
             with closing(connection_to(self.cluster.node(node).url, 40)) as connection:
                 connection.request("GET", f"/{NAME}.git/info/lfs/objects/{file.sha256}")
-                if file_digest(answer := connection.getresponse(), "sha256").hexdigest() != file.sha256:  # type: ignore[arg-type]
+                if (
+                    file_digest(answer := connection.getresponse(), "sha256").hexdigest()
+                    != file.sha256
+                ):  # type: ignore[arg-type]
                     self.wrong.append(f"node-{node} does not serve {file.sha256}: {answer.status}")
             self.counts["downloads"] += 1
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.standalone.uploads", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.longruns.nemesis.standalone.uploads", description=__doc__
+    )
     parser.add_argument("--uploads", type=int, default=200)
     parser.add_argument("--mb", type=float, default=50, help="of the largest file")
     parser.add_argument("--kill-every", type=float, default=8, metavar="SECONDS")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--bucket", action="store_true", help="keep the files in a bucket with faults")
+    parser.add_argument(
+        "--bucket", action="store_true", help="keep the files in a bucket with faults"
+    )
     options = parser.parse_args()
     with ExitStack() as stack:
         server = stack.enter_context(bucket()) if options.bucket else None
         if server:
-            os.environ.update({f"GITQUORUM_{name.upper()}": value for name, value in server.settings.items()})
+            os.environ.update(
+                {f"GITQUORUM_{name.upper()}": value for name, value in server.settings.items()}
+            )
         cluster = stack.enter_context(lab())
         clients = stack.enter_context(ThreadPoolExecutor(CLIENTS + 2))
         cluster.create(NAME)
@@ -143,9 +168,18 @@ def main() -> int:
             each.result()
         list(clients.map(run.download_all, NODES))
         run.settle()
-    wanted = ["kills", "disks lost", *(f"bucket {fault}" for fault in BUCKET_FAULTS if options.bucket)]
-    run.wrong += [f"no {fault}: upload more, or kill more often" for fault in wanted if not run.counts[fault]]
-    sizes = {"acknowledged": len(run.acknowledged), "mb": sum(file.size_bytes for file in run.acknowledged) // 10**6}
+    wanted = [
+        "kills",
+        "disks lost",
+        *(f"bucket {fault}" for fault in BUCKET_FAULTS if options.bucket),
+    ]
+    run.wrong += [
+        f"no {fault}: upload more, or kill more often" for fault in wanted if not run.counts[fault]
+    ]
+    sizes = {
+        "acknowledged": len(run.acknowledged),
+        "mb": sum(file.size_bytes for file in run.acknowledged) // 10**6,
+    }
     sys.stdout.write(json.dumps({**sizes, **run.counts, "wrong": run.wrong}, indent=2) + "\n")
     return bool(run.wrong)
 

@@ -1,4 +1,5 @@
-"""The rules of the subject *rights*. Every module of this package is loaded, and registers them with these decorators."""
+"""The rules of the subject *rights*. Every module of this package is loaded, and registers them
+with these decorators."""
 
 from functools import wraps
 
@@ -8,7 +9,9 @@ from tests.stateful.rules import Rule
 from tests.stateful.scenario import NoEffect
 
 RULES = {}
-SITUATIONS = dict.fromkeys(probes.situation_of(kind, is_allowed) for kind in probes.KINDS for is_allowed in (True, False))
+SITUATIONS = dict.fromkeys(
+    probes.situation_of(kind, is_allowed) for kind in probes.KINDS for is_allowed in (True, False)
+)
 EDITS = {}
 """Maps each function that chooses an ``Edit`` to its weight."""
 
@@ -22,7 +25,8 @@ def rule(weight):
 
 
 def edit(weight):
-    """Registers a function that returns an ``Edit``. It becomes a rule, and one of the commands that run at once."""
+    """Registers a function that returns an ``Edit``.
+    It becomes a rule, and one of the commands that run at once."""
 
     def register(choose):
         @rule(weight)

@@ -1,4 +1,5 @@
-"""Two commands at once, through different nodes: any two, and pairs of which each changes what the other has read."""
+"""Two commands at once, through different nodes: any two, and pairs of which each changes what the
+other has read."""
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.departures import depart
@@ -17,7 +18,13 @@ def two_at_once(s):
 @rule(1)
 def add_an_account_twice(s):
     name = f"twice-{next(s.numbers)}"
-    perform(s, *(commands.add_owner("user", name, next(s.numbers), admin=admin) for admin in (True, False)))
+    perform(
+        s,
+        *(
+            commands.add_owner("user", name, next(s.numbers), admin=admin)
+            for admin in (True, False)
+        ),
+    )
     perform(s, depart("user", "remove", name))
 
 
@@ -27,7 +34,11 @@ def rename_an_owner_that_gets_a_repository(s):
     number = next(s.numbers)
     name = f"{s.model.name_of(owner)}/arrived-{number}"
     moving = commands.rename_repository(s.name(s.repository()), name)
-    perform(s, owners.rename_owner(s, owner), moving if s.chance(0.7) else commands.fork(TEMPLATE, name, number, TEMPLATE_REFS))
+    perform(
+        s,
+        owners.rename_owner(s, owner),
+        moving if s.chance(0.7) else commands.fork(TEMPLATE, name, number, TEMPLATE_REFS),
+    )
 
 
 @rule(1)
@@ -36,17 +47,29 @@ def edit_during_a_rename(s):
     name = s.model.name_of(repository)
     choose = s.pick((repositories.grant, protection.protect, credentials.create_token))
     s.prefer(repository)
-    perform(s, commands.rename_repository(name, f"{name.partition('/')[0]}/moved-{next(s.numbers)}"), choose(s))
+    perform(
+        s,
+        commands.rename_repository(name, f"{name.partition('/')[0]}/moved-{next(s.numbers)}"),
+        choose(s),
+    )
 
 
 @rule(1)
 def demote_each_other(s):
-    accounts = s.rng.sample([each for each in s.model.living("user") if not s.model[each].disabled], 2)
+    accounts = s.rng.sample(
+        [each for each in s.model.living("user") if not s.model[each].disabled], 2
+    )
     names = [s.model.name_of(each) for each in accounts]
     for name in names:
         perform(s, commands.set_admin(name, True)._replace(by=OPERATOR))
     tokens = [_token_of(s, each) for each in reversed(accounts)]
-    perform(s, *(commands.set_admin(name, False)._replace(by=token) for name, token in zip(names, tokens, strict=True)))
+    perform(
+        s,
+        *(
+            commands.set_admin(name, False)._replace(by=token)
+            for name, token in zip(names, tokens, strict=True)
+        ),
+    )
     for name in names:
         perform(s, commands.set_admin(name, False)._replace(by=OPERATOR))
 
@@ -57,7 +80,9 @@ def create_a_token_while_leaving(s):
     repository = s.name(s.repository())
     name = s.model.name_of(account)
     perform(s, commands.grant(repository, name, "admin")._replace(by=OPERATOR))
-    creating = commands.create_token(repository, f"token-{next(s.numbers)}", "write")._replace(by=_token_of(s, account))
+    creating = commands.create_token(repository, f"token-{next(s.numbers)}", "write")._replace(
+        by=_token_of(s, account)
+    )
     perform(s, depart("user", "disable", name, revoke=True), creating)
     perform(s, commands.enable(name)._replace(by=OPERATOR))
 
@@ -67,7 +92,10 @@ def _token_of(s, account):
     names = [name for name, token in s.model.tokens.items() if token[:2] == (account, "all")]
     if not names:
         names = [f"token-{next(s.numbers)}"]
-        perform(s, commands.create_token(s.model.name_of(account), names[0], "all")._replace(by=OPERATOR))
+        perform(
+            s,
+            commands.create_token(s.model.name_of(account), names[0], "all")._replace(by=OPERATOR),
+        )
     return Credential("token", names[0])
 
 

@@ -1,23 +1,40 @@
-"""Backups, and the restores of ``docs/run/backup.md``: of one repository, of all, of a new cluster, and after a rollback."""
+"""Backups, and the restores of ``docs/run/backup.md``: of one repository, of all, of a new cluster,
+and after a rollback."""
 
 from copy import deepcopy
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import Edit, perform
 from tests.stateful.rights.model import OPERATOR
-from tests.stateful.rights.rules import credentials, owners, protection, repositories, rule, situation
+from tests.stateful.rights.rules import (
+    credentials,
+    owners,
+    protection,
+    repositories,
+    rule,
+    situation,
+)
 from tests.stateful.rights.rules.at_once import any_edit
 from tests.stateful.scenario import NoEffect, require
 
 RENAMED = situation("a repository is restored after its owner's rename", "restore_after_a_rename")
-SETTINGS = owners.set_member, owners.rename_owner, repositories.grant, protection.protect, credentials.link_login
+SETTINGS = (
+    owners.set_member,
+    owners.rename_owner,
+    repositories.grant,
+    protection.protect,
+    credentials.link_login,
+)
 
 
 @rule(2)
 def back_up(s, *others):
     """With another command at once, the backup may have the state before or after it."""
     before = deepcopy(s.model)
-    require(perform(s, Edit(("backup", str(_folder(s))), lambda _: None, OPERATOR), *others)[0], "the backup has failed")
+    require(
+        perform(s, Edit(("backup", str(_folder(s))), lambda _: None, OPERATOR), *others)[0],
+        "the backup has failed",
+    )
     s.backups.append((before, deepcopy(s.model)))
 
 
@@ -34,7 +51,9 @@ def restore_one(s):
     number = s.rng.randrange(len(s.backups))
     first, last = s.backups[number]
     saved = s.pick(
-        each for each in last.having() if s.model.exists(last[each].owner) and first.name_of(each) == last.name_of(each)
+        each
+        for each in last.having()
+        if s.model.exists(last[each].owner) and first.name_of(each) == last.name_of(each)
     )
     if s.model.exists(saved) and s.chance(0.6):
         _delete(s, saved)
@@ -62,7 +81,11 @@ def restore_during_a_rename(s):
     repository = s.writable_repository()
     back_up(s)
     _delete(s, repository)
-    perform(s, _restoring(s, len(s.backups) - 1, repository), owners.rename_owner(s, s.model[repository].owner))
+    perform(
+        s,
+        _restoring(s, len(s.backups) - 1, repository),
+        owners.rename_owner(s, s.model[repository].owner),
+    )
 
 
 @rule(1)
@@ -108,12 +131,17 @@ def _restoring(s, number, saved):
     options = ["--number", str(number + 1), "--only", s.pick((name, last.name_of(saved)))]
     if s.model.is_taken(name):
         options += ["--as", name := f"{s.model.name_of(s.owner())}/copy-{copy}"]
-    effect, alternative = (lambda e, each=each: commands.restored(e, copy, each[saved], name) for each in (last, first))
+    effect, alternative = (
+        lambda e, each=each: commands.restored(e, copy, each[saved], name) for each in (last, first)
+    )
     return Edit(("restore", str(_folder(s)), *options), effect, OPERATOR, alternative=alternative)
 
 
 def _delete(s, repository):
-    perform(s, commands.delete(s.model.name_of(repository), permanent=s.chance(0.6))._replace(by=OPERATOR))
+    perform(
+        s,
+        commands.delete(s.model.name_of(repository), permanent=s.chance(0.6))._replace(by=OPERATOR),
+    )
 
 
 def _folder(s):

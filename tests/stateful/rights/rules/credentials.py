@@ -19,7 +19,11 @@ def create_token(s):
 
 @edit(1)
 def revoke_token(s):
-    name, token = s.pick(each for each in s.model.tokens.items() if each[1].holder != ADA and s.model.exists(each[1].holder))
+    name, token = s.pick(
+        each
+        for each in s.model.tokens.items()
+        if each[1].holder != ADA and s.model.exists(each[1].holder)
+    )
     return commands.revoke_token(s.name(token.holder), name)
 
 
@@ -46,5 +50,7 @@ def change_logins_at_once(s):
     perform(s, *(commands.unlink(s.name(account), subject) for subject in subjects[:2] or [None]))
     subject = s.pick(subjects)
     other = s.pick(s.model.living("user"))
-    second = commands.link(s.name(other), s.pick(subjects) if other == account else subject, add=True)
+    second = commands.link(
+        s.name(other), s.pick(subjects) if other == account else subject, add=True
+    )
     perform(s, commands.link(s.name(account), subject, add=True), second)

@@ -1,4 +1,5 @@
-"""Disabling and removing, with ``--revoke`` and ``--hand-over``. The rights change by exactly what the preview has listed."""
+"""Disabling and removing, with ``--revoke`` and ``--hand-over``.
+The rights change by exactly what the preview has listed."""
 
 from tests.stateful.rights import commands, facts
 from tests.stateful.rights.departures import depart
@@ -20,7 +21,13 @@ def leave(s, leaver=None, successor=None):
         successor = _successor(s, leaver)
     kind = s.model[leaver].kind
     action = "disable" if kind == "user" and s.chance(0.7) else "remove"
-    return depart(kind, action, s.name(leaver), revoke=s.chance(0.4), successor=s.name(successor) if successor else "")
+    return depart(
+        kind,
+        action,
+        s.name(leaver),
+        revoke=s.chance(0.4),
+        successor=s.name(successor) if successor else "",
+    )
 
 
 @rule(3)
@@ -32,7 +39,8 @@ def leave_after_a_preview(s):
 
 @rule(2)
 def hand_over_a_rule(s):
-    """The only account that a rule names leaves. It or its successor may have been renamed since the rule was made."""
+    """The only account that a rule names leaves.
+    It or its successor may have been renamed since the rule was made."""
     repository = s.repository()
     leaver = s.pick(each for each in s.model.living("user") if not s.model[each].disabled)
     lists = {field: [s.name(leaver)] for field in ("push", "force")[: s.pick((1, 2))]}
@@ -55,7 +63,9 @@ def _leave_as_previewed(s, *people):
     else:
         raise NoEffect
     name = s.model.name_of(s.model.names[departure.words[2]])
-    listed = {(each["kind"], each["record"]) for each in shown["effects"] if each["fate"] == "stops"}
+    listed = {
+        (each["kind"], each["record"]) for each in shown["effects"] if each["fate"] == "stops"
+    }
     for kind, record, *rest in facts.of_model(s.model) if departure.words[0] == "user" else ():
         is_own = record == name if kind in ("token", "login") else rest[:1] == [name]
         require(
@@ -66,4 +76,6 @@ def _leave_as_previewed(s, *people):
 
 
 def _successor(s, leaver):
-    return s.pick(each for each in s.model.living("user") if each != leaver and not s.model[each].disabled)
+    return s.pick(
+        each for each in s.model.living("user") if each != leaver and not s.model[each].disabled
+    )

@@ -14,9 +14,14 @@ def export_edit_and_import(s):
     records = s.cluster.must("access", "export").json
     model = s.model
     file = s.cluster.folder / "access.json"
-    repository, group, account = (model.name_of(each) for each in (s.repository(), s.group(), s.account()))
+    repository, group, account = (
+        model.name_of(each) for each in (s.repository(), s.group(), s.account())
+    )
     edits = []
-    for record, field, command in (repository, "grants", commands.grant), (group, "members", commands.set_member):
+    for record, field, command in (
+        (repository, "grants", commands.grant),
+        (group, "members", commands.set_member),
+    ):
         roles = records.setdefault(record, {}).setdefault(field, {})
         role = s.pick((*ROLES, "none"))
         for name in model.names_of(model.names[account]):
@@ -25,8 +30,15 @@ def export_edit_and_import(s):
         edits.append(command(record, account, role))
     file.write_text(json.dumps(records))
     if s.chance(0.3):  # the file gets out of date
-        renaming = commands.rename_repository(repository, f"{repository}-{next(s.numbers)}")._replace(by=OPERATOR)
-        perform(s, renaming if s.chance(0.6) else owners.rename_owner(s, model.names[s.pick((group, account))]))
+        renaming = commands.rename_repository(
+            repository, f"{repository}-{next(s.numbers)}"
+        )._replace(by=OPERATOR)
+        perform(
+            s,
+            renaming
+            if s.chance(0.6)
+            else owners.rename_owner(s, model.names[s.pick((group, account))]),
+        )
 
     def effect(e):
         for each in edits:

@@ -1,4 +1,5 @@
-"""A former name is the same account, group or repository. A command follows the rename, or says that there was one."""
+"""A former name is the same account, group or repository.
+A command follows the rename, or says that there was one."""
 
 import time
 from collections import Counter
@@ -31,8 +32,13 @@ def ask_by_a_former_name(s):
     former = s.pick(name for name in s.model.names_of(number) if name != present)
     for question in QUESTIONS[getattr(s.model[number], "kind", "repository")]:
         now, then = (s.cluster.run(*question.split(), name, "--json") for name in (present, former))
-        is_same = not (now.code or then.code) and then.out.replace(former, present) == now.out.replace(former, present)
-        require(is_same or present in then.err, f"{question} {former} says {then}, but for {present} it says {now}")
+        is_same = not (now.code or then.code) and then.out.replace(
+            former, present
+        ) == now.out.replace(former, present)
+        require(
+            is_same or present in then.err,
+            f"{question} {former} says {then}, but for {present} it says {now}",
+        )
 
 
 @rule(1)
@@ -47,14 +53,18 @@ def undelete_after_a_rename(s):
 
 @rule(2)
 def investigate_a_leak(s):
-    """A token pushes and creates another one. Then its account and the repository are renamed, and nothing may be hidden."""
+    """A token pushes and creates another one.
+    Then its account and the repository are renamed, and nothing may be hidden."""
     account = s.pick(each for each in s.model.living("user") if not s.model[each].disabled)
     repository = s.writable_repository()
     old = s.model.name_of(account)
     leaked = Credential("token", f"token-{next(s.numbers)}")
     middle = _rename(s, repository)
     made = f"token-{next(s.numbers)}"
-    for command in commands.create_token(old, leaked.name, "all"), commands.grant(middle, old, "admin"):
+    for command in (
+        commands.create_token(old, leaked.name, "all"),
+        commands.grant(middle, old, "admin"),
+    ):
         perform(s, command._replace(by=OPERATOR))
     perform(s, commands.create_token(middle, made, "read")._replace(by=leaked))
     probes.probe(s, leaked, Request("update", repository, f"refs/notes/{made}", probes.FIRST))
@@ -65,12 +75,20 @@ def investigate_a_leak(s):
 
     _audit(s, "--account", account, [ref for by, _, ref in s.pushes if by == account])
     changes = _audit(s, "--repo", repository, [ref for _, to, ref in s.pushes if to == repository])
-    require(any(each["what"] == middle and made in each["change"] for each in changes), f"the audit omits the token {made}")
+    require(
+        any(each["what"] == middle and made in each["change"] for each in changes),
+        f"the audit omits the token {made}",
+    )
     omitted = logged - _logged(s, s.name(account))
     require(not omitted, f"the access log now omits {sorted(omitted)}")
-    revoking = s.cluster.must("token", "revoke", leaked.name, "--user", s.model.name_of(account), "--json")
+    revoking = s.cluster.must(
+        "token", "revoke", leaked.name, "--user", s.model.name_of(account), "--json"
+    )
     del s.model.tokens[leaked.name]
-    require(made in (each.get("token") for each in revoking.json["left"]), f"token revoke omits that {made} is left")
+    require(
+        made in (each.get("token") for each in revoking.json["left"]),
+        f"token revoke omits that {made} is left",
+    )
 
 
 def _rename(s, repository):
@@ -88,4 +106,7 @@ def _audit(s, option, number, pushed):
 
 
 def _logged(s, name):
-    return {(each["at"], each["record"]) for each in s.cluster.must("access", "log", name, "--json").json}
+    return {
+        (each["at"], each["record"])
+        for each in s.cluster.must("access", "log", name, "--json").json
+    }

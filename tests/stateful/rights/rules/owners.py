@@ -25,13 +25,21 @@ def rename_owner(s, number=None):
 
 @edit(2)
 def change_cluster_admin(s):
-    account = s.pick([each for each in s.model.living("user") if s.model[each].admin] or [s.account()])
+    account = s.pick(
+        [each for each in s.model.living("user") if s.model[each].admin] or [s.account()]
+    )
     return commands.set_admin(s.name(account), not s.model[account].admin)
 
 
 @edit(3)
 def enable_account(s):
-    return commands.enable(s.name(s.pick([each for each in s.model.living("user") if s.model[each].disabled] or [s.account()])))
+    return commands.enable(
+        s.name(
+            s.pick(
+                [each for each in s.model.living("user") if s.model[each].disabled] or [s.account()]
+            )
+        )
+    )
 
 
 @edit(6)

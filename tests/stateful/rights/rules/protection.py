@@ -26,7 +26,9 @@ def protect(s):
         options |= {"status": True, "strict": s.pick((None, None, True, True, False))}
         options |= {field: _names(s) for field in ("bypass", "reporters") if s.chance(0.4)}
         options |= {"bypass": []} if s.chance(0.1) else {}
-    return commands.protect(s.name(target), s.pick(existing) if existing and s.chance(0.6) else pattern, **options)
+    return commands.protect(
+        s.name(target), s.pick(existing) if existing and s.chance(0.6) else pattern, **options
+    )
 
 
 @edit(3)
@@ -38,7 +40,8 @@ def unprotect(s):
 
 @rule(3)
 def report_and_push(s):
-    """Several credentials report on a commit, among them a limited token, and the commit is then pushed to a protected ref."""
+    """Several credentials report on a commit, among them a limited token, and the commit is then
+    pushed to a protected ref."""
     repository = s.writable_repository()
     label = f"token-{next(s.numbers)}"
     name = s.model.name_of(repository)
@@ -51,13 +54,19 @@ def report_and_push(s):
         state, other = s.rng.sample(("failure", "success"), 2)
         probe(s, ADAS_TOKEN, Request("report", repository, commit=commit), state)
         for _ in range(s.pick((1, 1, 1, 10))):  # many reports make the cluster drop the older ones
-            probe(s, bot if s.chance(0.8) else s.pick(s.credentials()), Request("report", repository, commit=commit), other)
+            probe(
+                s,
+                bot if s.chance(0.8) else s.pick(s.credentials()),
+                Request("report", repository, commit=commit),
+                other,
+            )
         probe(s, ADAS_TOKEN, Request("update", repository, RELEASE, commit))
 
 
 @rule(2)
 def change_the_rights_of_a_reporter(s):
-    """A reporter gains or loses its place in a rule after its report, which contradicts an earlier one."""
+    """A reporter gains or loses its place in a rule after its report, which contradicts an earlier
+    one."""
     repository = s.writable_repository()
     name = s.model.name_of(repository)
     account, credential = _new_writer(s, name)
@@ -66,8 +75,16 @@ def change_the_rights_of_a_reporter(s):
     _configure(s, commands.add_owner("group", group, number))
     reporter, joining, leaving = s.pick(
         [
-            (group, commands.set_member(group, account, "read"), commands.set_member(group, account, "none")),
-            ("admin", commands.grant(name, account, "admin"), commands.grant(name, account, "write")),
+            (
+                group,
+                commands.set_member(group, account, "read"),
+                commands.set_member(group, account, "none"),
+            ),
+            (
+                "admin",
+                commands.grant(name, account, "admin"),
+                commands.grant(name, account, "write"),
+            ),
         ]
     )
     _open_releases(s, repository)
@@ -79,7 +96,8 @@ def change_the_rights_of_a_reporter(s):
         probe(s, ADAS_TOKEN, report, first)
         probe(s, credential, report, second)
         _configure(s, change)
-        for _ in range(s.pick((0, 0, 20)) if change is leaving else 0):  # many reports make the cluster drop the older ones
+        # Many reports make the cluster drop the older ones.
+        for _ in range(s.pick((0, 0, 20)) if change is leaving else 0):
             probe(s, credential, report, second)
         probe(s, ADAS_TOKEN, push)
     _configure(s, commands.rename_owner("group", group, f"{group}-renamed"))
@@ -98,7 +116,9 @@ def name_a_missing_token(s):
     _configure(s, commands.create_token(name, label, "write"))
     _configure(s, naming)
     _configure(s, commands.revoke_token(name, label))
-    _configure(s, commands.protect(name, RELEASES, status=True, reporters=[f"token:{label}", "ada"]))
+    _configure(
+        s, commands.protect(name, RELEASES, status=True, reporters=[f"token:{label}", "ada"])
+    )
 
 
 @rule(1)
@@ -109,7 +129,8 @@ def hide_a_branch(s):
     _, writer = _new_writer(s, name)
     _configure(s, commands.protect(name, s.pick(("HEAD", RELEASES)), push=_names(s)))
     for credential in writer, writer, s.pick(s.credentials()):
-        if HIDDEN_BRANCHES.keys() & s.model[repository].refs.keys():  # a rule forbids deleting it, and the names may collide
+        # A rule forbids deleting it, and the names may collide.
+        if HIDDEN_BRANCHES.keys() & s.model[repository].refs.keys():
             return
         ref = s.pick(HIDDEN_BRANCHES)
         probe(s, credential, Request("update", repository, ref, s.pick(COMMITS)))
@@ -122,7 +143,12 @@ def delete_and_recreate(s):
     repository = s.writable_repository()
     _open_releases(s, repository)
     probe(s, ADAS_TOKEN, Request("update", repository, RELEASE, SECOND))
-    _configure(s, commands.protect(s.model.name_of(_owner_of(s, repository)), RELEASES, status=True, strict=True))
+    _configure(
+        s,
+        commands.protect(
+            s.model.name_of(_owner_of(s, repository)), RELEASES, status=True, strict=True
+        ),
+    )
     probe(s, ADAS_TOKEN, Request("report", repository, commit=FIRST), "success")
     for commit in None, FIRST:
         probe(s, ADAS_TOKEN, Request("update", repository, RELEASE, commit))
@@ -130,15 +156,23 @@ def delete_and_recreate(s):
 
 @rule(1)
 def push_the_marker_of_a_restore(s):
-    """The manual does not say whether the marker can be pushed by hand, only that no rule can be passed without changing it."""
+    """The manual does not say whether the marker can be pushed by hand, only that no rule can be
+    passed without changing it."""
     repository = s.writable_repository()
     _open_releases(s, repository)
     probe(s, ADAS_TOKEN, Request("update", repository, RELEASE, None))
-    _configure(s, commands.protect(s.model.name_of(_owner_of(s, repository)), RELEASES, push=[s.name(s.account())]))
+    _configure(
+        s,
+        commands.protect(
+            s.model.name_of(_owner_of(s, repository)), RELEASES, push=[s.name(s.account())]
+        ),
+    )
     _, is_marked, _ = probes.send(s, ADAS_TOKEN, Request("update", repository, MARKER, FIRST))
     probe(s, ADAS_TOKEN, Request("update", repository, RELEASE, SECOND))
     if is_marked:
-        _, is_removed, answer = probes.send(s, ADAS_TOKEN, Request("update", repository, MARKER, None))
+        _, is_removed, answer = probes.send(
+            s, ADAS_TOKEN, Request("update", repository, MARKER, None)
+        )
         require(is_removed, f"a marker that was pushed cannot be deleted: {answer}")
 
 
@@ -169,4 +203,7 @@ def _owner_of(s, repository):
 
 
 def _names(s):
-    return [s.pick(("write", "admin")) if s.chance(0.25) else s.name(s.owner()) for _ in range(s.pick((1, 1, 2)))]
+    return [
+        s.pick(("write", "admin")) if s.chance(0.25) else s.name(s.owner())
+        for _ in range(s.pick((1, 1, 2)))
+    ]

@@ -1,4 +1,5 @@
-"""Grants, visibility, renames, transfers and the trash. Repositories have few names, so those are often reused."""
+"""Grants, visibility, renames, transfers and the trash.
+Repositories have few names, so those are often reused."""
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import perform
@@ -13,7 +14,11 @@ VISIBILITIES = ("private", "private", "internal", "public")
 
 @edit(6)
 def grant(s):
-    return commands.grant(s.name(s.repository()), s.name(s.account() if s.chance(0.6) else s.group()), s.pick((*ROLES, "none")))
+    return commands.grant(
+        s.name(s.repository()),
+        s.name(s.account() if s.chance(0.6) else s.group()),
+        s.pick((*ROLES, "none")),
+    )
 
 
 @edit(3)
@@ -23,7 +28,9 @@ def change_visibility(s):
 
 @edit(1)
 def archive(s):
-    repository = s.pick([each for each in s.model.having() if s.model[each].archived] or [s.repository()])
+    repository = s.pick(
+        [each for each in s.model.having() if s.model[each].archived] or [s.repository()]
+    )
     return commands.archive(s.name(repository), not s.model[repository].archived)
 
 
@@ -36,7 +43,9 @@ def create_repository(s):
 def fork_as_a_member(s):
     number = next(s.numbers)
     group = s.group()
-    forking = commands.fork_as_member(s.name(s.repository()), f"{s.name(group)}/fork-{number}", number)
+    forking = commands.fork_as_member(
+        s.name(s.repository()), f"{s.name(group)}/fork-{number}", number
+    )
     members = [each for each in s.credentials() if s.holder_of(each) in s.model[group].members]
     perform(s, forking._replace(by=s.pick(members)))
 
@@ -45,12 +54,16 @@ def fork_as_a_member(s):
 def rename_repository(s):
     repository = s.repository()
     owner = s.model[repository].owner
-    return commands.rename_repository(s.name(repository), _name_in(s, owner if s.model.exists(owner) else s.owner()))
+    return commands.rename_repository(
+        s.name(repository), _name_in(s, owner if s.model.exists(owner) else s.owner())
+    )
 
 
 @edit(4)
 def transfer(s):
-    return commands.rename_repository(s.name(s.repository()), _name_in(s, s.owner()), keep_access=s.chance(0.4))
+    return commands.rename_repository(
+        s.name(s.repository()), _name_in(s, s.owner()), keep_access=s.chance(0.4)
+    )
 
 
 @edit(2)
@@ -70,7 +83,9 @@ def undelete_repository(s):
         raise NoEffect  # the model does not know the IDs of namesakes
     require(keys, f"the trash does not list {name}")
     words = ("--id", keys[0]) if s.chance(0.4) else (f"{s.name(owner)}/{s.model[number].name}",)
-    return commands.undelete(words, number, name if s.model.exists(owner) and s.chance(0.7) else _name_in(s, s.owner()))
+    return commands.undelete(
+        words, number, name if s.model.exists(owner) and s.chance(0.7) else _name_in(s, s.owner())
+    )
 
 
 def _name_in(s, owner):

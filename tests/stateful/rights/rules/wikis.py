@@ -1,4 +1,5 @@
-"""A wiki follows its repository's visibility, rights, name, archiving and deletion, or the command says that it does not."""
+"""A wiki follows its repository's visibility, rights, name, archiving and deletion, or the command
+says that it does not."""
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import Edit, perform
@@ -12,11 +13,17 @@ from tests.stateful.scenario import require
 def change_a_repository_with_a_wiki(s):
     numbers = (next(s.numbers), next(s.numbers))
     account = s.model.name_of(s.account())
-    name, moved = (f"{s.model.name_of(owner)}/{word}-{numbers[0]}" for owner, word in ((s.owner(), "old"), (s.group(), "new")))
+    name, moved = (
+        f"{s.model.name_of(owner)}/{word}-{numbers[0]}"
+        for owner, word in ((s.owner(), "old"), (s.group(), "new"))
+    )
     for number, each in zip(numbers, (name, f"{name}.wiki"), strict=True):
         perform(s, commands.fork(TEMPLATE, each, number, TEMPLATE_REFS)._replace(by=OPERATOR))
         s.must("PATCH", "/access", {each: {"public": True, "grants": {account: "write"}}})
-        s.model[number].visibility, s.model[number].grants = "public", {s.model.names[account]: "write"}
+        s.model[number].visibility, s.model[number].grants = (
+            "public",
+            {s.model.names[account]: "write"},
+        )
     changes = [
         lambda suffix: commands.set_visibility(name + suffix, "private"),
         lambda suffix: commands.grant(name + suffix, account, "none"),
@@ -30,14 +37,17 @@ def change_a_repository_with_a_wiki(s):
         perform(s, _with_wiki(change(""), change(".wiki")))
     for number in reversed(numbers):
         if s.model.exists(number):
-            perform(s, commands.delete(s.model.name_of(number), permanent=True)._replace(by=OPERATOR))
+            perform(
+                s, commands.delete(s.model.name_of(number), permanent=True)._replace(by=OPERATOR)
+            )
         else:
             s.model[number].state = "erased"  # no rule undeletes it
 
 
 @rule(1)
 def create_a_wiki_as_a_writer(s):
-    """A group's writer tries to create the wiki of a repository, before and after becoming that repository's admin."""
+    """A group's writer tries to create the wiki of a repository, before and after becoming that
+    repository's admin."""
     account, repository, wiki = (next(s.numbers) for _ in range(3))
     group = s.model.name_of(s.group())
     name = f"{group}/app-{repository}"
@@ -50,13 +60,17 @@ def create_a_wiki_as_a_writer(s):
         commands.fork(TEMPLATE, name, repository, TEMPLATE_REFS),
     ):
         perform(s, command._replace(by=OPERATOR))
-    creation = commands.fork_as_member(name, f"{name}.wiki", wiki)._replace(by=Credential("token", adding.token))
+    creation = commands.fork_as_member(name, f"{name}.wiki", wiki)._replace(
+        by=Credential("token", adding.token)
+    )
     perform(s, creation)
     perform(s, commands.grant(name, writer, "admin")._replace(by=OPERATOR))
     perform(s, creation)
     for number in wiki, repository:
         if number in s.model.repositories:
-            perform(s, commands.delete(s.model.name_of(number), permanent=True)._replace(by=OPERATOR))
+            perform(
+                s, commands.delete(s.model.name_of(number), permanent=True)._replace(by=OPERATOR)
+            )
 
 
 def _with_wiki(own, wikis):
@@ -65,8 +79,15 @@ def _with_wiki(own, wikis):
 
     def stays(e):
         own.effect(e)
-        require(e.result is None or "wiki" in e.result.out + e.result.err, "the command does not mention the wiki")
+        require(
+            e.result is None or "wiki" in e.result.out + e.result.err,
+            "the command does not mention the wiki",
+        )
 
     return Edit(
-        own.words, both(own.effect, wikis.effect), OPERATOR, alternative=stays, move=own.move and both(own.move, wikis.move)
+        own.words,
+        both(own.effect, wikis.effect),
+        OPERATOR,
+        alternative=stays,
+        move=own.move and both(own.move, wikis.move),
     )

@@ -21,7 +21,11 @@ CONFIG = make_config(Path("/nowhere"), body_timeout_s=50, gzip_ratio_max=100)
 
 
 def body_of(
-    pieces: list[bytes], headers: Mapping[bytes, bytes] | None = None, *, cut: str = "", pause_s: float = 0
+    pieces: list[bytes],
+    headers: Mapping[bytes, bytes] | None = None,
+    *,
+    cut: str = "",
+    pause_s: float = 0,
 ) -> RequestBody:
     waiting = list(pieces)
 
@@ -45,9 +49,19 @@ def cut_up(data: bytes, size: int) -> list[bytes]:
     return [data[at : at + size] for at in range(0, len(data), size)] or [b""]
 
 
-@given(st.binary(max_size=3000), st.integers(1, 700), st.sampled_from(["", "identity", "gzip", "x-gzip", "deflate"]))
-def test_every_encoding_is_decoded_to_the_original_data(data: bytes, size: int, encoding: str) -> None:
-    encoders: dict[str, Callable[[bytes], bytes]] = {"gzip": gzip.compress, "x-gzip": gzip.compress, "deflate": zlib.compress}
+@given(
+    st.binary(max_size=3000),
+    st.integers(1, 700),
+    st.sampled_from(["", "identity", "gzip", "x-gzip", "deflate"]),
+)
+def test_every_encoding_is_decoded_to_the_original_data(
+    data: bytes, size: int, encoding: str
+) -> None:
+    encoders: dict[str, Callable[[bytes], bytes]] = {
+        "gzip": gzip.compress,
+        "x-gzip": gzip.compress,
+        "deflate": zlib.compress,
+    }
     encode = encoders.get(encoding)
     packed = encode(data) if encode else data
     headers = {b"content-encoding": encoding.encode()} if encoding else {}
@@ -144,5 +158,9 @@ async def test_discarding_a_body_stops_at_the_size_and_time_limits() -> None:
 
 
 def test_a_request_without_a_body_counts_as_fully_read() -> None:
-    for headers, ended in (({}, True), ({b"content-length": b"0"}, True), ({b"content-length": b"10"}, False)):
+    for headers, ended in (
+        ({}, True),
+        ({b"content-length": b"0"}, True),
+        ({b"content-length": b"10"}, False),
+    ):
         assert RequestBody(None, headers, CONFIG).ended is ended  # type: ignore[arg-type]

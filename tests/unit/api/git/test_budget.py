@@ -62,11 +62,14 @@ async def test_identical_requests_share_one_buffer() -> None:
 
 @simulated
 async def test_the_number_of_waiting_requests_is_limited() -> None:
-    """Otherwise a client could connect and disconnect repeatedly, and leave a 300 KB request in the queue each time."""
+    """Otherwise a client could connect and disconnect repeatedly, and leave a 300 KB request in the
+    queue each time."""
     budget = Budget(MOST, 3)
     await budget.reserve(BYTES_MAX)
     waiting = [asyncio.create_task(budget.reserve(1)) for _ in range(5)]
     await asyncio.sleep(1)
     budget.release(BYTES_MAX)
-    assert [isinstance(end, Busy) for end in await asyncio.gather(*waiting, return_exceptions=True)] == [False] * 3 + [True] * 2
+    assert [
+        isinstance(end, Busy) for end in await asyncio.gather(*waiting, return_exceptions=True)
+    ] == [False] * 3 + [True] * 2
     await budget.reserve(1)

@@ -1,4 +1,5 @@
-"""Tests the parts of smart HTTP that do no I/O: parsing pushes and fetches, validating commands, and building reports."""
+"""Tests the parts of smart HTTP that do no I/O: parsing pushes and fetches, validating commands,
+and building reports."""
 
 import contextlib
 import random
@@ -9,7 +10,13 @@ from hypothesis import strategies as st
 
 from api.git.fetch_request import BadFetchRequest, LsRefs, Nothing, Objects, read_request
 from api.git.pkt import BadPktLine, TooManyBytes, packets, pkt
-from api.git.push_parser import PUSH_OPTION_BYTES_MAX, PUSH_OPTIONS_MAX, BadPushRequest, CommandList, PushRequestParser
+from api.git.push_parser import (
+    PUSH_OPTION_BYTES_MAX,
+    PUSH_OPTIONS_MAX,
+    BadPushRequest,
+    CommandList,
+    PushRequestParser,
+)
 from api.git.report_status import remark, report
 from node.ports.errors import Busy, NodeError, PackRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -20,7 +27,9 @@ from tests.support.fakes.service import committed
 A = Oid("a" * 40)
 B = Oid("b" * 40)
 OIDS = st.sampled_from([A, B, ZERO_OID])
-NAMES = st.binary(min_size=1, max_size=40).filter(lambda ref: b"\x00" not in ref and b"\n" not in ref)
+NAMES = st.binary(min_size=1, max_size=40).filter(
+    lambda ref: b"\x00" not in ref and b"\n" not in ref
+)
 REFS = NAMES.map(lambda ref: ref.decode("utf-8", "surrogateescape"))
 COMMANDS = st.lists(st.builds(Command, REFS, OIDS, OIDS), min_size=1, max_size=10)
 
@@ -30,9 +39,15 @@ def line(command: Command, capabilities: bytes = b"") -> bytes:
     return pkt(text + (b"\x00 " + capabilities if capabilities else b""))
 
 
-def encoded(commands: list[Command], capabilities: bytes = b"report-status", options: list[bytes] | None = None) -> bytes:
+def encoded(
+    commands: list[Command],
+    capabilities: bytes = b"report-status",
+    options: list[bytes] | None = None,
+) -> bytes:
     lines = [line(command, capabilities if n == 0 else b"") for n, command in enumerate(commands)]
-    tail = b"".join(pkt(option) for option in options or []) + b"0000" if options is not None else b""
+    tail = (
+        b"".join(pkt(option) for option in options or []) + b"0000" if options is not None else b""
+    )
     return b"".join(lines) + b"0000" + tail
 
 
@@ -42,7 +57,9 @@ def parse(data: bytes, bytes_max: int = 1 << 20) -> tuple[CommandList | None, by
 
 
 @given(COMMANDS, st.integers(1, 50), st.binary(max_size=100))
-def test_commands_are_parsed_regardless_of_chunk_boundaries(commands: list[Command], size: int, pack: bytes) -> None:
+def test_commands_are_parsed_regardless_of_chunk_boundaries(
+    commands: list[Command], size: int, pack: bytes
+) -> None:
     data = encoded(commands) + pack
     parser = PushRequestParser(1 << 20)
     request = None
@@ -65,7 +82,9 @@ def test_garbage_is_never_parsed_as_a_push(garbage: bytes) -> None:
 
 
 @given(COMMANDS, st.integers(0, 2**32))
-def test_a_damaged_command_list_raises_only_expected_errors(commands: list[Command], seed: int) -> None:
+def test_a_damaged_command_list_raises_only_expected_errors(
+    commands: list[Command], seed: int
+) -> None:
     chance = random.Random(seed)
     data = bytearray(encoded(commands, b"report-status push-options", [b"x"]))
     for _ in range(chance.randint(1, 5)):
@@ -76,8 +95,13 @@ def test_a_damaged_command_list_raises_only_expected_errors(commands: list[Comma
 
 def test_the_push_parser_reads_shallow_lines_and_capabilities_and_options() -> None:
     head = pkt(b"shallow " + A.encode() + b"\n")
-    capabilities = b"report-status-v2 side-band-64k atomic push-options quiet object-format=sha1 agent=git/2.39.5"
-    data = head + encoded([Command("refs/heads/a", ZERO_OID, B)], capabilities, [b"ci.skip", b"a=b"])
+    capabilities = (
+        b"report-status-v2 side-band-64k atomic push-options quiet object-format=sha1 "
+        b"agent=git/2.39.5"
+    )
+    data = head + encoded(
+        [Command("refs/heads/a", ZERO_OID, B)], capabilities, [b"ci.skip", b"a=b"]
+    )
     request, rest = parse(data + b"PACK")
     assert request
     assert request.shallow == (A,)
@@ -112,9 +136,13 @@ def test_a_malformed_push_request_is_refused(data: bytes) -> None:
         parse(data)
 
 
-@pytest.mark.parametrize("options", [[b"o"] * (PUSH_OPTIONS_MAX + 1), [b"o" * (PUSH_OPTION_BYTES_MAX + 1)]])
+@pytest.mark.parametrize(
+    "options", [[b"o"] * (PUSH_OPTIONS_MAX + 1), [b"o" * (PUSH_OPTION_BYTES_MAX + 1)]]
+)
 def test_a_push_is_refused_if_its_options_exceed_the_limits(options):
-    request = PushRequestParser(10**6).feed(encoded([Command("refs/heads/a", A, B)], b"push-options", options))
+    request = PushRequestParser(10**6).feed(
+        encoded([Command("refs/heads/a", A, B)], b"push-options", options)
+    )
     assert request.options == tuple(options[:-1])
     assert all(limit in request.refusal for limit in ("256 push options", "4096 bytes"))
 
@@ -146,7 +174,10 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
     updates, refused = select(commands, 1)
     assert [update.ref for update in updates] == ["refs/heads/good"]
     assert refused == {
-        "refs/replace/x": "refs/replace/ cannot be written: replacement refs change what other commits appear to contain",
+        "refs/replace/x": (
+            "refs/replace/ cannot be written: "
+            "replacement refs change what other commits appear to contain"
+        ),
         "refs/heads/a..b": "git-check-ref-format refuses this ref name",
         "refs/heads/\udcff": "a ref name must be UTF-8",
         "HEAD": "invalid ref name: must be refs/<kind>/<name>",
@@ -164,7 +195,9 @@ def test_refs_beyond_the_limit_for_one_push_are_refused(monkeypatch: pytest.Monk
 
 def test_a_report_has_one_line_per_command_even_if_a_reason_contains_a_newline() -> None:
     commands = (Command("refs/heads/a", A, B), Command("refs/heads/b\udcff", A, B))
-    outcome = committed(TxnId("t1"), 42, ((RefName("refs/heads/b\udcff"), "disk\nfull " + "x" * 5000),))
+    outcome = committed(
+        TxnId("t1"), 42, ((RefName("refs/heads/b\udcff"), "disk\nfull " + "x" * 5000),)
+    )
     said = report(commands, outcome, atomic=False, url="")
     assert said.startswith(pkt(b"unpack ok\n") + pkt(b"ok refs/heads/a\n"))
     assert b"ng refs/heads/b\xff disk full xxx" in said
@@ -188,20 +221,39 @@ def lines_of(outcome: Outcome | NodeError, *refs: RefName, atomic: bool = False)
     [
         (committed(TxnId("t1"), 42), None),
         (
-            Outcome(OutcomeKind.ABORTED, TxnId("t1"), reason="quorum not reached (1/2): node-2 no answer"),
+            Outcome(
+                OutcomeKind.ABORTED,
+                TxnId("t1"),
+                reason="quorum not reached (1/2): node-2 no answer",
+            ),
             "quorum not reached (1/2): node-2 no answer",
         ),
         (
             Outcome(OutcomeKind.UNKNOWN, TxnId("t1")),
-            "outcome unknown, transaction t1; it is being settled, see http://node-1:3001/transactions/t1",
+            (
+                "outcome unknown, transaction t1; it is being settled, "
+                "see http://node-1:3001/transactions/t1"
+            ),
         ),
         (
-            Outcome(OutcomeKind.UNKNOWN, TxnId("t1"), reason="quorum not reached (1/2): node-2 no answer"),
-            "outcome unknown, transaction t1; it is being settled, see http://node-1:3001/transactions/t1 "
-            "(quorum not reached (1/2): node-2 no answer)",
+            Outcome(
+                OutcomeKind.UNKNOWN,
+                TxnId("t1"),
+                reason="quorum not reached (1/2): node-2 no answer",
+            ),
+            (
+                "outcome unknown, transaction t1; it is being settled, see "
+                "http://node-1:3001/transactions/t1 (quorum not reached (1/2): node-2 no answer)"
+            ),
         ),
-        (Outcome(OutcomeKind.REJECTED, TxnId("t1"), rejections=((REF, "fetch first"),)), "fetch first"),
-        (Outcome(OutcomeKind.REJECTED, TxnId("t1"), reason="repository does not exist"), "repository does not exist"),
+        (
+            Outcome(OutcomeKind.REJECTED, TxnId("t1"), rejections=((REF, "fetch first"),)),
+            "fetch first",
+        ),
+        (
+            Outcome(OutcomeKind.REJECTED, TxnId("t1"), reason="repository does not exist"),
+            "repository does not exist",
+        ),
     ],
 )
 def test_every_outcome_has_its_report_line(outcome: Outcome, reason: str | None) -> None:
@@ -213,16 +265,30 @@ def test_every_outcome_has_its_report_line(outcome: Outcome, reason: str | None)
     ("error", "unpack", "reason"),
     [
         (PackRefused("early EOF"), "early EOF", "unpacker error"),
-        (Busy("16 packs wait"), "too busy, nothing was written: 16 packs wait", "too busy, nothing was written"),
+        (
+            Busy("16 packs wait"),
+            "too busy, nothing was written: 16 packs wait",
+            "too busy, nothing was written",
+        ),
     ],
 )
-def test_an_error_before_the_transaction_is_reported_for_every_ref(error: NodeError, unpack: str, reason: str) -> None:
-    assert lines_of(error, REF, OTHER) == [f"unpack {unpack}\n", f"ng {REF} {reason}\n", f"ng {OTHER} {reason}\n"]
+def test_an_error_before_the_transaction_is_reported_for_every_ref(
+    error: NodeError, unpack: str, reason: str
+) -> None:
+    assert lines_of(error, REF, OTHER) == [
+        f"unpack {unpack}\n",
+        f"ng {REF} {reason}\n",
+        f"ng {OTHER} {reason}\n",
+    ]
 
 
 def test_a_push_report_can_contain_both_accepted_and_refused_refs() -> None:
     outcome = committed(TxnId("t1"), 42, ((OTHER, "fetch first"),))
-    assert lines_of(outcome, REF, OTHER) == ["unpack ok\n", f"ok {REF}\n", f"ng {OTHER} fetch first\n"]
+    assert lines_of(outcome, REF, OTHER) == [
+        "unpack ok\n",
+        f"ok {REF}\n",
+        f"ng {OTHER} fetch first\n",
+    ]
 
 
 def test_an_atomic_push_fails_entirely_if_one_ref_fails() -> None:
@@ -232,23 +298,47 @@ def test_an_atomic_push_fails_entirely_if_one_ref_fails() -> None:
 
 
 def test_the_message_for_a_committed_push_shows_its_version_votes_and_quorum() -> None:
-    assert remark(committed(TxnId("t1"), 42)) == "gitquorum: version 42 committed on 3/3 (quorum 2) tx t1"
+    assert (
+        remark(committed(TxnId("t1"), 42))
+        == "gitquorum: version 42 committed on 3/3 (quorum 2) tx t1"
+    )
     assert remark(Outcome(OutcomeKind.ABORTED, TxnId("t1"))) == ""
 
 
 # ---------------------------------------------------------------- fetch requests
 
 WANT = pkt(b"want " + A.encode() + b" multi_ack ofs-delta\n")
-FETCH = pkt(b"command=fetch") + pkt(b"agent=git/2.39.5") + pkt(b"object-format=sha1") + b"0001" + pkt(b"done\n") + b"0000"
+FETCH = (
+    pkt(b"command=fetch")
+    + pkt(b"agent=git/2.39.5")
+    + pkt(b"object-format=sha1")
+    + b"0001"
+    + pkt(b"done\n")
+    + b"0000"
+)
 
 
 def test_well_formed_fetches_are_recognised() -> None:
     assert read_request(b"0000", 0) == read_request(b"0000", 2) == Nothing()
     for body, version in (
         (WANT + b"0000" + pkt(b"have " + B.encode()) + pkt(b"done\n"), 0),
-        (WANT + pkt(b"shallow " + B.encode()) + pkt(b"deepen 1") + pkt(b"filter blob:none") + b"00000000", 0),
+        (
+            WANT
+            + pkt(b"shallow " + B.encode())
+            + pkt(b"deepen 1")
+            + pkt(b"filter blob:none")
+            + b"00000000",
+            0,
+        ),
         (FETCH, 2),
-        (pkt(b"command=fetch") + b"0001" + pkt(b"deepen-since 1700000000\n") + pkt(b"deepen-not a b\n") + b"0000", 2),
+        (
+            pkt(b"command=fetch")
+            + b"0001"
+            + pkt(b"deepen-since 1700000000\n")
+            + pkt(b"deepen-not a b\n")
+            + b"0000",
+            2,
+        ),
     ):
         assert isinstance(read_request(body, version), Objects)
     assert read_request(pkt(b"command=ls-refs\n") + b"0000", 2) == LsRefs()
@@ -256,19 +346,32 @@ def test_well_formed_fetches_are_recognised() -> None:
 
 def test_a_client_may_send_the_object_format_before_the_command() -> None:
     """git 2.30 (Debian 11) sends fetch requests in this order."""
-    old = pkt(b"object-format=sha1") + pkt(b"command=fetch") + pkt(b"agent=git/2.30.2") + b"0001" + pkt(b"done\n") + b"0000"
+    old = (
+        pkt(b"object-format=sha1")
+        + pkt(b"command=fetch")
+        + pkt(b"agent=git/2.30.2")
+        + b"0001"
+        + pkt(b"done\n")
+        + b"0000"
+    )
     assert read_request(old, 2) == read_request(FETCH, 2)
 
 
 def fetch(*arguments: str, agent: str = "git/2.39.5") -> Objects:
     lines = b"".join(pkt(line.encode()) for line in arguments)
-    asked = read_request(pkt(b"command=fetch") + pkt(b"agent=" + agent.encode()) + b"0001" + lines + b"0000", 2)
+    asked = read_request(
+        pkt(b"command=fetch") + pkt(b"agent=" + agent.encode()) + b"0001" + lines + b"0000", 2
+    )
     assert isinstance(asked, Objects)
     return asked
 
 
 def clone(capabilities: str, *lines: str) -> Objects:
-    framed = pkt(f"want {A} {capabilities}\n".encode()) + b"0000" + b"".join(pkt(line.encode()) for line in lines)
+    framed = (
+        pkt(f"want {A} {capabilities}\n".encode())
+        + b"0000"
+        + b"".join(pkt(line.encode()) for line in lines)
+    )
     asked = read_request(framed, 0)
     assert isinstance(asked, Objects)
     return asked
@@ -276,8 +379,16 @@ def clone(capabilities: str, *lines: str) -> Objects:
 
 def test_identical_requests_from_different_clients_share_a_cache_key() -> None:
     assert fetch("want " + A, "done").same == fetch("want " + A, "done", agent="git/2.47.3").same
-    assert clone("ofs-delta agent=git/2.39.5 session-id=7", "done").same == clone("ofs-delta agent=git/2", "done").same
-    others = [("want " + B, "done"), ("want " + A,), ("want " + A, "want " + A, "done"), ("want " + A, "ofs-delta", "done")]
+    assert (
+        clone("ofs-delta agent=git/2.39.5 session-id=7", "done").same
+        == clone("ofs-delta agent=git/2", "done").same
+    )
+    others = [
+        ("want " + B, "done"),
+        ("want " + A,),
+        ("want " + A, "want " + A, "done"),
+        ("want " + A, "ofs-delta", "done"),
+    ]
     asked = {fetch(*each).same for each in [("want " + A, "done"), *others]}
     assert len(asked) == 1 + len(others)
     assert clone("ofs-delta", "done").same != clone("", "done").same
@@ -285,16 +396,25 @@ def test_identical_requests_from_different_clients_share_a_cache_key() -> None:
 
 def test_a_crafted_agent_string_cannot_poison_the_response_cache() -> None:
     for agent in ("agent=\0", "agent=a\tno-progress"):
-        assert clone(f"{agent} side-band-64k", "done").same != clone("agent=git/2 side-band-64k", "done").same
-    with pytest.raises(BadFetchRequest, match="unknown capability"):  # git would exit on this unadvertised capability
+        assert (
+            clone(f"{agent} side-band-64k", "done").same
+            != clone("agent=git/2 side-band-64k", "done").same
+        )
+    # git would exit on this unadvertised capability.
+    with pytest.raises(BadFetchRequest, match="unknown capability"):
         read_request(pkt(b"session-id=7") + FETCH, 2)
 
 
 def test_a_want_line_hidden_in_a_capability_changes_the_cache_key() -> None:
-    """git treats the embedded want line as an unknown capability and ignores it, so the two requests are not equivalent."""
+    """git treats the embedded want line as an unknown capability and ignores it, so the two
+    requests are not equivalent."""
     second = pkt(f"want {B}".encode())
-    whole = read_request(pkt(f"want {A} ofs-delta\n".encode()) + second + b"0000" + pkt(b"done\n"), 0)
-    less = read_request(pkt(f"want {A} ofs-delta{second.decode()}\n".encode()) + b"0000" + pkt(b"done\n"), 0)
+    whole = read_request(
+        pkt(f"want {A} ofs-delta\n".encode()) + second + b"0000" + pkt(b"done\n"), 0
+    )
+    less = read_request(
+        pkt(f"want {A} ofs-delta{second.decode()}\n".encode()) + b"0000" + pkt(b"done\n"), 0
+    )
     assert isinstance(whole, Objects)
     assert isinstance(less, Objects)
     assert whole.same != less.same
@@ -315,22 +435,40 @@ def test_a_want_line_hidden_in_a_capability_changes_the_cache_key() -> None:
         (clone("side-band-64k"), None),
     ],
 )
-def test_the_parser_predicts_which_bytes_must_precede_progress_messages(asked: Objects, opening: bytes | None) -> None:
+def test_the_parser_predicts_which_bytes_must_precede_progress_messages(
+    asked: Objects, opening: bytes | None
+) -> None:
     assert asked.opening == opening
 
 
 def test_ls_refs_arguments_are_parsed_and_redundant_prefixes_dropped() -> None:
-    arguments = (b"peel\n", b"symrefs\n", b"unborn\n", b"ref-prefix refs/tags/v", b"ref-prefix HEAD", b"ref-prefix refs/tags/")
-    asked = read_request(pkt(b"command=ls-refs\n") + b"0001" + b"".join(map(pkt, arguments)) + b"0000", 2)
+    arguments = (
+        b"peel\n",
+        b"symrefs\n",
+        b"unborn\n",
+        b"ref-prefix refs/tags/v",
+        b"ref-prefix HEAD",
+        b"ref-prefix refs/tags/",
+    )
+    asked = read_request(
+        pkt(b"command=ls-refs\n") + b"0001" + b"".join(map(pkt, arguments)) + b"0000", 2
+    )
     assert asked == LsRefs(True, True, True, ("HEAD", "refs/tags/"))
 
 
-@given(st.lists(st.text("ab/", max_size=4), max_size=8), st.sets(st.text("ab/", max_size=6)).map(sorted))
-def test_prefix_matching_agrees_with_a_naive_implementation(prefixes: list[str], names: list[RefName]) -> None:
+@given(
+    st.lists(st.text("ab/", max_size=4), max_size=8),
+    st.sets(st.text("ab/", max_size=6)).map(sorted),
+)
+def test_prefix_matching_agrees_with_a_naive_implementation(
+    prefixes: list[str], names: list[RefName]
+) -> None:
     lines = b"".join(pkt(b"ref-prefix " + prefix.encode()) for prefix in prefixes)
     asked = read_request(pkt(b"command=ls-refs") + b"0001" + lines + b"0000", 2)
     assert isinstance(asked, LsRefs)
-    assert asked.wanted(names) == [name for name in names if not prefixes or name.startswith(tuple(prefixes))]
+    assert asked.wanted(names) == [
+        name for name in names if not prefixes or name.startswith(tuple(prefixes))
+    ]
 
 
 @pytest.mark.parametrize(
@@ -344,7 +482,13 @@ def test_prefix_matching_agrees_with_a_naive_implementation(prefixes: list[str],
         (0, WANT + b"0000" + b"0032have"),
         (0, WANT + pkt(b"shallow Input/output error")),
         (0, WANT + pkt(b"deepen Input/output error")),
-        (2, pkt(b"command=fetch") + b"0001" + pkt(b"deepen-since 7 repository corruption") + b"0000"),
+        (
+            2,
+            pkt(b"command=fetch")
+            + b"0001"
+            + pkt(b"deepen-since 7 repository corruption")
+            + b"0000",
+        ),
         (0, b"GARBAGE"),
         (0, FETCH),
         (2, WANT + b"0000"),

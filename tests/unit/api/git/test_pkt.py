@@ -1,4 +1,5 @@
-"""Tests that valid pkt-lines are parsed regardless of chunk boundaries, and that invalid input is refused cheaply."""
+"""Tests that valid pkt-lines are parsed regardless of chunk boundaries, and that invalid input is
+refused cheaply."""
 
 import contextlib
 import itertools
@@ -13,11 +14,15 @@ LINES = st.lists(st.one_of(st.binary(max_size=300), st.sampled_from(list(Special
 
 
 def framed(lines: list[bytes | Special]) -> bytes:
-    return b"".join(b"%04x" % line.value if isinstance(line, Special) else pkt(line) for line in lines)
+    return b"".join(
+        b"%04x" % line.value if isinstance(line, Special) else pkt(line) for line in lines
+    )
 
 
 def stripped(lines: list[bytes | Special]) -> list[bytes | Special]:
-    return [line[:-1] if isinstance(line, bytes) and line.endswith(b"\n") else line for line in lines]
+    return [
+        line[:-1] if isinstance(line, bytes) and line.endswith(b"\n") else line for line in lines
+    ]
 
 
 def parsed(pieces: list[bytes], bytes_max: int = 1 << 30) -> tuple[list[bytes | Special], bytes]:
@@ -31,7 +36,9 @@ def parsed(pieces: list[bytes], bytes_max: int = 1 << 30) -> tuple[list[bytes | 
 
 
 @given(LINES, st.lists(st.integers(0, 4000), max_size=6), st.binary(max_size=3))
-def test_lines_are_parsed_regardless_of_chunk_boundaries(lines: list[bytes | Special], cuts: list[int], rest: bytes) -> None:
+def test_lines_are_parsed_regardless_of_chunk_boundaries(
+    lines: list[bytes | Special], cuts: list[int], rest: bytes
+) -> None:
     whole = framed(lines) + rest
     marks = sorted({0, len(whole), *(cut for cut in cuts if cut < len(whole))})
     pieces = [whole[a:b] for a, b in itertools.pairwise(marks)]
@@ -63,7 +70,19 @@ def test_incremental_parsing_gives_the_same_result_as_parsing_the_whole_body(dat
 
 
 @pytest.mark.parametrize(
-    "digits", [b"0003", b"fff1", b"ffff", b"00 5", b"+005", b"0x05", b"-001", b"  0a", b"zzzz", b"\xff\xff\xff\xff"]
+    "digits",
+    [
+        b"0003",
+        b"fff1",
+        b"ffff",
+        b"00 5",
+        b"+005",
+        b"0x05",
+        b"-001",
+        b"  0a",
+        b"zzzz",
+        b"\xff\xff\xff\xff",
+    ],
 )
 def test_a_bad_length_is_refused_before_the_payload_arrives(digits: bytes) -> None:
     parser = PktParser(1 << 30)

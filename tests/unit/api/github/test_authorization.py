@@ -26,14 +26,36 @@ ROWS = (
     (ANYBODY, "POST", "/user/repos /orgs/{owner}/repos"),
     (ANYBODY, "PATCH", "/orgs/{owner}"),
     (ROOTS, "PATCH", "/admin/users/{owner} /admin/organizations/{owner}"),
-    (EVERYBODY, "GET", "/users/{owner} /users/{owner}/orgs /users/{owner}/repos /orgs/{owner} /orgs/{owner}/repos"),
-    (READERS, "GET", "~ ~/contents ~/contents/{path} ~/readme ~/readme/{path} ~/branches ~/branches/{ref} ~/tags"),
+    (
+        EVERYBODY,
+        "GET",
+        "/users/{owner} /users/{owner}/orgs /users/{owner}/repos /orgs/{owner} /orgs/{owner}/repos",
+    ),
+    (
+        READERS,
+        "GET",
+        (
+            "~ ~/contents ~/contents/{path} ~/readme ~/readme/{path} ~/branches "
+            "~/branches/{ref} ~/tags"
+        ),
+    ),
     (READERS, "GET", "~/commits ~/commits/{rev} ~/compare/{rev}"),
     (READERS, "GET", "~/git/blobs/{rev} ~/git/trees/{rev} ~/git/commits/{rev} ~/git/tags/{rev}"),
-    (READERS, "GET", "~/git/ref/{ref} ~/git/refs ~/git/refs/{ref} ~/git/matching-refs ~/git/matching-refs/{ref}"),
+    (
+        READERS,
+        "GET",
+        "~/git/ref/{ref} ~/git/refs ~/git/refs/{ref} ~/git/matching-refs ~/git/matching-refs/{ref}",
+    ),
     (READERS, "GET", "~/tarball ~/tarball/{rev} ~/zipball ~/zipball/{rev} ~/archive/{form}/{rev}"),
     (READERS, "POST", "~/forks"),
-    (READERS, "GET", "~/statuses/{rev} ~/commits/{rev}/statuses ~/commits/{rev}/status ~/releases ~/releases/{release}"),
+    (
+        READERS,
+        "GET",
+        (
+            "~/statuses/{rev} ~/commits/{rev}/statuses ~/commits/{rev}/status ~/releases "
+            "~/releases/{release}"
+        ),
+    ),
     (READERS, "GET", "~/releases/tags/{tag} ~/releases/{release}/assets ~/releases/assets/{asset}"),
     (WRITERS, "POST", "~/statuses/{rev} ~/releases ~/releases/{release}/assets"),
     (WRITERS, "PATCH", "~/releases/{release}"),
@@ -44,20 +66,45 @@ ROWS = (
     (WRITERS, "DELETE", "~/contents/{path} ~/git/refs/{ref}"),
     (ADMINS, "DELETE", "~"),
     (READERS, "GET", f"~/topics {RULE}"),
-    (ADMINS, "GET", f"~/keys ~/keys/{{key}} ~/hooks ~/hooks/{{hook}} ~/invitations ~/teams {RULE}/required_signatures"),
+    (
+        ADMINS,
+        "GET",
+        (
+            "~/keys ~/keys/{key} ~/hooks ~/hooks/{hook} ~/invitations ~/teams "
+            f"{RULE}/required_signatures"
+        ),
+    ),
     (ADMINS, "GET", f"{RULE}/enforce_admins {RULE}/restrictions {RULE}/restrictions/{{kind}}"),
-    (ADMINS, "GET", "~/collaborators ~/collaborators/{account} ~/collaborators/{account}/permission"),
+    (
+        ADMINS,
+        "GET",
+        "~/collaborators ~/collaborators/{account} ~/collaborators/{account}/permission",
+    ),
     (ADMINS, "POST", f"~/keys ~/hooks ~/hooks/{{hook}}/pings {RULE}/required_signatures"),
     (ADMINS, "PUT", f"~/topics ~/vulnerability-alerts ~/collaborators/{{account}} {RULE}"),
     (ADMINS, "PATCH", "~ ~/hooks/{hook}"),
     *((ADMINS, method, f"{RULE}/required_status_checks") for method in ("GET", "PATCH", "DELETE")),
-    *((ADMINS, method, f"{RULE}/required_status_checks/contexts") for method in ("GET", "POST", "PUT", "DELETE")),
-    (ADMINS, "DELETE", f"~/vulnerability-alerts ~/keys/{{key}} ~/hooks/{{hook}} ~/collaborators/{{account}} {RULE}"),
+    *(
+        (ADMINS, method, f"{RULE}/required_status_checks/contexts")
+        for method in ("GET", "POST", "PUT", "DELETE")
+    ),
+    (
+        ADMINS,
+        "DELETE",
+        (
+            "~/vulnerability-alerts ~/keys/{key} ~/hooks/{hook} "
+            f"~/collaborators/{{account}} {RULE}"
+        ),
+    ),
     (ADMINS, "DELETE", f"{RULE}/required_signatures {RULE}/required_pull_request_reviews"),
     *((ANYBODY, method, "/orgs/{org}/teams") for method in ("GET", "POST")),
     *((ANYBODY, method, team) for team in TEAMS for method in ("GET", "PATCH", "DELETE")),
     *((ANYBODY, "GET", f"{team}/members {team}/repos") for team in TEAMS),
-    *((ANYBODY, method, f"{team}/memberships/{{account}}") for team in TEAMS for method in ("GET", "PUT", "DELETE")),
+    *(
+        (ANYBODY, method, f"{team}/memberships/{{account}}")
+        for team in TEAMS
+        for method in ("GET", "PUT", "DELETE")
+    ),
     *((ADMINS, method, f"{team}~") for team in TEAMS for method in ("GET", "PUT", "DELETE")),
 )
 TABLE = {
@@ -73,6 +120,9 @@ async def test_every_route_admits_exactly_the_authorized_clients(tmp_path):
     for (method, path), row in TABLE.items():
         target = re.sub(r"\{\w+\}", "web", path.replace("{owner}", "acme"))
         for who, secret in COLUMNS.items():
-            answer = await ask(app, method, target, headers={"Authorization": f"token {secret}"} if secret else {})
-            admitted = b"does not serve the contents" in answer.body  # admitted requests fail, as the test app has no workers
+            answer = await ask(
+                app, method, target, headers={"Authorization": f"token {secret}"} if secret else {}
+            )
+            # Admitted requests fail, as the test app has no workers.
+            admitted = b"does not serve the contents" in answer.body
             assert (OK if admitted else answer.status) == row[who], (method, path, who)

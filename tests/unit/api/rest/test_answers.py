@@ -55,7 +55,10 @@ def test_a_record_is_shown_with_the_fields_of_all_kinds_except_its_parts() -> No
         (date(2027, 3, 17), "2027-03-17"),
         (datetime(2027, 3, 17, 1, 2, 3, tzinfo=UTC), "2027-03-17T01:02:03Z"),
         (datetime(2027, 3, 17, 1, 2, 3, 456_000, UTC), "2027-03-17T01:02:03.456000Z"),
-        (datetime(2027, 3, 17, 1, 2, 3, tzinfo=timezone(timedelta(hours=2))), "2027-03-17T01:02:03+02:00"),
+        (
+            datetime(2027, 3, 17, 1, 2, 3, tzinfo=timezone(timedelta(hours=2))),
+            "2027-03-17T01:02:03+02:00",
+        ),
     ],
 )
 def test_times_have_the_format_of_earlier_releases(time, text) -> None:
@@ -64,6 +67,12 @@ def test_times_have_the_format_of_earlier_releases(time, text) -> None:
 
 @pytest.mark.slow
 def test_mypy_reports_an_optional_lookup_of_a_renamed_field(tmp_path: Path) -> None:
-    (tmp_path / "mypy.ini").write_text(f"[mypy]\nstrict = true\nplugins = {ROOT / 'tools' / 'mypy_keys.py'}\n")
-    done = subprocess.run([sys.executable, "-m", "mypy", "-c", READER], cwd=tmp_path, capture_output=True, text=True)
-    assert [line.split(":")[1] for line in done.stdout.splitlines() if ": error:" in line] == ["7"], done
+    (tmp_path / "mypy.ini").write_text(
+        f"[mypy]\nstrict = true\nplugins = {ROOT / 'tools' / 'mypy_keys.py'}\n"
+    )
+    done = subprocess.run(
+        [sys.executable, "-m", "mypy", "-c", READER], cwd=tmp_path, capture_output=True, text=True
+    )
+    assert [line.split(":")[1] for line in done.stdout.splitlines() if ": error:" in line] == [
+        "7"
+    ], done

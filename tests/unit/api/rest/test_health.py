@@ -30,13 +30,23 @@ async def test_health_reports_the_node_its_peers_and_its_broker(app: Any) -> Non
     assert health["node_id"] == "node-1"
     assert health["status"] == "ok"
     assert health["peer_count"] == 2
-    assert [(peer["node_id"], peer["state"]) for peer in health["peers"]] == [("node-2", "alive"), ("node-3", "alive")]
-    assert health["broker"] == {"name": "direct", "state": "up", "detail": "no broker", "fallback": []}
+    assert [(peer["node_id"], peer["state"]) for peer in health["peers"]] == [
+        ("node-2", "alive"),
+        ("node-3", "alive"),
+    ]
+    assert health["broker"] == {
+        "name": "direct",
+        "state": "up",
+        "detail": "no broker",
+        "fallback": [],
+    }
     assert 0 <= health["cpu_percent"] <= 100
     assert datetime.fromisoformat(health["timestamp"]).utcoffset() == timedelta(0)
 
 
-async def test_health_returns_200_and_degraded_if_a_peer_is_suspected(app: Any, service: FakeService) -> None:
+async def test_health_returns_200_and_degraded_if_a_peer_is_suspected(
+    app: Any, service: FakeService
+) -> None:
     peer = PeerState(SECOND, "http://127.0.0.1:3002", "suspected", "no answer for 3 s")
     service.node = replace(service.status.state(), peers=(peer,))
     answer = await ask(app, "GET", "/health")
@@ -45,7 +55,8 @@ async def test_health_returns_200_and_degraded_if_a_peer_is_suspected(app: Any, 
 
 
 @pytest.mark.parametrize(
-    ("ready", "write_ready", "read", "write"), [(True, True, 200, 200), (True, False, 200, 503), (False, False, 503, 503)]
+    ("ready", "write_ready", "read", "write"),
+    [(True, True, 200, 200), (True, False, 200, 503), (False, False, 503, 503)],
 )
 async def test_readiness_depends_on_the_role_parameter(
     app: Any, service: FakeService, ready: bool, write_ready: bool, read: int, write: int
@@ -58,7 +69,9 @@ async def test_readiness_depends_on_the_role_parameter(
     assert ("retry-after" in answer.headers) == (write == 503)
 
 
-async def test_the_liveness_probe_succeeds_even_if_the_service_fails(app: Any, service: FakeService) -> None:
+async def test_the_liveness_probe_succeeds_even_if_the_service_fails(
+    app: Any, service: FakeService
+) -> None:
     service.error = RuntimeError("down")
     assert (await ask(app, "GET", "/livez")).json == {"status": "alive"}
 
@@ -93,6 +106,8 @@ async def test_a_node_is_not_ready_until_it_has_restored_every_repository(app, s
 
 
 @pytest.mark.parametrize("state", [{"uncounted_by": (SECOND,)}, {"being_removed": True}])
-async def test_a_node_is_not_ready_before_its_peers_count_it_or_while_it_is_removed(app, service, state):
+async def test_a_node_is_not_ready_before_its_peers_count_it_or_while_it_is_removed(
+    app, service, state
+):
     service.node = replace(service.status.state(), **state)
     assert (await ask(app, "GET", "/readyz")).status == 503

@@ -1,4 +1,5 @@
-"""The OpenAPI document matches the code and is complete, and its examples are valid against its schemas."""
+"""The OpenAPI document matches the code and is complete, and its examples are valid against its
+schemas."""
 
 import json
 import re
@@ -14,7 +15,9 @@ from tests import ROOT
 
 DOCUMENT: dict[str, Any] = openapi.document(bare_app())
 OPERATIONS = [
-    pytest.param(operation, id=operation["operationId"]) for path in DOCUMENT["paths"].values() for operation in path.values()
+    pytest.param(operation, id=operation["operationId"])
+    for path in DOCUMENT["paths"].values()
+    for operation in path.values()
 ]
 
 
@@ -25,7 +28,9 @@ def test_the_checked_in_openapi_document_matches_the_code() -> None:
 
 def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
     one = "/repos/{owner}/{repo}"
-    found = {(method.upper(), path) for path, methods in DOCUMENT["paths"].items() for method in methods}
+    found = {
+        (method.upper(), path) for path, methods in DOCUMENT["paths"].items() for method in methods
+    }
     assert found == {
         ("GET", "/repos/{owner}/{repo}/search"),
         ("GET", "/repos/{owner}/{repo}/quota"),
@@ -112,9 +117,15 @@ def test_every_response_is_fully_documented(operation: dict[str, Any]) -> None:
             assert "content" not in response
             continue
         (media_type, content), *more = response["content"].items()
-        assert [other for other, _ in more] == ["text/plain"] * ((operation["operationId"], status) == ("hostKeys", "200"))
+        assert [other for other, _ in more] == ["text/plain"] * (
+            (operation["operationId"], status) == ("hostKeys", "200")
+        )
         assert (media_type == "application/problem+json") == (int(status) >= 400)
-        examples = [content["example"]] if "example" in content else [one["value"] for one in content["examples"].values()]
+        examples = (
+            [content["example"]]
+            if "example" in content
+            else [one["value"] for one in content["examples"].values()]
+        )
         assert examples, status
         for example in examples:
             validator_of(json.dumps(content["schema"])).validate(example)
@@ -132,7 +143,9 @@ def test_the_document_is_valid_json_for_openapi_3_1() -> None:
 
 
 def test_a_request_example_keeps_the_null_that_deletes_a_file() -> None:
-    body = openapi.document(bare_app())["paths"]["/repos/{owner}/{repo}/commits"]["post"]["requestBody"]
+    body = openapi.document(bare_app())["paths"]["/repos/{owner}/{repo}/commits"]["post"][
+        "requestBody"
+    ]
     assert body["content"]["application/json"]["schema"]["example"]["files"][-1]["content"] is None
 
 

@@ -1,4 +1,5 @@
-"""Clients may cache REST responses by ``ETag``. The server checks permissions before it returns 304."""
+"""Clients may cache REST responses by ``ETag``.
+The server checks permissions before it returns 304."""
 
 from pathlib import Path
 from typing import Any
@@ -13,8 +14,21 @@ from tests.support.asgi import Answer, ask
 from tests.support.fakes.service import FakeService, make_config
 from tests.support.values.access import FakeAccess, access, user
 
-READS = {path: methods["get"] for path, methods in openapi.document(bare_app())["paths"].items() if "get" in methods}
-NOT_KEPT = {"/-/ca", "/-/nodes", "/-/ssh", "/-/upgrade", "/health", "/livez", "/readyz", "/problems/{slug}"}
+READS = {
+    path: methods["get"]
+    for path, methods in openapi.document(bare_app())["paths"].items()
+    if "get" in methods
+}
+NOT_KEPT = {
+    "/-/ca",
+    "/-/nodes",
+    "/-/ssh",
+    "/-/upgrade",
+    "/health",
+    "/livez",
+    "/readyz",
+    "/problems/{slug}",
+}
 NEEDS_A_DISK = {"/repos/{owner}/{repo}/search", "/repos/{owner}/{repo}/missing-files"}
 PARTS = {"owner": "ada", "repo": "web", "transaction_id": "tx-1", "slug": "busy"}
 REPO = "/repos/ada/web"
@@ -33,7 +47,11 @@ def app(service: FakeService, tmp_path: Path) -> Any:
 
 
 def stable_headers(answer: Answer) -> dict[str, str]:
-    return {name: value for name, value in answer.headers.items() if not name.startswith(("content-", "x-request-id"))}
+    return {
+        name: value
+        for name, value in answer.headers.items()
+        if not name.startswith(("content-", "x-request-id"))
+    }
 
 
 async def test_a_cached_read_gets_304_with_the_same_headers(app: Any) -> None:
@@ -48,13 +66,21 @@ async def test_a_cached_read_gets_304_with_the_same_headers(app: Any) -> None:
         assert stable_headers(again) == stable_headers(first), template
         assert "content-length" not in again.headers, template
         assert "ETag" in READS[template]["responses"]["304"]["headers"], template
-        assert [each["name"] for each in READS[template]["parameters"]].count("If-None-Match") == 1, template
+        assert [each["name"] for each in READS[template]["parameters"]].count(
+            "If-None-Match"
+        ) == 1, template
 
 
-@pytest.mark.parametrize(("given", "status"), [('"x", W/{}', 304), ("{}", 304), ("*", 304), ('W/"x"', 200), ("", 200)])
-async def test_etags_are_compared_weakly_and_may_be_given_as_a_list(app: Any, given: str, status: int) -> None:
+@pytest.mark.parametrize(
+    ("given", "status"), [('"x", W/{}', 304), ("{}", 304), ("*", 304), ('W/"x"', 200), ("", 200)]
+)
+async def test_etags_are_compared_weakly_and_may_be_given_as_a_list(
+    app: Any, given: str, status: int
+) -> None:
     tag = (await ask(app, "GET", REPO)).headers["etag"].removeprefix("W/")
-    assert (await ask(app, "GET", REPO, headers={"If-None-Match": given.format(tag)})).status == status
+    assert (
+        await ask(app, "GET", REPO, headers={"If-None-Match": given.format(tag)})
+    ).status == status
 
 
 async def test_a_change_produces_a_new_etag(app: Any) -> None:
@@ -65,7 +91,9 @@ async def test_a_change_produces_a_new_etag(app: Any) -> None:
     assert after.headers["etag"] != kept["If-None-Match"]
 
 
-async def test_a_revoked_client_is_refused_even_if_it_has_a_cached_response(app: Any, service: FakeService) -> None:
+async def test_a_revoked_client_is_refused_even_if_it_has_a_cached_response(
+    app: Any, service: FakeService
+) -> None:
     accounts = {"ada": user("ada"), "bob": user("bob")}
     bob = {"Authorization": "Bearer bob-read"}
     service.access = FakeAccess(access({**accounts, "ada/web": {"grants": {"bob": "read"}}}))
@@ -80,7 +108,9 @@ async def test_a_revoked_client_is_refused_even_if_it_has_a_cached_response(app:
 async def test_writes_and_probes_are_never_cached(app: Any) -> None:
     anything = {"If-None-Match": "*"}
     answers = [await ask(app, "GET", path.format_map(PARTS), headers=anything) for path in NOT_KEPT]
-    answers.append(await ask(app, "POST", "/repos", json_body={"repo_id": "ada/more"}, headers=anything))
+    answers.append(
+        await ask(app, "POST", "/repos", json_body={"repo_id": "ada/more"}, headers=anything)
+    )
     answers.append(await ask(app, "DELETE", REPO, headers=anything))
     for answer in answers:
         assert answer.status < 300

@@ -1,4 +1,5 @@
-"""A hidden transaction is indistinguishable from a nonexistent one, both in the response and in the queries sent to peers."""
+"""A hidden transaction is indistinguishable from a nonexistent one, both in the response and in the
+queries sent to peers."""
 
 from collections import Counter
 
@@ -33,12 +34,18 @@ async def furnish(cluster: InProcessCluster) -> dict[str, TxnId]:
     return {"rights": rights.txn, "private": private.txn, "before a deletion": earlier.txn}
 
 
-async def steps(cluster: InProcessCluster, node: NodeId, txn: TxnId, base: Base | None) -> tuple[object, dict[str, int]]:
+async def steps(
+    cluster: InProcessCluster, node: NodeId, txn: TxnId, base: Base | None
+) -> tuple[object, dict[str, int]]:
     """Looks up a transaction. Returns the result, and the node's sent messages counted by kind."""
     await cluster.settle(1)
     before = Counter(cluster.network.sent)
     record = await find(cluster[node].service, EVE, txn, base, admin=False)
-    asked = {kind: n for (sender, kind), n in (cluster.network.sent - before).items() if sender == node and kind not in BEATS}
+    asked = {
+        kind: n
+        for (sender, kind), n in (cluster.network.sent - before).items()
+        if sender == node and kind not in BEATS
+    }
     if record is None:
         return None, asked
     # The ballot in ``settled_by`` increases with each query.
@@ -52,7 +59,9 @@ async def steps(cluster: InProcessCluster, node: NodeId, txn: TxnId, base: Base 
     ids=["no base", "own, old", "own, newest", "own, absent", "private"],
 )
 @simulated
-async def test_hidden_and_nonexistent_transactions_are_indistinguishable(node: NodeId, base: Base | None) -> None:
+async def test_hidden_and_nonexistent_transactions_are_indistinguishable(
+    node: NodeId, base: Base | None
+) -> None:
     async with InProcessCluster(access="tokens", access_max_age_s=600) as cluster:
         hidden = await furnish(cluster)
         await steps(cluster, node, NONE, base)  # the first query makes this node the coordinator

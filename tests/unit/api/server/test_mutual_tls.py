@@ -1,4 +1,5 @@
-"""Tests mutual TLS between nodes on the client port. ``cluster/operations/test_machines.py`` tests it with real nodes."""
+"""Tests mutual TLS between nodes on the client port.
+``cluster/operations/test_machines.py`` tests it with real nodes."""
 
 import asyncio
 import ssl
@@ -17,7 +18,8 @@ from tests.support.values.certificates import certify
 
 
 class Wire(asyncio.Transport, asyncio.Protocol):
-    """A fake that plays two roles for a ``TlsLayer``: the underlying socket and the application protocol."""
+    """A fake that plays two roles for a ``TlsLayer``: the underlying socket and the application
+    protocol."""
 
     def __init__(self):
         super().__init__()
@@ -45,7 +47,8 @@ class Nodes:
         self.certificate = ServerCertificate(*certify(folder))
 
     def connect(self, context, server):
-        """Connects a client that sends seven bytes at a time. Returns the server's classification of that client."""
+        """Connects a client that sends seven bytes at a time.
+        Returns the server's classification of that client."""
         wire = Wire()
         outgoing = ssl.MemoryBIO()
         layer = TlsLayer(self.certificate.context, wire, server)
@@ -57,7 +60,13 @@ class Nodes:
                 client.write(b"request")
             while outgoing.pending:
                 layer.data_received(outgoing.read(7))
-        return "refused" if not wire.received else "node" if layer.get_extra_info("mutual_tls") else "client"
+        return (
+            "refused"
+            if not wire.received
+            else "node"
+            if layer.get_extra_info("mutual_tls")
+            else "client"
+        )
 
 
 @pytest.fixture
@@ -67,7 +76,9 @@ def nodes(tmp_path):
 
 def test_nodes_and_clients_share_a_port(nodes, tmp_path):
     assert nodes.connect(nodes.a.client("b"), nodes.b) == "node"
-    assert nodes.connect(ssl.create_default_context(cafile=tmp_path / "cert.pem"), nodes.b) == "client"
+    assert (
+        nodes.connect(ssl.create_default_context(cafile=tmp_path / "cert.pem"), nodes.b) == "client"
+    )
 
 
 def test_a_node_is_accepted_only_while_it_is_listed(nodes):

@@ -1,4 +1,5 @@
-"""A client's address is read from the PROXY protocol and from ``X-Forwarded-For``, but only as far as proxies are trusted."""
+"""A client's address is read from the PROXY protocol and from ``X-Forwarded-For``, but only as far
+as proxies are trusted."""
 
 import asyncio
 import socket
@@ -14,7 +15,13 @@ from tests.support.fakes.service import make_config
 
 def version_2(command, family, source="", extensions=b""):
     addresses = 2 * ip_address(source).packed + b"\0\1\0\2" if source else b""
-    return V2 + bytes([command, family]) + len(addresses + extensions).to_bytes(2) + addresses + extensions
+    return (
+        V2
+        + bytes([command, family])
+        + len(addresses + extensions).to_bytes(2)
+        + addresses
+        + extensions
+    )
 
 
 HEADERS = {
@@ -45,7 +52,9 @@ async def test_a_header_may_arrive_in_pieces_and_the_bytes_after_it_stay_unread(
         assert ours.recv(100) == b"SSH-2.0"
 
 
-@pytest.mark.parametrize("start", [b"POST / HTTP/1.1", b"PU", b"G", b"\x16\x03", b"SSH-2.0", b"\r\nGET"])
+@pytest.mark.parametrize(
+    "start", [b"POST / HTTP/1.1", b"PU", b"G", b"\x16\x03", b"SSH-2.0", b"\r\nGET"]
+)
 def test_no_other_protocol_is_taken_for_a_header(start):
     assert parse(start) == Header(0)
 
@@ -87,7 +96,9 @@ def test_the_client_is_the_last_address_that_a_trusted_proxy_has_named(values, c
     assert TrustedProxies(["10.0.0.0/24", "fd00::/64"]).client_behind("10.0.0.1", headers) == client
 
 
-@pytest.mark.parametrize("entry", ["proxy.example.org", "10.0.0.5/8", "0.0.0.0/0", "::/0", "::ffff:10.0.0.1", ""])
+@pytest.mark.parametrize(
+    "entry", ["proxy.example.org", "10.0.0.5/8", "0.0.0.0/0", "::/0", "::ffff:10.0.0.1", ""]
+)
 def test_the_setting_takes_only_addresses_and_networks_that_can_match_a_proxy(tmp_path, entry):
     with pytest.raises(ValidationError, match="trusted_proxies"):
         make_config(tmp_path, trusted_proxies=[entry])

@@ -1,4 +1,5 @@
-"""Tests ``gitquorum user``, ``group``, ``token``, ``repo grant`` and ``access`` against the real rules for edits."""
+"""Tests ``gitquorum user``, ``group``, ``token``, ``repo grant`` and ``access`` against the real
+rules for edits."""
 
 import json
 from collections.abc import Iterator
@@ -16,7 +17,18 @@ from node.client.errors import Exit
 from node.client.patches import difference
 from node.client.records import change
 from node.client.rest import NodeSilent, acting_with
-from node.command.access import departure, groups, jobs, links, log, protect, settings, tokens, transfer, users
+from node.command.access import (
+    departure,
+    groups,
+    jobs,
+    links,
+    log,
+    protect,
+    settings,
+    tokens,
+    transfer,
+    users,
+)
 from node.command.access.departure import Choices
 from node.command.access.tokens import Holder, whose
 from node.command.output import Output
@@ -38,12 +50,16 @@ WORLD: dict[str, dict[str, Any]] = {
     "ada": user("ada", admin=True),
     "bob": user("bob"),
     "acme": group(bob="write"),
-    "alice/project": {"grants": {"bob": "write"}, "tokens": {"ci": {"sha256": "0" * 64, "by": "bob/read"}}},
+    "alice/project": {
+        "grants": {"bob": "write"},
+        "tokens": {"ci": {"sha256": "0" * 64, "by": "bob/read"}},
+    },
 }
 
 
 class Secrets:
-    """A fake credential store that contains an operator password and the token of the user ``ada``."""
+    """A fake credential store that contains an operator password and the token of the user
+    ``ada``."""
 
     def secret(self, url: str) -> str:
         return "gqo_operator"
@@ -54,7 +70,10 @@ class Secrets:
 
 @pytest.fixture
 def node() -> Iterator[AccessNode]:
-    with answering(AccessNode(WORLD, "alice/project", "carol/old", "Team/Shop")) as made, acting_with(Secrets()):
+    with (
+        answering(AccessNode(WORLD, "alice/project", "carol/old", "Team/Shop")) as made,
+        acting_with(Secrets()),
+    ):
         assert isinstance(made, AccessNode)
         yield made
 
@@ -62,7 +81,9 @@ def node() -> Iterator[AccessNode]:
 # ---------------------------------------------------------------- people
 
 
-def test_a_new_account_gets_a_token_and_its_git_credentials_are_printed(node: AccessNode, capsys: Capture) -> None:
+def test_a_new_account_gets_a_token_and_its_git_credentials_are_printed(
+    node: AccessNode, capsys: Capture
+) -> None:
     users.add(node.url, "dave", Output(), admin=False)
     said = capsys.readouterr().out
     assert said.splitlines() == [
@@ -74,7 +95,9 @@ def test_a_new_account_gets_a_token_and_its_git_credentials_are_printed(node: Ac
     assert not node.record("dave").get("admin")
 
 
-def test_a_new_user_becomes_the_owner_of_repositories_under_that_name(node: AccessNode, capsys: Capture) -> None:
+def test_a_new_user_becomes_the_owner_of_repositories_under_that_name(
+    node: AccessNode, capsys: Capture
+) -> None:
     added = users.add(node.url, "carol", Output(), admin=True)
     assert node.record("carol")["admin"]
     assert added["repositories"] == ["carol/old"]
@@ -83,19 +106,28 @@ def test_a_new_user_becomes_the_owner_of_repositories_under_that_name(node: Acce
 
 def test_adding_an_existing_user_fails_and_changes_nothing(node: AccessNode) -> None:
     before = node.record("bob")
-    with refused(Exit.FAILED, "bob exists already; for another token: gitquorum token create NAME --user bob"):
+    with refused(
+        Exit.FAILED, "bob exists already; for another token: gitquorum token create NAME --user bob"
+    ):
         users.add(node.url, "bob", Recorder(), admin=True)
     assert node.record("bob") == before
 
 
-@pytest.mark.parametrize(("name", "match"), [("Bob", "in lower case: bob"), ("a/b", "letters, digits"), ("x.", "in a dot")])
-def test_an_invalid_name_is_refused_before_any_request(node: AccessNode, name: str, match: str) -> None:
+@pytest.mark.parametrize(
+    ("name", "match"),
+    [("Bob", "in lower case: bob"), ("a/b", "letters, digits"), ("x.", "in a dot")],
+)
+def test_an_invalid_name_is_refused_before_any_request(
+    node: AccessNode, name: str, match: str
+) -> None:
     with refused(Exit.USAGE, match):
         users.add(node.url, name, Recorder(), admin=False)
     assert not node.asked
 
 
-def test_disabling_a_user_lists_tokens_that_the_user_may_know(node: AccessNode, capsys: Capture) -> None:
+def test_disabling_a_user_lists_tokens_that_the_user_may_know(
+    node: AccessNode, capsys: Capture
+) -> None:
     departure.disable(node.url, "bob", Output(), Choices(), lambda _: None)
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
@@ -105,11 +137,16 @@ def test_disabling_a_user_lists_tokens_that_the_user_may_know(node: AccessNode, 
     assert "disabled" not in node.record("bob")
 
 
-def test_a_revocation_lists_the_credentials_that_the_user_created(node: AccessNode, capsys: Capture) -> None:
+def test_a_revocation_lists_the_credentials_that_the_user_created(
+    node: AccessNode, capsys: Capture
+) -> None:
     job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
     change(node.url, {"alice/project": {"jobs": {"mine": job}}}, "", check_with="")
     tokens.revoke(node.url, Holder("bob"), "read", Output())
-    commands = ["gitquorum token revoke ci --repo alice/project", "gitquorum repo job alice/project mine --off"]
+    commands = [
+        "gitquorum token revoke ci --repo alice/project",
+        "gitquorum repo job alice/project mine --off",
+    ]
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
     tokens.revoke_all(node.url, Holder("bob"), Output())
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
@@ -128,7 +165,9 @@ def test_a_new_secret_is_shown_even_if_the_node_stops_responding(
     assert "Password: gqt_" in capsys.readouterr().out
 
 
-def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(node: AccessNode) -> None:
+def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(
+    node: AccessNode,
+) -> None:
     with refused(Exit.FAILED, "bob was not removed"):
         departure.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: False)
     assert node.record("bob")["kind"] == "user"
@@ -137,12 +176,18 @@ def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(node
         users.add(node.url, "bob", Recorder(), admin=False)
 
 
-def test_the_user_list_includes_all_pages_and_the_details_of_each_user(node: AccessNode, capsys: Capture) -> None:
+def test_the_user_list_includes_all_pages_and_the_details_of_each_user(
+    node: AccessNode, capsys: Capture
+) -> None:
     departure.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
     capsys.readouterr()
     users.show_list(node.url, Output())
     rows = [line.split() for line in capsys.readouterr().out.splitlines()]
-    assert rows == [["account", "state", "tokens", "groups"], ["ada", "admin", "3", "–"], ["bob", "locked", "out", "3", "acme"]]
+    assert rows == [
+        ["account", "state", "tokens", "groups"],
+        ["ada", "admin", "3", "–"],
+        ["bob", "locked", "out", "3", "acme"],
+    ]
 
 
 def test_admin_status_can_be_granted_and_revoked(node: AccessNode) -> None:
@@ -152,7 +197,9 @@ def test_admin_status_can_be_granted_and_revoked(node: AccessNode) -> None:
     assert not node.record("bob").get("admin")
 
 
-def test_a_company_login_can_be_linked_to_an_account_and_unlinked(node: AccessNode, capsys: Capture) -> None:
+def test_a_company_login_can_be_linked_to_an_account_and_unlinked(
+    node: AccessNode, capsys: Capture
+) -> None:
     links.link(node.url, "bob", "corp", "00u1", Output())
     assert capsys.readouterr().out == "bob can sign in with corp\n"
     assert node.record("bob")["links"] == {"corp": "00u1"}
@@ -201,16 +248,21 @@ def test_token_creation_prints_only_the_secret_to_stdout(node: AccessNode, capsy
     said = capsys.readouterr()
     assert said.out == "gqt_1"
     assert said.err == (
-        "      shown once; does not expire; to revoke it: gitquorum token revoke nightly --repo alice/project\n"
+        "      shown once; does not expire; to revoke it: "
+        "gitquorum token revoke nightly --repo alice/project\n"
     )
     assert node.record("alice/project")["tokens"]["nightly"]["may"] == "read"
 
 
-def test_token_commands_default_to_the_current_user_even_for_an_operator(node: AccessNode, capsys: Capture) -> None:
+def test_token_commands_default_to_the_current_user_even_for_an_operator(
+    node: AccessNode, capsys: Capture
+) -> None:
     holder = whose(node.url, None, None)
     assert holder.name == "ada"
     tokens.create(node.url, holder, "laptop", Output(), may="write", days=90)
-    assert capsys.readouterr().err.endswith("expires 2027-08-30; to revoke it: gitquorum token revoke laptop\n")
+    assert capsys.readouterr().err.endswith(
+        "expires 2027-08-30; to revoke it: gitquorum token revoke laptop\n"
+    )
     assert node.asked[-1].headers["Authorization"] == "Bearer gqo_operator"
 
 
@@ -243,8 +295,12 @@ def test_listing_tokens_without_permission_is_an_error(node: AccessNode, capsys:
     node.answer("GET /access?limit=1000&entries=2000&name=bob", 200, {"records": {}, "next": None})
     with refused(Exit.NOT_FOUND, "bob does not exist, or you need"):
         tokens.show_list(node.url, Holder("bob"), Recorder())
-    node.answer("GET /access?limit=1000&entries=2000&name=alice/project", 200, {"records": {}, "next": None})
-    node.answer("GET /repos/alice/project/access?account=everybody", 403, {"detail": "This needs admin."})
+    node.answer(
+        "GET /access?limit=1000&entries=2000&name=alice/project", 200, {"records": {}, "next": None}
+    )
+    node.answer(
+        "GET /repos/alice/project/access?account=everybody", 403, {"detail": "This needs admin."}
+    )
     with refused(Exit.FAILED, "alice/project: This needs admin"):
         tokens.show_list(node.url, Holder("alice/project"), Recorder())
 
@@ -275,7 +331,9 @@ def test_an_aborted_revocation_reports_that_the_token_is_still_valid(node: Acces
         tokens.revoke(node.url, Holder("bob"), "read", Recorder())
 
 
-def test_a_mass_revocation_revokes_the_tokens_of_the_caller_last(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_mass_revocation_revokes_the_tokens_of_the_caller_last(
+    node: AccessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(records, "CHANGED_MAX", 1)
     monkeypatch.setattr(Secrets, "secret", Secrets.own)
     tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
@@ -284,15 +342,20 @@ def test_a_mass_revocation_revokes_the_tokens_of_the_caller_last(node: AccessNod
     assert not any(node.record(name).get("tokens") for name in node.state.records)
 
 
-def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """bob gets a new token right after his old tokens are revoked, so the command must check him again."""
+def test_a_token_created_during_a_mass_revocation_is_reported(
+    node: AccessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """bob gets a new token right after his old tokens are revoked, so the command must check him
+    again."""
 
     def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, check_with: str) -> None:
         records.change(url, portion, failed, check_with=check_with)
         records.change(url, {"bob": user("bob")}, failed, check_with=check_with)
 
     monkeypatch.setattr(tokens, "change", made_meanwhile)
-    with refused(Exit.FAILED, "new tokens were created in the meantime for bob: run the command again"):
+    with refused(
+        Exit.FAILED, "new tokens were created in the meantime for bob: run the command again"
+    ):
         tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
 
 
@@ -322,7 +385,13 @@ def test_a_new_grant_is_listed_with_its_reason(node: AccessNode, capsys: Capture
 
 def test_repo_edit_changes_only_the_given_settings(node: AccessNode) -> None:
     node.answer("PATCH /repos/alice/project", 200, {"version": 3})
-    settings.edit(node.url, "alice/project", Recorder(), {"public": True, "about": None, "archived": None}, "develop")
+    settings.edit(
+        node.url,
+        "alice/project",
+        Recorder(),
+        {"public": True, "about": None, "archived": None},
+        "develop",
+    )
     patches = [(each.path, json.loads(each.body)) for each in node.asked]
     assert patches == [
         ("/repos/alice/project", {"head": "refs/heads/develop"}),
@@ -337,24 +406,49 @@ def test_a_branch_can_be_protected_using_its_short_name(node: AccessNode, capsys
     name = "alice/project"
     protect.protect(node.url, name, "release/*", Recorder(), push=["acme"], force=(), off=False)
     protect.protect(node.url, name, "main", Recorder(), push=(), force=(), off=False)
-    assert node.record(name)["protect"] == {"refs/heads/release/*": {"push": ("acme",)}, "refs/heads/main": {}}
+    assert node.record(name)["protect"] == {
+        "refs/heads/release/*": {"push": ("acme",)},
+        "refs/heads/main": {},
+    }
     protect.protect(node.url, name, None, Output())
     assert "refs/heads/release/*  acme          admin" in capsys.readouterr().out
     protect.protect(node.url, name, "release/*", Recorder(), push=(), force=(), off=True)
     assert set(node.record(name)["protect"]) == {"refs/heads/main"}
 
 
-def test_authorizing_a_ci_job_again_replaces_its_required_claims(node: AccessNode, capsys: Capture) -> None:
+def test_authorizing_a_ci_job_again_replaces_its_required_claims(
+    node: AccessNode, capsys: Capture
+) -> None:
     name = "alice/project"
     job = {"issuer": "github", "subject": "repo:octo/web"}
-    jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=456", "event_name=push"], may="write")
-    jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=457"], may="read")
+    jobs.admit(
+        node.url,
+        name,
+        "deploy",
+        Recorder(),
+        **job,
+        claims=["repository_id=456", "event_name=push"],
+        may="write",
+    )
+    jobs.admit(
+        node.url, name, "deploy", Recorder(), **job, claims=["repository_id=457"], may="read"
+    )
     jobs.show(node.url, name, Output())
-    assert capsys.readouterr().out.splitlines()[1].split() == ["deploy", "read", "github", "repo:octo/web", "repository_id=457"]
+    assert capsys.readouterr().out.splitlines()[1].split() == [
+        "deploy",
+        "read",
+        "github",
+        "repo:octo/web",
+        "repository_id=457",
+    ]
     with refused(Exit.USAGE, "--claim needs a name and a value"):
-        jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id"], may="read")
+        jobs.admit(
+            node.url, name, "deploy", Recorder(), **job, claims=["repository_id"], may="read"
+        )
     with refused(Exit.USAGE, "gitquorum repo job alice/project ci ISSUER SUBJECT"):
-        jobs.admit(node.url, name, "ci", Recorder(), issuer=None, subject=None, claims=(), may="read")
+        jobs.admit(
+            node.url, name, "ci", Recorder(), issuer=None, subject=None, claims=(), may="read"
+        )
     jobs.job(node.url, name, Recorder(), "deploy", off=True)
     assert "jobs" not in node.record(name)
 
@@ -384,10 +478,14 @@ def test_a_revocation_warns_if_it_changes_nothing_or_leaves_other_access(node: A
         ("release/*", False, []),
     ],
 )
-def test_overlapping_protection_rules_are_reported(node: AccessNode, pattern: str, off: bool, said: list[str]) -> None:
+def test_overlapping_protection_rules_are_reported(
+    node: AccessNode, pattern: str, off: bool, said: list[str]
+) -> None:
     node.answer("GET /repos/alice/project", 200, {"head": "refs/heads/main"})
     output = Recorder()
-    protect.protect(node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off)
+    protect.protect(
+        node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off
+    )
     assert [line.partition(";")[0] for line in output.said] == said
 
 
@@ -398,23 +496,54 @@ def test_the_log_describes_each_change_in_words(node: AccessNode, capsys: Captur
     def change(record: str, before: Any, after: Any, problem: str = "") -> dict[str, Any]:
         at = "2027-06-01T08:15:30.123000Z"
         actor = "ada/laptop"
-        return {"at": at, "actor": actor, "record": record, "before": before, "after": after, "problem": problem}
+        return {
+            "at": at,
+            "actor": actor,
+            "record": record,
+            "before": before,
+            "after": after,
+            "problem": problem,
+        }
 
     token = {"sha256": "1", "may": "all", "ends": "2027-06-01"}
     new = {"sha256": "2"}
     job = {"issuer": "github", "sub": "repo:octo/web"}
     last = [
-        change("bob", {"kind": "user"}, {"kind": "user", "admin": True, "tokens": {"ci": token, "pc": {"sha256": "1"}}}),
-        change("bob", {"kind": "user", "tokens": {"pc": {"sha256": "1"}}}, {"kind": "user", "tokens": {"pc": new}}),
-        change("acme/web", {"grants": {"bob": "read", "eve": "read"}}, {"grants": {"bob": "write"}, "protect": {"HEAD": {}}}),
-        change("acme/web", {"jobs": {"ci": job}}, {"jobs": {"ci": {**job, "claims": {"event": "push"}}}}),
-        change("acme/web", {}, {"tokens": {"ci": {}}}),  # token hashes are shown only to cluster admins
+        change(
+            "bob",
+            {"kind": "user"},
+            {"kind": "user", "admin": True, "tokens": {"ci": token, "pc": {"sha256": "1"}}},
+        ),
+        change(
+            "bob",
+            {"kind": "user", "tokens": {"pc": {"sha256": "1"}}},
+            {"kind": "user", "tokens": {"pc": new}},
+        ),
+        change(
+            "acme/web",
+            {"grants": {"bob": "read", "eve": "read"}},
+            {"grants": {"bob": "write"}, "protect": {"HEAD": {}}},
+        ),
+        change(
+            "acme/web",
+            {"jobs": {"ci": job}},
+            {"jobs": {"ci": {**job, "claims": {"event": "push"}}}},
+        ),
+        # Token hashes are shown only to cluster admins.
+        change("acme/web", {}, {"tokens": {"ci": {}}}),
         change("eve", {"kind": "user"}, {"kind": "removed"}),
         change("dave", None, None, "the record is missing"),
     ]
     link = '</access/log?since=1&limit=100&account=bob>; rel="next"'
-    node.answer("GET /access/log?account=bob", 200, {"changes": [change("bob", None, {"kind": "user"})], "next": 1}, Link=link)
-    node.answer("GET /access/log?since=1&limit=100&account=bob", 200, {"changes": last, "next": None})
+    node.answer(
+        "GET /access/log?account=bob",
+        200,
+        {"changes": [change("bob", None, {"kind": "user"})], "next": 1},
+        Link=link,
+    )
+    node.answer(
+        "GET /access/log?since=1&limit=100&account=bob", 200, {"changes": last, "next": None}
+    )
     assert len(log.show(node.url, "bob", Output())) == 8
     lines = [line.rstrip() for line in capsys.readouterr().out.splitlines()]
     assert lines[1] == "2027-06-01 08:15:30  ada/laptop  bob       added a user"
@@ -436,7 +565,9 @@ def test_the_log_describes_each_change_in_words(node: AccessNode, capsys: Captur
 # ---------------------------------------------------------------- export and import
 
 
-def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture, tmp_path: Path) -> None:
+def test_an_import_restores_what_was_exported(
+    node: AccessNode, capsys: Capture, tmp_path: Path
+) -> None:
     transfer.export(node.url)
     file = tmp_path / "access.json"
     file.write_text(capsys.readouterr().out)
@@ -448,7 +579,9 @@ def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture,
     capsys.readouterr()
     transfer.import_(node.url, file, Output(), yes=False)
     assert {name: node.record(name) for name in WORLD} != before, "a dry run changes nothing"
-    assert ["eve", "–", "removed"] in [line.split() for line in capsys.readouterr().out.splitlines()]
+    assert ["eve", "–", "removed"] in [
+        line.split() for line in capsys.readouterr().out.splitlines()
+    ]
     transfer.import_(node.url, file, Recorder(), yes=True)
     assert {name: node.record(name) for name in WORLD} == before
     assert node.record("eve") == {"kind": "removed"}
@@ -457,7 +590,8 @@ def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture,
 def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
     node: AccessNode, capsys: Capture, tmp_path: Path
 ) -> None:
-    """After a restore, the file may mention a repository that is gone. The import must still disable users."""
+    """After a restore, the file may mention a repository that is gone.
+    The import must still disable users."""
     wanted = {
         **WORLD,
         "bob": {**user("bob"), "disabled": True},
@@ -475,13 +609,20 @@ def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
     transfer.import_(node.url, tmp_path / "file", output, yes=True)
     assert node.record("bob")["disabled"]
     assert node.record("carol") == {"kind": "removed"}
-    assert node.record("alice/project") == {"grants": {"bob": "write"}, "protect": {"refs/heads/x": {"push": ("bob",)}}}
+    assert node.record("alice/project") == {
+        "grants": {"bob": "write"},
+        "protect": {"refs/heads/x": {"push": ("bob",)}},
+    }
     assert all(words in output.said[0] for words in ("skipped", ": carol, gone/away"))
-    assert len([each for each in node.asked if each.method == "PATCH" and b"bob" in each.body]) == 1, "all of it, or nothing"
+    assert (
+        len([each for each in node.asked if each.method == "PATCH" and b"bob" in each.body]) == 1
+    ), "all of it, or nothing"
 
 
 @pytest.mark.parametrize("yes", [False, True])
-@pytest.mark.parametrize("mistake", [{"bob": user("bob", disabeld=True)}, {"acme": group(bbo="read")}])
+@pytest.mark.parametrize(
+    "mistake", [{"bob": user("bob", disabeld=True)}, {"acme": group(bbo="read")}]
+)
 def test_importing_an_invalid_file_changes_nothing(
     node: AccessNode, tmp_path: Path, mistake: dict[str, Any], yes: bool
 ) -> None:
@@ -492,11 +633,19 @@ def test_importing_an_invalid_file_changes_nothing(
     assert node.record("bob")["disabled"]
 
 
-def test_the_first_step_of_a_large_import_only_removes_rights(node: AccessNode, tmp_path: Path) -> None:
-    bob = {"disabled": True, "admin": True, "tokens": {"write": {"may": "read", "ends": "2027-01-01"}}}
+def test_the_first_step_of_a_large_import_only_removes_rights(
+    node: AccessNode, tmp_path: Path
+) -> None:
+    bob = {
+        "disabled": True,
+        "admin": True,
+        "tokens": {"write": {"may": "read", "ends": "2027-01-01"}},
+    }
     project = {"archived": True, "protect": {"refs/heads/x": {}}, "grants": {"ada": "read"}}
     change(node.url, {"bob": bob, "alice/project": project}, "", check_with="")
-    (tmp_path / "file").write_text(json.dumps(WORLD | {f"p{number}": {"kind": "user"} for number in range(500)}))
+    (tmp_path / "file").write_text(
+        json.dumps(WORLD | {f"p{number}": {"kind": "user"} for number in range(500)})
+    )
     node.asked.clear()
     transfer.import_(node.url, tmp_path / "file", Recorder(), yes=True)
     first = next(json.loads(each.body) for each in node.asked if each.method == "PATCH")
@@ -504,7 +653,9 @@ def test_the_first_step_of_a_large_import_only_removes_rights(node: AccessNode, 
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"ada": 3}'])
-def test_importing_a_file_without_records_is_refused(node: AccessNode, tmp_path: Path, text: str) -> None:
+def test_importing_a_file_without_records_is_refused(
+    node: AccessNode, tmp_path: Path, text: str
+) -> None:
     (tmp_path / "file").write_text(text)
     with refused(Exit.USAGE, "gitquorum access export"):
         transfer.import_(node.url, tmp_path / "file", Recorder(), yes=True)
@@ -512,15 +663,22 @@ def test_importing_a_file_without_records_is_refused(node: AccessNode, tmp_path:
 
 
 def test_export_requires_access_to_all_records(node: AccessNode) -> None:
-    node.answer("GET /whoami", 200, {"name": "bob/laptop", "account": "bob", "cluster_admin": False})
+    node.answer(
+        "GET /whoami", 200, {"name": "bob/laptop", "account": "bob", "cluster_admin": False}
+    )
     with refused(Exit.FAILED, "bob/laptop cannot see all records"):
         transfer.export(node.url)
 
 
 @pytest.mark.slow
-def test_a_large_import_is_sent_in_batches_in_dependency_order(node: AccessNode, tmp_path: Path) -> None:
+def test_a_large_import_is_sent_in_batches_in_dependency_order(
+    node: AccessNode, tmp_path: Path
+) -> None:
     people: dict[str, Any] = {f"p{number:038}": {"kind": "user"} for number in range(600)}
-    wanted = {"alice/project": {"grants": dict.fromkeys(people, "read")}, "all-of-us": group(**dict.fromkeys(people, "read"))}
+    wanted = {
+        "alice/project": {"grants": dict.fromkeys(people, "read")},
+        "all-of-us": group(**dict.fromkeys(people, "read")),
+    }
     (tmp_path / "file").write_text(json.dumps({**wanted, **people, "ada": user("ada", admin=True)}))
     transfer.import_(node.url, tmp_path / "file", Recorder(), yes=True)
     assert len(node.record("all-of-us")["members"]) == 600

@@ -1,4 +1,5 @@
-"""Tests ``gitquorum audit`` after handovers and a rename. One node joined later and is missing from the ``members`` setting."""
+"""Tests ``gitquorum audit`` after handovers and a rename.
+One node joined later and is missing from the ``members`` setting."""
 
 import asyncio
 import json
@@ -31,7 +32,9 @@ async def live(recorded):
         await cluster.settle(2)
         for key in ("bob/later", "bob/web", ACCESS_REPOSITORY.key):
             recorded.entries += await cluster[A].journal.history(key, 0, 100)
-        wanted = set().union(*(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries))
+        wanted = set().union(
+            *(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries)
+        )
         recorded.blobs = await cluster[A].store.reader.read_blobs(str(ACCESS_REPOSITORY), wanted)
         recorded.config = cluster.config(A)
         recorded.joined, recorded.nodes = cluster.config("node-4"), cluster[A].runtime.nodes.current
@@ -51,19 +54,27 @@ def test_the_audit_verifies_history_across_handovers(recorded, tmp_path, capsys)
     result = json.loads(printed.out)
     assert result["disk"]["elsewhere"] == ["bob/elsewhere"]
     assert "does not store bob/elsewhere" in printed.err
-    assert [each["change"].split(",")[0] for each in result["changes"] if each["what"] == f"node {B}"] == [
+    assert [
+        each["change"].split(",")[0] for each in result["changes"] if each["what"] == f"node {B}"
+    ] == [
         "active",
         "draining",
         "removed",
     ]
-    first, *_, handover, last = (each["change"] for each in lines(recorded, tmp_path, capsys, repository="bob/site"))
+    first, *_, handover, last = (
+        each["change"] for each in lines(recorded, tmp_path, capsys, repository="bob/site")
+    )
     assert first == "created"
     assert last == "renamed: bob/web → bob/site"
     assert handover.endswith("→ node-1 node-3 node-4")
 
 
-@pytest.mark.parametrize(("damage", "proven"), [(lambda _: None, True), (lambda each: replace(each, votes=()), False)])
-def test_the_audit_accepts_new_voters_only_if_the_handover_has_a_valid_certificate(recorded, tmp_path, capsys, damage, proven):
+@pytest.mark.parametrize(
+    ("damage", "proven"), [(lambda _: None, True), (lambda each: replace(each, votes=()), False)]
+)
+def test_the_audit_accepts_new_voters_only_if_the_handover_has_a_valid_certificate(
+    recorded, tmp_path, capsys, damage, proven
+):
     entries = [
         replace(each, certificate=damage(each.certificate))
         if each.change.handover and each.change.repository == "bob/web"
@@ -71,14 +82,26 @@ def test_the_audit_accepts_new_voters_only_if_the_handover_has_a_valid_certifica
         for each in recorded.entries
     ]
     asyncio.run(keep(entries, tmp_path))
-    problems = [each["problem"] for each in lines(recorded, tmp_path, capsys, repository="bob/site")]
+    problems = [
+        each["problem"] for each in lines(recorded, tmp_path, capsys, repository="bob/site")
+    ]
     assert [not problem for problem in problems] == [True, *[proven] * (len(problems) - 1)]
 
 
-@pytest.mark.parametrize(("first", "joined", "proven"), [(0, False, True), (2, True, True), (2, False, False)])
-def test_the_audit_does_not_trust_founder_keys_read_from_the_audited_disk(recorded, tmp_path, first, joined, proven):
+@pytest.mark.parametrize(
+    ("first", "joined", "proven"), [(0, False, True), (2, True, True), (2, False, False)]
+)
+def test_the_audit_does_not_trust_founder_keys_read_from_the_audited_disk(
+    recorded, tmp_path, first, joined, proven
+):
     asyncio.run(keep(recorded.entries, tmp_path))
-    config = Config(**{**dict(recorded.joined), "members": recorded.joined.members[first:], "existing_cluster": joined})
+    config = Config(
+        **{
+            **dict(recorded.joined),
+            "members": recorded.joined.members[first:],
+            "existing_cluster": joined,
+        }
+    )
     proofs = proofs_for(config, recorded.nodes)
     with copied(tmp_path) as db:
         proofs.read_lists(db, lambda oids: recorded.blobs)

@@ -22,7 +22,8 @@ NAMES = ("bob", "rob", "bo")
 
 @simulated
 async def live(recorded):
-    """Renames bob twice and then back to his second name. He pushes and edits his repository under each name."""
+    """Renames bob twice and then back to his second name.
+    He pushes and edits his repository under each name."""
     async with InProcessCluster((A,), access="tokens") as cluster:
         service = cluster[A].service
         bob = Credential.of("bob-all")
@@ -36,7 +37,9 @@ async def live(recorded):
         await asyncio.sleep(1)
         for key in (ACCESS_REPOSITORY.key, "bob/web"):
             recorded.entries += await cluster[A].journal.history(key, 0, 100)
-        wanted = set().union(*(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries))
+        wanted = set().union(
+            *(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries)
+        )
         recorded.blobs = await cluster[A].store.reader.read_blobs(str(ACCESS_REPOSITORY), wanted)
         recorded.config = cluster.config(A)
 
@@ -56,10 +59,18 @@ def disk(recorded, tmp_path):
 
 @pytest.mark.parametrize("name", NAMES)
 def test_each_name_selects_the_changes_under_all_names(recorded, disk, capsys, name):
-    pushes = [each for each in lines(recorded, disk, capsys, account=name) if each["what"].startswith("refs/")]
-    assert [(each["who"], each["name"]) for each in pushes] == [(f"{each}/all", "rob/web") for each in NAMES]
+    pushes = [
+        each
+        for each in lines(recorded, disk, capsys, account=name)
+        if each["what"].startswith("refs/")
+    ]
+    assert [(each["who"], each["name"]) for each in pushes] == [
+        (f"{each}/all", "rob/web") for each in NAMES
+    ]
     changes = [each["change"] for each in lines(recorded, disk, capsys, repository=f"{name}/web")]
-    assert {"first settings; about: by bob", "about: by bob → by rob", "about: by rob → by bo"} <= {*changes}
+    assert {"first settings; about: by bob", "about: by bob → by rob", "about: by rob → by bo"} <= {
+        *changes
+    }
 
 
 def test_the_audit_says_which_names_an_account_had(recorded, disk, capsys):

@@ -1,4 +1,5 @@
-"""Tests ``gitquorum drill`` with fake nodes and faults: its preconditions, its cleanup, and its interpretation of results."""
+"""Tests ``gitquorum drill`` with fake nodes and faults: its preconditions, its cleanup, and its
+interpretation of results."""
 
 import os
 import signal
@@ -31,7 +32,13 @@ from tests.support.fakes.command_cluster import Recorder
 from tests.support.waiting import wait
 
 
-def pushed(node: str = "n", fate: Fate = Fate.ACKNOWLEDGED, txn: str = "", new: str = "a" * 40, at: float = 1.0) -> Pushed:
+def pushed(
+    node: str = "n",
+    fate: Fate = Fate.ACKNOWLEDGED,
+    txn: str = "",
+    new: str = "a" * 40,
+    at: float = 1.0,
+) -> Pushed:
     return Pushed(node, "refs/heads/x", ZERO, new, at, at + 0.1, fate, txn)
 
 
@@ -47,8 +54,16 @@ def report(line: bytes, remark: bytes = b"") -> bytes:
 @pytest.mark.parametrize(
     ("body", "fate"),
     [
-        (report(b"ok refs/heads/x\n", b"gitquorum: version 2 committed on 3/3 (quorum 2) tx tx-1-2"), Fate.ACKNOWLEDGED),
-        (report(b"ng refs/heads/x outcome unknown, transaction tx-9; it is being settled\n"), Fate.UNKNOWN),
+        (
+            report(
+                b"ok refs/heads/x\n", b"gitquorum: version 2 committed on 3/3 (quorum 2) tx tx-1-2"
+            ),
+            Fate.ACKNOWLEDGED,
+        ),
+        (
+            report(b"ng refs/heads/x outcome unknown, transaction tx-9; it is being settled\n"),
+            Fate.UNKNOWN,
+        ),
         (report(b"ng refs/heads/x quorum not reached (1/2)\n"), Fate.REFUSED),
         (report(b"ng refs/heads/x\n"), Fate.REFUSED),
         (report(b"ok refs/heads/x\n")[:-14], Fate.UNKNOWN),
@@ -56,7 +71,9 @@ def report(line: bytes, remark: bytes = b"") -> bytes:
         (b"zzzz", Fate.UNKNOWN),
     ],
 )
-def test_the_push_outcome_is_parsed_from_a_complete_or_truncated_report(body: bytes, fate: Fate) -> None:
+def test_the_push_outcome_is_parsed_from_a_complete_or_truncated_report(
+    body: bytes, fate: Fate
+) -> None:
     assert meaning(body)[0] is fate
 
 
@@ -82,7 +99,9 @@ def test_the_outcome_of_a_push_is_unknown_only_if_the_push_was_sent(sent: bool) 
         else:
             listener.close()
         oid, pack = commit(ZERO, "x\n")
-        done = Client("n", f"http://127.0.0.1:{port}", "a/b", 5).push("refs/heads/x", ZERO, oid, pack)
+        done = Client("n", f"http://127.0.0.1:{port}", "a/b", 5).push(
+            "refs/heads/x", ZERO, oid, pack
+        )
     assert done.fate is (Fate.UNKNOWN if sent else Fate.UNREACHABLE)
 
 
@@ -109,7 +128,11 @@ def test_the_drill_pushes_to_a_new_branch_after_an_unknown_outcome() -> None:
     lane = Lane([client], "b", on_push=told.append)  # type: ignore[list-item]
     made = [lane.once() for _ in range(5)]
     first = made[0].new
-    assert client.seen[:3] == [("refs/heads/b", ZERO), ("refs/heads/b", first), ("refs/heads/b", first)]
+    assert client.seen[:3] == [
+        ("refs/heads/b", ZERO),
+        ("refs/heads/b", first),
+        ("refs/heads/b", first),
+    ]
     assert client.seen[3] == ("refs/heads/b-2", ZERO)
     assert client.seen[4] == ("refs/heads/b-2", made[3].new)
     assert told == made
@@ -129,7 +152,9 @@ class Scene:
     pushes: list[Pushed] = field(default_factory=list)
 
     def pushes_since(self, moment: float, *nodes: str) -> list[Pushed]:
-        return [each for each in list(self.pushes) if each.node in nodes and each.began_at >= moment]
+        return [
+            each for each in list(self.pushes) if each.node in nodes and each.began_at >= moment
+        ]
 
 
 class Told:
@@ -150,10 +175,15 @@ class Told:
             raise CommandError("it does not work")
 
     def end(self) -> None:
-        """Waits until both lanes have pushed during the fault, because a stall can use up the whole hold time."""
+        """Waits until both lanes have pushed during the fault, because a stall can use up the whole
+        hold time."""
         now = time.monotonic()
         since = self._scene.pushes_since
-        wait(lambda: since(now, "node-1") and len(since(now, "node-2", "node-3")) > 5, what="both lanes push", pause_s=0.005)
+        wait(
+            lambda: since(now, "node-1") and len(since(now, "node-2", "node-3")) > 5,
+            what="both lanes push",
+            pause_s=0.005,
+        )
         self._scene.log.append("end")
         self._scene.fates.pop("node-1", None)
 
@@ -167,13 +197,21 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
             began_at = time.monotonic()
             time.sleep(0.002)
             fate = scene.fates.get(self.node, Fate.ACKNOWLEDGED)
-            done = Pushed(self.node, ref, old, new, began_at, time.monotonic(), fate, reason="as told")
+            done = Pushed(
+                self.node, ref, old, new, began_at, time.monotonic(), fate, reason="as told"
+            )
             scene.pushes.append(done)
             return done
 
-    monkeypatch.setattr(drill_round, "_client", lambda target, repository: FakeClient(target.id, []))
-    monkeypatch.setattr(drill_round, "version_of", lambda target, repository: scene.versions.get(target.id, 7))
-    monkeypatch.setattr(drill_round, "all_equal", lambda targets, repository, timeout_s=0.0: scene.equal)
+    monkeypatch.setattr(
+        drill_round, "_client", lambda target, repository: FakeClient(target.id, [])
+    )
+    monkeypatch.setattr(
+        drill_round, "version_of", lambda target, repository: scene.versions.get(target.id, 7)
+    )
+    monkeypatch.setattr(
+        drill_round, "all_equal", lambda targets, repository, timeout_s=0.0: scene.equal
+    )
     monkeypatch.setattr(drill_round, "BEFORE_S", 0.02)
     monkeypatch.setattr(drill_round, "AFTER_S", 0.02)
     monkeypatch.setattr(drill_round, "CURRENT_TIMEOUT_S", 0.2)
@@ -186,7 +224,9 @@ OTHERS = (Target("node-2", "http://2"), Target("node-3", "http://3"))
 
 def go(scene: Scene, fault: Fault | None = None, **changes: Any) -> Round:
     limits = replace(DrillLimits(), **changes)
-    return run_round(fault or Told(scene), OTHERS, "a/b", "r", hold_s=0.1, limits=limits, say=lambda line: None)
+    return run_round(
+        fault or Told(scene), OTHERS, "a/b", "r", hold_s=0.1, limits=limits, say=lambda line: None
+    )
 
 
 def test_a_drill_round_passes_if_nothing_goes_wrong(scene: Scene) -> None:
@@ -222,9 +262,14 @@ def test_a_drill_round_fails_if_a_healthy_node_refuses_pushes(scene: Scene) -> N
 
 @pytest.mark.parametrize(
     ("change", "problem"),
-    [({"versions": {"node-1": 3}}, "was not current"), ({"equal": False}, "the replicas are not equal")],
+    [
+        ({"versions": {"node-1": 3}}, "was not current"),
+        ({"equal": False}, "the replicas are not equal"),
+    ],
 )
-def test_a_drill_round_fails_if_the_node_stays_down_or_has_diverged(scene: Scene, change: dict[str, Any], problem: str) -> None:
+def test_a_drill_round_fails_if_the_node_stays_down_or_has_diverged(
+    scene: Scene, change: dict[str, Any], problem: str
+) -> None:
     for name, value in change.items():
         setattr(scene, name, value)
     seen = go(scene)
@@ -245,7 +290,9 @@ def test_a_drill_round_fails_if_the_outcome_of_a_push_stays_unknown(scene: Scene
 
 
 @pytest.mark.parametrize("error", [CommandError("it does not work"), KeyboardInterrupt()])
-def test_a_fault_is_undone_after_any_exception(scene: Scene, monkeypatch: pytest.MonkeyPatch, error: BaseException) -> None:
+def test_a_fault_is_undone_after_any_exception(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, error: BaseException
+) -> None:
     if isinstance(error, CommandError):
         with pytest.raises(CommandError, match="does not work"):
             go(scene, Told(scene, fails=True))
@@ -260,7 +307,9 @@ def test_a_fault_is_undone_after_any_exception(scene: Scene, monkeypatch: pytest
     assert scene.log == ["begin", "end"]
 
 
-def test_no_fault_is_injected_if_pushes_already_fail(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_fault_is_injected_if_pushes_already_fail(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(drill_round, "FIRST_PUSH_TIMEOUT_S", 0.5)
     scene.fates = {"node-2": Fate.REFUSED, "node-3": Fate.REFUSED}
     with pytest.raises(CommandError, match="before the fault"):
@@ -285,10 +334,14 @@ class Ledger:
             return True
 
         monkeypatch.setattr(drill_doubts.NodeHistory, "read", read)
-        monkeypatch.setattr(Doubts, "_reported_outcome", lambda doubts, txn: self.outcomes.get(txn, ""))
+        monkeypatch.setattr(
+            Doubts, "_reported_outcome", lambda doubts, txn: self.outcomes.get(txn, "")
+        )
 
 
-def test_a_push_outcome_is_resolved_from_history_or_its_transaction_record(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_outcome_is_resolved_from_history_or_its_transaction_record(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     ledger = Ledger(monkeypatch)
     doubts = Doubts(OTHERS, "a/b")
     doubts.add(pushed(fate=Fate.UNKNOWN, new="b" * 40))
@@ -302,7 +355,9 @@ def test_a_push_outcome_is_resolved_from_history_or_its_transaction_record(monke
     assert [doubt.outcome for doubt in doubts.all()] == ["committed", "aborted", ""]
 
 
-def test_a_push_sent_to_a_dead_node_counts_as_uncommitted_two_versions_later(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_sent_to_a_dead_node_counts_as_uncommitted_two_versions_later(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     ledger = Ledger(monkeypatch)
     for forgotten, expected in (("n", "never committed"), ("", "")):
         ledger.version = 5
@@ -317,7 +372,9 @@ def test_a_push_sent_to_a_dead_node_counts_as_uncommitted_two_versions_later(mon
         assert doubts.all()[0].outcome == expected
 
 
-def test_a_push_presumed_lost_is_reported_as_committed_if_it_appears_later(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_presumed_lost_is_reported_as_committed_if_it_appears_later(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     ledger = Ledger(monkeypatch)
     doubts = Doubts(OTHERS, "a/b", "n")
     push = pushed(fate=Fate.UNKNOWN)
@@ -332,7 +389,9 @@ def test_a_push_presumed_lost_is_reported_as_committed_if_it_appears_later(monke
     assert [doubt.outcome for doubt in doubts.close(True)] == ["committed"]
 
 
-def test_an_unresolved_push_counts_as_uncommitted_only_if_all_replicas_agree(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unresolved_push_counts_as_uncommitted_only_if_all_replicas_agree(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     Ledger(monkeypatch)
     for equal, expected in ((True, "never committed"), (False, "")):
         doubts = Doubts(OTHERS, "a/b")
@@ -346,7 +405,12 @@ def test_an_unresolved_push_counts_as_uncommitted_only_if_all_replicas_agree(mon
 
 @pytest.mark.parametrize(
     ("arguments", "word"),
-    [((None, "kill,bomb", 5), "bomb"), ((0, None, 5), "--rounds"), ((101, None, 5), "--rounds"), ((1, None, 51), "--hold")],
+    [
+        ((None, "kill,bomb", 5), "bomb"),
+        ((0, None, 5), "--rounds"),
+        ((101, None, 5), "--rounds"),
+        ((1, None, 51), "--hold"),
+    ],
 )
 def test_an_invalid_plan_is_refused(arguments: tuple[Any, ...], word: str) -> None:
     with refused(Exit.USAGE, word):
@@ -360,8 +424,12 @@ def test_no_fault_is_injected_into_a_remote_or_unreachable_node() -> None:
     assert "does not answer" in why_not("partition", target)
 
 
-def test_an_unsupported_fault_is_skipped_unless_explicitly_requested(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(drill, "why_not", lambda kind, target: "no token" if kind == "partition" else "")
+def test_an_unsupported_fault_is_skipped_unless_explicitly_requested(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(
+        drill, "why_not", lambda kind, target: "no token" if kind == "partition" else ""
+    )
     assert drill._possible(OTHERS, ()) == (["kill", "pause"], {"partition": "no token"})
     with refused(Exit.USAGE, "partition.*no token"):
         drill._possible(OTHERS, ("partition",))
@@ -380,7 +448,9 @@ AWAY = [{"node_id": "node-2", "state": "suspected"}, HERE[1]]
         (200, {"peers": HERE[:1]}, "has 1 peers"),
     ],
 )
-def test_a_drill_refuses_to_run_on_an_unhealthy_cluster(ready: int, health: dict[str, Any], word: str) -> None:
+def test_a_drill_refuses_to_run_on_an_unhealthy_cluster(
+    ready: int, health: dict[str, Any], word: str
+) -> None:
     with node(ready, health) as url:
         targets = [Target(f"node-{number}", url) for number in (1, 2, 3)]
         asked: list[str] = []
@@ -390,17 +460,31 @@ def test_a_drill_refuses_to_run_on_an_unhealthy_cluster(ready: int, health: dict
             return True
 
         with refused(Exit.UNAVAILABLE, word):
-            drill.drill(Home(Path("/nonexistent/drill")), targets, drill.Plan(), Recorder(), confirm)
+            drill.drill(
+                Home(Path("/nonexistent/drill")), targets, drill.Plan(), Recorder(), confirm
+            )
         assert not asked
 
 
 def test_a_drill_needs_three_nodes_and_a_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(CommandError, match="three nodes"):
-        drill.drill(Home(Path("/nonexistent/drill")), OTHERS, drill.Plan(), Recorder(), lambda question: True)
+        drill.drill(
+            Home(Path("/nonexistent/drill")),
+            OTHERS,
+            drill.Plan(),
+            Recorder(),
+            lambda question: True,
+        )
     monkeypatch.setattr(drill, "_check_well", lambda targets, timeout_s: None)
     monkeypatch.setattr(drill, "why_not", lambda kind, target: "")
     with pytest.raises(CommandError, match="nothing was done"):
-        drill.drill(Home(Path("/nonexistent/drill")), (*OTHERS, *OTHERS), drill.Plan(), Recorder(), lambda question: False)
+        drill.drill(
+            Home(Path("/nonexistent/drill")),
+            (*OTHERS, *OTHERS),
+            drill.Plan(),
+            Recorder(),
+            lambda question: False,
+        )
 
 
 def test_only_one_drill_runs_at_a_time(tmp_path: Path) -> None:
@@ -440,7 +524,10 @@ def test_ctrl_c_is_deferred_until_the_fault_is_undone(monkeypatch: pytest.Monkey
     undone: list[str] = []
 
     def interrupted(
-        fault: Fault, *_: Any, undoing: Callable[[], AbstractContextManager[None]] = nullcontext, **__: Any
+        fault: Fault,
+        *_: Any,
+        undoing: Callable[[], AbstractContextManager[None]] = nullcontext,
+        **__: Any,
     ) -> Round:
         with undoing():
             os.kill(os.getpid(), signal.SIGINT)
@@ -453,7 +540,13 @@ def test_ctrl_c_is_deferred_until_the_fault_is_undone(monkeypatch: pytest.Monkey
     monkeypatch.setattr(drill, "run_round", interrupted)
     targets = (*OTHERS, Target("node-1", "http://1"))
     with pytest.raises(CommandError, match="the fault was undone"):
-        drill.drill(Home(Path("/nonexistent/drill")), targets, drill.Plan(), Recorder(), lambda question: True)
+        drill.drill(
+            Home(Path("/nonexistent/drill")),
+            targets,
+            drill.Plan(),
+            Recorder(),
+            lambda question: True,
+        )
     assert undone == ["kill"]
 
 
@@ -480,7 +573,9 @@ class Serving:
                 return None
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self._thread = threading.Thread(target=self._server.serve_forever, args=(0.02,), daemon=True)
+        self._thread = threading.Thread(
+            target=self._server.serve_forever, args=(0.02,), daemon=True
+        )
 
     def __enter__(self) -> str:
         self._thread.start()

@@ -1,4 +1,5 @@
-"""How the broker is chosen and written to the nodes' configuration. Docker is faked by a script that records its calls."""
+"""How the broker is chosen and written to the nodes' configuration.
+Docker is faked by a script that records its calls."""
 
 import socket
 import tarfile
@@ -42,7 +43,9 @@ def greeting() -> Iterator[tuple[int, list[bytes]]]:
                     return
                 with peer:
                     seen.append(peer.recv(8))
-                    peer.sendall(b"\x01\x00\x00\x00\x00\x01\xf0\x00\x0a\x00\x0a" if seen[-1] else b"")
+                    peer.sendall(
+                        b"\x01\x00\x00\x00\x00\x01\xf0\x00\x0a\x00\x0a" if seen[-1] else b""
+                    )
 
         thread = threading.Thread(target=serve)
         thread.start()
@@ -62,10 +65,14 @@ def rabbitmq_at(monkeypatch: pytest.MonkeyPatch, start: Endpoints | RabbitmqRefu
         return start
 
     monkeypatch.setattr(PrivateRabbitmq, "start", started)
-    monkeypatch.setattr(brokers, "server_script", lambda: Path("/usr/lib/rabbitmq/bin/rabbitmq-server"))
+    monkeypatch.setattr(
+        brokers, "server_script", lambda: Path("/usr/lib/rabbitmq/bin/rabbitmq-server")
+    )
 
 
-def test_a_locally_installed_rabbitmq_is_preferred(home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_locally_installed_rabbitmq_is_preferred(
+    home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     rabbitmq_at(monkeypatch, Endpoints(5001, 5002, 1))
     chosen = brokers.choose(home, cluster, "auto", Recorder())
     assert chosen.broker.kind == "local"
@@ -74,7 +81,10 @@ def test_a_locally_installed_rabbitmq_is_preferred(home: Home, cluster: Cluster,
     words = brokers.passwords(home, cluster)
     assert len(set(words.values())) == 3
     for node in cluster.nodes:
-        assert Config.from_file(node.config).amqp_url == f"amqp://{node.id}:{words[node.id]}@127.0.0.1:5001/gitquorum"
+        assert (
+            Config.from_file(node.config).amqp_url
+            == f"amqp://{node.id}:{words[node.id]}@127.0.0.1:5001/gitquorum"
+        )
 
 
 def test_a_broker_that_does_not_start_is_skipped_with_a_message(
@@ -108,14 +118,20 @@ def test_a_cluster_starts_even_if_its_previous_broker_is_unreachable(home, clust
     assert sum("messages go over HTTP" in line for line in output.said) == 2
 
 
-def test_without_any_broker_the_direct_transport_is_used(home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_any_broker_the_direct_transport_is_used(
+    home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(brokers, "server_script", lambda: None)
     no_docker(monkeypatch)
-    assert brokers.choose(home, cluster, "auto", Recorder()).broker == BrokerChoice("direct", "auto")
+    assert brokers.choose(home, cluster, "auto", Recorder()).broker == BrokerChoice(
+        "direct", "auto"
+    )
     assert Config.from_file(cluster.nodes[0].config).transport == "direct"
 
 
-def test_a_broker_url_is_passed_to_every_node(home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]) -> None:
+def test_a_broker_url_is_passed_to_every_node(
+    home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]
+) -> None:
     port, seen = greeting
     url = f"amqp://app:secret@127.0.0.1:{port}/team"
     chosen = brokers.choose(home, cluster, url, Recorder())
@@ -136,7 +152,9 @@ def test_a_broker_list_is_accepted_if_one_address_is_reachable(
     assert {Config.from_file(node.config).amqp_url for node in cluster.nodes} == {urls}
     assert brokers.broker_of(home, chosen).running()
     with refused(Exit.UNAVAILABLE, f"127.0.0.1:{dead} or 127.0.0.1:{dead}"):
-        brokers.choose(home, cluster, f"amqp://a:b@127.0.0.1:{dead}/,amqp://a:b@127.0.0.1:{dead}/", Recorder())
+        brokers.choose(
+            home, cluster, f"amqp://a:b@127.0.0.1:{dead}/,amqp://a:b@127.0.0.1:{dead}/", Recorder()
+        )
 
 
 def test_a_broker_url_is_refused_if_its_user_is_a_node_name(
@@ -146,7 +164,9 @@ def test_a_broker_url_is_refused_if_its_user_is_a_node_name(
         brokers.choose(home, cluster, f"amqp://node-1:x@127.0.0.1:{greeting[0]}/", Recorder())
 
 
-def test_a_url_without_a_running_broker_is_reported_as_unavailable(home: Home, cluster: Cluster) -> None:
+def test_a_url_without_a_running_broker_is_reported_as_unavailable(
+    home: Home, cluster: Cluster
+) -> None:
     port = sockets.free_ports(1)[0]
     with refused(Exit.UNAVAILABLE, f"127.0.0.1:{port}"):
         brokers.choose(home, cluster, f"amqp://a:b@127.0.0.1:{port}/", Recorder())
@@ -184,40 +204,74 @@ def fake_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str) ->
     return calls
 
 
-def test_docker_without_a_running_engine_counts_as_unavailable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_docker_without_a_running_engine_counts_as_unavailable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     fake_docker(tmp_path, monkeypatch, "echo 'Cannot connect to the Docker daemon' >&2; exit 1")
     assert not docker.engine()
 
 
-def test_the_container_listens_on_loopback_and_loads_the_definitions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_container_listens_on_loopback_and_loads_the_definitions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     copied = tmp_path / "copied.tar"
-    calls = fake_docker(tmp_path, monkeypatch, f"[ $1 != info ] || echo 28.2.2; [ $1 != cp ] || cat >{copied}")
+    calls = fake_docker(
+        tmp_path, monkeypatch, f"[ $1 != info ] || echo 28.2.2; [ $1 != cp ] || cat >{copied}"
+    )
     assert docker.engine()
     box = docker.Container(tmp_path / "broker", "rabbitmq:4.1-management")
     box.create({"vhosts": []}, 5001, 5002)
     said = calls.read_text().splitlines()
     created = next(line for line in said if line.startswith("create"))
-    assert "--publish 127.0.0.1:5001:5672 --publish 127.0.0.1:5002:15672 rabbitmq:4.1-management" in created
+    assert (
+        "--publish 127.0.0.1:5001:5672 --publish 127.0.0.1:5002:15672 rabbitmq:4.1-management"
+        in created
+    )
     assert [line.split()[0] for line in said] == ["info", "rm", "create", "cp", "start"]
     with tarfile.open(copied) as archive:
         files = {entry.name: archive.extractfile(entry) for entry in archive if entry.mode == 0o644}
         read = {name: file.read().decode() for name, file in files.items() if file}
     assert read["etc/rabbitmq/gitquorum.json"] == '{"vhosts": []}'
-    assert "load_definitions = /etc/rabbitmq/gitquorum.json" in read["etc/rabbitmq/conf.d/90-gitquorum.conf"]
+    assert (
+        "load_definitions = /etc/rabbitmq/gitquorum.json"
+        in read["etc/rabbitmq/conf.d/90-gitquorum.conf"]
+    )
 
 
-def test_a_container_is_removed_if_it_fails_to_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    calls = fake_docker(tmp_path, monkeypatch, "[ $1 != start ] || { echo 'port is already allocated' >&2; exit 1; }")
+def test_a_container_is_removed_if_it_fails_to_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls = fake_docker(
+        tmp_path,
+        monkeypatch,
+        "[ $1 != start ] || { echo 'port is already allocated' >&2; exit 1; }",
+    )
     with pytest.raises(CommandError, match="port is already allocated"):
         docker.Container(tmp_path / "broker").create({}, 5001, 5002)
-    assert [line.split()[0] for line in calls.read_text().splitlines()] == ["rm", "create", "cp", "start", "rm"]
+    assert [line.split()[0] for line in calls.read_text().splitlines()] == [
+        "rm",
+        "create",
+        "cp",
+        "start",
+        "rm",
+    ]
 
 
-@pytest.mark.parametrize(("running", "words"), [("false", "exited during startup"), ("true", "does not answer after 0 s")])
+@pytest.mark.parametrize(
+    ("running", "words"),
+    [("false", "exited during startup"), ("true", "does not answer after 0 s")],
+)
 def test_an_unresponsive_container_is_removed_and_its_log_is_shown(
-    home: Home, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: str, words: str
+    home: Home,
+    cluster: Cluster,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    running: str,
+    words: str,
 ) -> None:
-    calls = fake_docker(tmp_path, monkeypatch, f"case $1 in logs) echo BOOT FAILED;; *) echo {running};; esac")
+    calls = fake_docker(
+        tmp_path, monkeypatch, f"case $1 in logs) echo BOOT FAILED;; *) echo {running};; esac"
+    )
     monkeypatch.setattr(docker, "POLL_S", 0)
     monkeypatch.setattr(docker, "START_TIMEOUT_S", 0)
     with pytest.raises(CommandError, match=rf"{words} \(BOOT FAILED\)"):
@@ -225,7 +279,9 @@ def test_an_unresponsive_container_is_removed_and_its_log_is_shown(
     assert calls.read_text().splitlines()[-1].startswith("rm ")
 
 
-def test_docker_error_messages_reach_the_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_docker_error_messages_reach_the_user(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     fake_docker(tmp_path, monkeypatch, "echo 'no such image: rabbitmq:9' >&2; exit 125")
     with pytest.raises(CommandError, match="no such image: rabbitmq:9"):
         docker.Container(tmp_path / "broker").start()

@@ -1,4 +1,5 @@
-"""``gitquorum init --compose`` writes consistent files with restricted permissions, and overwrites nothing."""
+"""``gitquorum init --compose`` writes consistent files with restricted permissions, and overwrites
+nothing."""
 
 import json
 import os
@@ -37,21 +38,34 @@ def everything(project: Path) -> dict[Path, bytes]:
 
 
 def configs(project: Path) -> list[Config]:
-    return [Config.from_file(project / FOLDER / f"node-{number}" / "node.toml") for number in (1, 2, 3)]
+    return [
+        Config.from_file(project / FOLDER / f"node-{number}" / "node.toml") for number in (1, 2, 3)
+    ]
 
 
 def test_all_nodes_can_verify_each_other_and_log_in_to_the_broker(project: Path) -> None:
     made(project, name="berlin")
     words = json.loads((project / FOLDER / "passwords.json").read_text())
     described = json.loads((project / FOLDER / "broker" / "definitions.json").read_text())
-    assert {user["name"] for user in described["users"]} == {"node-1", "node-2", "node-3", "gitquorum-operator"} == set(words)
+    assert (
+        {user["name"] for user in described["users"]}
+        == {"node-1", "node-2", "node-3", "gitquorum-operator"}
+        == set(words)
+    )
     for config in configs(project):
-        assert config.amqp_url == f"amqp://{config.node_id}:{words[config.node_id]}@rabbitmq:5672/gitquorum"
+        assert (
+            config.amqp_url
+            == f"amqp://{config.node_id}:{words[config.node_id]}@rabbitmq:5672/gitquorum"
+        )
         assert config.cluster == "berlin"
         assert config.transport == "amqp"
         assert config.queue_type == "classic"
         assert config.urls[config.me] == f"http://{config.node_id}:3001"
-        Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
+        Keyring(
+            config.me,
+            read_private(config.private_key),
+            {NodeId(m.id): m.public_keys for m in config.members},
+        )
 
 
 def test_secrets_are_stored_in_private_files_instead_of_the_env_file(project: Path) -> None:
@@ -59,11 +73,22 @@ def test_secrets_are_stored_in_private_files_instead_of_the_env_file(project: Pa
     words = json.loads((project / FOLDER / "passwords.json").read_text()).values()
     assert not any(word in (project / ".env").read_text() for word in words)
     assert stat.S_IMODE((project / ".env").stat().st_mode) == 0o644
-    assert not any(word in (project / FOLDER / "broker" / "definitions.json").read_text() for word in words)
+    assert not any(
+        word in (project / FOLDER / "broker" / "definitions.json").read_text() for word in words
+    )
     modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in (project / FOLDER).rglob("*")}
-    assert stat.S_IMODE((project / FOLDER).stat().st_mode) == modes["node-1"] == modes["broker"] == 0o700
-    assert {modes[name] for name in ("key.pem", "node.toml", "passwords.json", "erlang.cookie")} == {0o600}
-    assert {modes[name] for name in ("definitions.json", "rabbitmq.conf")} == {0o644}, "for the broker's user, whoever that is"
+    assert (
+        stat.S_IMODE((project / FOLDER).stat().st_mode)
+        == modes["node-1"]
+        == modes["broker"]
+        == 0o700
+    )
+    assert {
+        modes[name] for name in ("key.pem", "node.toml", "passwords.json", "erlang.cookie")
+    } == {0o600}
+    assert {modes[name] for name in ("definitions.json", "rabbitmq.conf")} == {0o644}, (
+        "for the broker's user, whoever that is"
+    )
 
 
 @pytest.mark.parametrize(("caller", "reader"), [(0, IMAGE_UID), (4711, 4711)])
@@ -72,7 +97,9 @@ def test_the_nodes_run_as_the_owner_of_the_keys_and_never_as_root(
 ) -> None:
     given: dict[str, int] = {}
     monkeypatch.setattr(os, "geteuid", lambda: caller)
-    monkeypatch.setattr(os, "chown", lambda path, uid, gid, follow_symlinks: given.setdefault(str(path), uid))
+    monkeypatch.setattr(
+        os, "chown", lambda path, uid, gid, follow_symlinks: given.setdefault(str(path), uid)
+    )
     made(project)
     assert env(project)["GITQUORUM_UID"] == str(reader)
     own = {str(project / FOLDER / f"node-{number}" / "key.pem") for number in (1, 2, 3)}
@@ -92,14 +119,19 @@ def test_options_that_conflict_with_existing_files_are_reported(project: Path) -
     made(project, images={"RABBITMQ_IMAGE": "mine"})
     before = everything(project)
     output = Recorder()
-    options = ComposeOptions(base_port=3002, management_port=9999, name="other", images={"RABBITMQ_IMAGE": "theirs"})
+    options = ComposeOptions(
+        base_port=3002, management_port=9999, name="other", images={"RABBITMQ_IMAGE": "theirs"}
+    )
     assert init_compose(project, options, output) == {"made": []}
     assert everything(project) == before
     said = "\n".join(output.said)
     assert f"kept GITQUORUM_PORT_1=3001 (not 3002): {project}/.env says so" in said
     assert "kept GITQUORUM_MANAGEMENT_PORT=15672 (not 9999)" in said
     assert "kept RABBITMQ_IMAGE=mine (not theirs)" in said
-    assert f"kept cluster = 'gitquorum' (not 'other'): {project}/{FOLDER}/node-1/node.toml says so" in said
+    assert (
+        f"kept cluster = 'gitquorum' (not 'other'): {project}/{FOLDER}/node-1/node.toml says so"
+        in said
+    )
     same = Recorder()
     init_compose(project, ComposeOptions(base_port=3001, images={"RABBITMQ_IMAGE": "mine"}), same)
     assert "kept" not in "\n".join(same.said)
@@ -107,7 +139,17 @@ def test_options_that_conflict_with_existing_files_are_reported(project: Path) -
 
 @pytest.mark.parametrize(
     "name",
-    ["", "passwords.json", "lock", "broker", "broker/erlang.cookie", "node-2", "node-2/key.pem", "node-2/node.toml", "../.env"],
+    [
+        "",
+        "passwords.json",
+        "lock",
+        "broker",
+        "broker/erlang.cookie",
+        "node-2",
+        "node-2/key.pem",
+        "node-2/node.toml",
+        "../.env",
+    ],
 )
 def test_a_symbolic_link_is_refused_and_its_target_is_untouched(
     project: Path, tmp_path_factory: pytest.TempPathFactory, name: str
@@ -118,7 +160,10 @@ def test_a_symbolic_link_is_refused_and_its_target_is_untouched(
     elsewhere = tmp_path_factory.mktemp("elsewhere") / "moved"
     path.rename(elsewhere)
     path.symlink_to(elsewhere)
-    before = {each: (each.lstat().st_uid, each.lstat().st_mtime_ns) for each in (elsewhere, *elsewhere.rglob("*"))}
+    before = {
+        each: (each.lstat().st_uid, each.lstat().st_mtime_ns)
+        for each in (elsewhere, *elsewhere.rglob("*"))
+    }
     with pytest.raises(CommandError, match="is a symbolic link"):
         made(project)
     assert {each: (each.lstat().st_uid, each.lstat().st_mtime_ns) for each in before} == before
@@ -133,11 +178,18 @@ def test_a_dangling_symbolic_link_is_refused_too(project: Path) -> None:
 
 @pytest.mark.parametrize(
     "line",
-    ["GITQUORUM_UID=", "GITQUORUM_UID=me", "GITQUORUM_UID=-1", "GITQUORUM_SECRETS=", "GITQUORUM_SECRETS=/nowhere"],
+    [
+        "GITQUORUM_UID=",
+        "GITQUORUM_UID=me",
+        "GITQUORUM_UID=-1",
+        "GITQUORUM_SECRETS=",
+        "GITQUORUM_SECRETS=/nowhere",
+    ],
 )
 @pytest.mark.parametrize("second", [False, True])
 def test_an_invalid_line_in_env_is_reported(project: Path, line: str, second: bool) -> None:
-    """If the line were ignored, Compose would suggest rerunning ``gitquorum init --compose``, which would fix nothing."""
+    """If the line were ignored, Compose would suggest rerunning ``gitquorum init --compose``, which
+    would fix nothing."""
     if second:
         made(project)
     (project / ".env").write_text(f"{line}\n")
@@ -154,7 +206,9 @@ def test_an_equivalent_path_to_the_secrets_folder_is_accepted(project: Path) -> 
     made(project)
 
 
-def test_a_permission_error_names_the_owner_in_one_line(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_permission_error_names_the_owner_in_one_line(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(path: Path, *_: object, **__: object) -> None:
         raise PermissionError(13, "Permission denied", str(path))
 
@@ -165,25 +219,35 @@ def test_a_permission_error_names_the_owner_in_one_line(project: Path, monkeypat
     said = str(refused.value)
     owner = "root" if os.geteuid() == 0 else f"user {os.geteuid()}"
     assert said.startswith(
-        f"not permitted: {project / FOLDER}; {project / FOLDER} belongs to {owner}: run it as {owner} (sudo)"
+        f"not permitted: {project / FOLDER}; {project / FOLDER} belongs to {owner}: "
+        f"run it as {owner} (sudo)"
     )
     assert "\n" not in said
 
 
 @pytest.mark.parametrize(
-    "name", ["node-2/node.toml", "broker/rabbitmq.conf", "broker/definitions.json", "broker/erlang.cookie"]
+    "name",
+    ["node-2/node.toml", "broker/rabbitmq.conf", "broker/definitions.json", "broker/erlang.cookie"],
 )
 def test_a_missing_derived_file_is_regenerated(project: Path, name: str) -> None:
     made(project)
     before = everything(project)
     (project / FOLDER / name).unlink()
     assert made(project) == [f"{FOLDER}/{name}"]
-    changed = {str(path.relative_to(project / FOLDER)) for path, text in everything(project).items() if before[path] != text}
-    assert changed <= {"broker/definitions.json", "broker/erlang.cookie"} & {name}, "salt and chance, and nothing else"
+    changed = {
+        str(path.relative_to(project / FOLDER))
+        for path, text in everything(project).items()
+        if before[path] != text
+    }
+    assert changed <= {"broker/definitions.json", "broker/erlang.cookie"} & {name}, (
+        "salt and chance, and nothing else"
+    )
 
 
 @pytest.mark.parametrize("name", ["node-2/key.pem", "passwords.json"])
-def test_a_lost_secret_is_not_regenerated_while_derived_files_exist(project: Path, name: str) -> None:
+def test_a_lost_secret_is_not_regenerated_while_derived_files_exist(
+    project: Path, name: str
+) -> None:
     made(project)
     (project / FOLDER / name).unlink()
     before = everything(project)
@@ -193,12 +257,23 @@ def test_a_lost_secret_is_not_regenerated_while_derived_files_exist(project: Pat
 
 
 def test_env_keeps_its_bytes_and_line_endings(project: Path) -> None:
-    own = b'\xef\xbb\xbf# caf\xe9\r\nNOTE="a\r\nGITQUORUM_PORT_1=1"\r\nexport GITQUORUM_UID=1234 # mine'
+    own = (
+        b'\xef\xbb\xbf# caf\xe9\r\nNOTE="a\r\nGITQUORUM_PORT_1=1"\r\n'
+        b"export GITQUORUM_UID=1234 # mine"
+    )
     (project / ".env").write_bytes(own)
     made(project, images={"BASE_IMAGE": 'a $b #"c"'})
-    assert (project / ".env").read_bytes().startswith(own + b"\r\nGITQUORUM_SECRETS=./.gitquorum-compose\r\n")
+    assert (
+        (project / ".env")
+        .read_bytes()
+        .startswith(own + b"\r\nGITQUORUM_SECRETS=./.gitquorum-compose\r\n")
+    )
     found = read_env(project / ".env", {})
-    assert [found[name] for name in ("GITQUORUM_UID", "GITQUORUM_PORT_1", "BASE_IMAGE")] == ["1234", "3001", 'a $b #"c"']
+    assert [found[name] for name in ("GITQUORUM_UID", "GITQUORUM_PORT_1", "BASE_IMAGE")] == [
+        "1234",
+        "3001",
+        'a $b #"c"',
+    ]
     assert made(project) == []
 
 
@@ -230,15 +305,21 @@ def test_a_value_in_env_is_read_as_compose_reads_it(project: Path, text: str, va
     assert read_env(project / ".env", {"SHELL": "sh"})["A"] == value
 
 
-@pytest.mark.parametrize("content", [b'A="1', b"A B=1", b"A=${B", b"A=${B:?}", "A=1".encode("utf-16")])
-def test_an_env_file_that_compose_refuses_is_reported_before_anything_is_made(project: Path, content: bytes) -> None:
+@pytest.mark.parametrize(
+    "content", [b'A="1', b"A B=1", b"A=${B", b"A=${B:?}", "A=1".encode("utf-16")]
+)
+def test_an_env_file_that_compose_refuses_is_reported_before_anything_is_made(
+    project: Path, content: bytes
+) -> None:
     (project / ".env").write_bytes(content)
     with pytest.raises(CommandError, match="Docker Compose cannot read"):
         made(project)
     assert not (project / FOLDER).exists()
 
 
-@pytest.mark.parametrize("lines", [b"# mine\rA=1\r", b"A=1\rB=2\r", b"A=\rB='2'\r", b"A='1' # mine\r\r B=2\n"])
+@pytest.mark.parametrize(
+    "lines", [b"# mine\rA=1\r", b"A=1\rB=2\r", b"A=\rB='2'\r", b"A='1' # mine\r\r B=2\n"]
+)
 def test_an_env_file_with_a_line_that_ends_in_cr_alone_is_refused_unchanged(project, lines):
     content = b"# first\n" + lines
     (project / ".env").write_bytes(content)
@@ -260,7 +341,9 @@ def test_missing_lines_are_added_to_an_existing_env_file(project: Path) -> None:
     assert found["BASE_IMAGE"] == "local/python"
 
 
-def test_a_broker_cluster_is_configured_with_quorum_queues_and_all_broker_addresses(project: Path) -> None:
+def test_a_broker_cluster_is_configured_with_quorum_queues_and_all_broker_addresses(
+    project: Path,
+) -> None:
     made(project, broker_cluster=True)
     assert env(project)["COMPOSE_PROFILES"] == "broker-cluster"
     config = configs(project)[2]
@@ -269,10 +352,15 @@ def test_a_broker_cluster_is_configured_with_quorum_queues_and_all_broker_addres
     assert hosts == [f"{host}:5672/gitquorum" for host in ("rabbitmq", "rabbitmq-2", "rabbitmq-3")]
     described = json.loads((project / FOLDER / "broker" / "definitions.json").read_text())
     assert {queue["arguments"]["x-queue-type"] for queue in described["queues"]} == {"quorum"}
-    assert "classic_config.nodes.3 = rabbit@rabbitmq-3" in (project / FOLDER / "broker" / "rabbitmq.conf").read_text()
+    assert (
+        "classic_config.nodes.3 = rabbit@rabbitmq-3"
+        in (project / FOLDER / "broker" / "rabbitmq.conf").read_text()
+    )
     (project / FOLDER / "node-1" / "node.toml").unlink()
     assert made(project) == [f"{FOLDER}/node-1/node.toml"]
-    assert configs(project)[0].queue_type == "quorum", "it stays what it is without being told again"
+    assert configs(project)[0].queue_type == "quorum", (
+        "it stays what it is without being told again"
+    )
 
 
 def test_switching_from_one_broker_to_a_broker_cluster_is_refused(project: Path) -> None:
@@ -291,7 +379,14 @@ def test_profiles_chosen_by_the_user_are_not_changed(project: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "bad", [{"nodes": 5}, {"base_port": 0}, {"management_port": 70_000}, {"management_port": 3002}, {"name": "a b"}]
+    "bad",
+    [
+        {"nodes": 5},
+        {"base_port": 0},
+        {"management_port": 70_000},
+        {"management_port": 3002},
+        {"name": "a b"},
+    ],
 )
 def test_invalid_options_are_a_usage_error(project: Path, bad: dict[str, object]) -> None:
     with pytest.raises(CommandError) as refused:
@@ -311,9 +406,15 @@ def test_the_command_prints_the_next_steps(
     assert ".env" in json.loads(said.out)["made"]
     assert "next: docker compose up -d" in said.err
     assert command.main(["init", "--compose", "--force"]) == Exit.USAGE
-    assert command.main(["--directory", str(project / ".gitquorum"), "init", "--broker-cluster"]) == Exit.USAGE
+    assert (
+        command.main(["--directory", str(project / ".gitquorum"), "init", "--broker-cluster"])
+        == Exit.USAGE
+    )
     capsys.readouterr()
-    assert command.main(["--directory", str(project / ".gitquorum"), "init", "--compose"]) == Exit.USAGE
+    assert (
+        command.main(["--directory", str(project / ".gitquorum"), "init", "--compose"])
+        == Exit.USAGE
+    )
     assert "omit --directory" in capsys.readouterr().err
     (project / "x").mkdir()
     monkeypatch.chdir(project / "x")

@@ -62,7 +62,10 @@ def test_repeating_the_removed_option_does_not_replace_a_node_twice(capsys):
     assert init("dev/git", "--removed", "git-3") == Exit.OK
     second = public_key("keys/git-3.pem")
     said = capsys.readouterr().err
-    assert all(words in said for words in ("the new node git-3-2", "pvc/data-git-3", "raise it to run 4 pods"))
+    assert all(
+        words in said
+        for words in ("the new node git-3-2", "pvc/data-git-3", "raise it to run 4 pods")
+    )
     assert init("dev/git", "--removed", "git-3") == Exit.OK
     assert "pvc" not in capsys.readouterr().err, "the volume may be the new node's by now"
     assert init("dev/git", "--removed", "git-3-2") == Exit.OK
@@ -76,7 +79,8 @@ def test_repeating_the_removed_option_does_not_replace_a_node_twice(capsys):
 
 @pytest.mark.parametrize("removed", [[], ["git-1"]])
 def test_rerunning_completes_an_interrupted_run(removed):
-    """The test interrupts the first run if ``removed`` is empty. Otherwise it interrupts a later run that adds nodes."""
+    """The test interrupts the first run if ``removed`` is empty.
+    Otherwise it interrupts a later run that adds nodes."""
     former = {}
 
     def prepare(_):
@@ -92,7 +96,11 @@ def test_rerunning_completes_an_interrupted_run(removed):
         run(3, removed)
         values = json.loads(VALUES.read_text())
         assert values["publicKeys"] == [public_key(f"keys/git-{pod}.pem") for pod in range(3)]
-        assert values["removedKeys"] == former == {name: [public_key(f"removed/{name}.pem")] for name in removed}
+        assert (
+            values["removedKeys"]
+            == former
+            == {name: [public_key(f"removed/{name}.pem")] for name in removed}
+        )
         assert [path.name for path in Path().iterdir()] == ["git-helm"]
 
 
@@ -100,11 +108,19 @@ def test_the_certificate_covers_the_service_name_and_extra_configured_names():
     def names():
         certificate = x509.load_pem_x509_certificate(Path("git-helm/keys/cert.pem").read_bytes())
         return set(
-            certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value.get_values_for_type(x509.DNSName)
+            certificate.extensions.get_extension_for_class(
+                x509.SubjectAlternativeName
+            ).value.get_values_for_type(x509.DNSName)
         )
 
     init("dev/git")
-    assert names() == {"*.git-nodes.dev.svc", "git", "git.dev", "git.dev.svc", "git.dev.svc.cluster.local"}
+    assert names() == {
+        "*.git-nodes.dev.svc",
+        "git",
+        "git.dev",
+        "git.dev.svc",
+        "git.dev.svc.cluster.local",
+    }
     change_values(clusterDomain="example.net", extraConfig='host_names = ["code.example.org"]')
     init("dev/git")
     assert names() >= {"git.dev.svc.example.net", "code.example.org"}
@@ -127,13 +143,19 @@ def test_the_certificate_covers_the_service_name_and_extra_configured_names():
 )
 def test_the_updater_does_not_restart_a_ready_pod_while_another_pod_is_down(pods, restarted):
     updater = runpy.run_path(str(CHART / "files/updater.py"))
-    listed = [updater["Pod"](number, "", "old" in word, "down" not in word) for number, word in enumerate(pods.split())]
+    listed = [
+        updater["Pod"](number, "", "old" in word, "down" not in word)
+        for number, word in enumerate(pods.split())
+    ]
     assert getattr(updater["next_to_restart"](listed), "name", None) == restarted
 
 
 def test_a_pod_has_the_same_stop_timeout_as_the_systemd_service():
     template = (CHART / "templates/statefulset.yaml").read_text()
-    grace, pause = (int(re.search(pattern, template)[1]) for pattern in (r"GracePeriodSeconds: (\d+)", r'sleep, "(\d+)"'))
+    grace, pause = (
+        int(re.search(pattern, template)[1])
+        for pattern in (r"GracePeriodSeconds: (\d+)", r'sleep, "(\d+)"')
+    )
     assert grace - pause >= int(re.search(r"TimeoutStopSec=(\d+)", UNIT)[1])
 
 
@@ -148,7 +170,15 @@ def test_a_lost_file_is_reported_instead_of_regenerated(lost, capsys):
 
 @pytest.mark.parametrize(
     "words",
-    ["git", "../git", "dev/Git", "dev/git --nodes 31", "dev/git --url git", "dev/git --force", "dev/git --removed git-1"],
+    [
+        "git",
+        "../git",
+        "dev/Git",
+        "dev/git --nodes 31",
+        "dev/git --url git",
+        "dev/git --force",
+        "dev/git --removed git-1",
+    ],
 )
 def test_bad_input_writes_nothing(words):
     assert init(*words.split()) == Exit.USAGE

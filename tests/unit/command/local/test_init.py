@@ -1,4 +1,5 @@
-"""``gitquorum init`` writes a valid configuration for every node, and overwrites nothing unless forced."""
+"""``gitquorum init`` writes a valid configuration for every node, and overwrites nothing unless
+forced."""
 
 import stat
 from pathlib import Path
@@ -20,7 +21,11 @@ def home(tmp_path: Path) -> Home:
 
 
 def keyring(config: Config) -> Keyring:
-    return Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
+    return Keyring(
+        config.me,
+        read_private(config.private_key),
+        {NodeId(m.id): m.public_keys for m in config.members},
+    )
 
 
 def test_all_nodes_can_verify_each_other(home: Home) -> None:
@@ -41,7 +46,10 @@ def test_the_configuration_contains_all_paths_and_addresses(home: Home) -> None:
     assert config.transport == "direct"
     assert config.data_dir == node.data
     assert config.private_key == node.key
-    assert [member.url for member in config.members] == ["http://127.0.0.1:4001", "http://127.0.0.1:4002"]
+    assert [member.url for member in config.members] == [
+        "http://127.0.0.1:4001",
+        "http://127.0.0.1:4002",
+    ]
 
 
 def test_secrets_are_readable_by_their_owner_only(home: Home) -> None:
@@ -62,7 +70,9 @@ def test_an_existing_cluster_is_replaced_only_if_forced(home: Home) -> None:
     assert not (home.folder / "node-2").exists()
 
 
-@pytest.mark.parametrize("bad", [{"nodes": 0}, {"nodes": 31}, {"base_port": 80}, {"base_port": 65_534}, {"name": "a b"}])
+@pytest.mark.parametrize(
+    "bad", [{"nodes": 0}, {"nodes": 31}, {"base_port": 80}, {"base_port": 65_534}, {"name": "a b"}]
+)
 def test_out_of_range_numbers_are_usage_errors(home: Home, bad: dict[str, int]) -> None:
     with pytest.raises(CommandError) as refused:
         init(home, **bad)  # type: ignore[arg-type]
@@ -72,7 +82,11 @@ def test_out_of_range_numbers_are_usage_errors(home: Home, bad: dict[str, int]) 
 
 def test_setting_the_broker_changes_two_lines_and_keeps_manual_edits(home: Home) -> None:
     path = init(home).nodes[0].config
-    path.write_text(path.read_text().replace("[[members]]", "prepare_timeout_s = 7.5  # slow disks\n\n[[members]]", 1))
+    path.write_text(
+        path.read_text().replace(
+            "[[members]]", "prepare_timeout_s = 7.5  # slow disks\n\n[[members]]", 1
+        )
+    )
     direct = path.read_text()
     set_transport(path, "amqp://node-1:p%40ss@127.0.0.1:5672/gitquorum")
     config = Config.from_file(path)
@@ -100,7 +114,11 @@ def test_a_damaged_cluster_file_gives_a_clear_error(home: Home) -> None:
 
 def test_concurrent_commands_run_one_after_the_other(home: Home) -> None:
     init(home)
-    with home.locked(), pytest.raises(CommandError, match="another gitquorum command") as refused, home.locked(wait_s=0.2):
+    with (
+        home.locked(),
+        pytest.raises(CommandError, match="another gitquorum command") as refused,
+        home.locked(wait_s=0.2),
+    ):
         raise AssertionError("both hold the lock")
     assert refused.value.code is Exit.UNAVAILABLE
 
@@ -108,5 +126,8 @@ def test_concurrent_commands_run_one_after_the_other(home: Home) -> None:
 def test_thirty_nodes_all_get_distinct_ports(home: Home) -> None:
     nodes = init(home, nodes=30, base_port=4001).nodes
     settings = [read_toml(node.config) for node in nodes]
-    assert len({each[name] for each in settings for name in ("port", "ssh_port", "metrics_port")}) == 90
+    assert (
+        len({each[name] for each in settings for name in ("port", "ssh_port", "metrics_port")})
+        == 90
+    )
     assert [node.port for node in nodes[18:22]] == [4019, 4020, 4041, 4042]

@@ -1,4 +1,5 @@
-"""Tests the options of ``up --regions``, the generated files, and the real link process. No node is started."""
+"""Tests the options of ``up --regions``, the generated files, and the real link process.
+No node is started."""
 
 import os
 import socket
@@ -28,27 +29,42 @@ def home(tmp_path):
 
 
 def cut_directions(state):
-    return [f"{each['from']}>{each['to']}" for each in state["directions"] if each["state"] == "cut"]
+    return [
+        f"{each['from']}>{each['to']}" for each in state["directions"] if each["state"] == "cut"
+    ]
 
 
 def test_options_have_defaults_and_units():
     assert regions.parse_regions("us,eu,asia:1") == {"us": 3, "eu": 2, "asia": 1}
     assert [regions.parse_delay(text) for text in ("80ms", "0.5s", "0")] == [80, 500, 0]
-    assert [regions.parse_bandwidth(text) for text in ("100Mbit", "1.5gbit/s", "unlimited")] == [10**8, 15 * 10**8, 0]
+    assert [regions.parse_bandwidth(text) for text in ("100Mbit", "1.5gbit/s", "unlimited")] == [
+        10**8,
+        15 * 10**8,
+        0,
+    ]
 
 
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        *(({"regions": text}, "is not a region") for text in ("", "us,", "us,EU", "us,eu:x", "us,eu:-1")),
+        *(
+            ({"regions": text}, "is not a region")
+            for text in ("", "us,", "us,EU", "us,eu:x", "us,eu:-1")
+        ),
         ({"regions": "us"}, "at least two regions"),
         ({"regions": "us,us"}, "names us twice"),
         ({"regions": "us,eu:0"}, "at least one node"),
         ({"regions": "us,eu:99"}, "at most 30 nodes"),
         ({"regions": "us,eu", "nodes": 3}, "set its size with --regions"),
         ({"regions": "us,eu", "broker": "amqps://127.0.0.1/"}, "a single amqp:// URL"),
-        *(({"regions": "us,eu", "delay": text}, "such as 80ms") for text in ("80", "-1ms", "11s", "nanms")),
-        *(({"regions": "us,eu", "bandwidth": text}, "such as 100Mbit") for text in ("100", "100MB", "1kbit")),
+        *(
+            ({"regions": "us,eu", "delay": text}, "such as 80ms")
+            for text in ("80", "-1ms", "11s", "nanms")
+        ),
+        *(
+            ({"regions": "us,eu", "bandwidth": text}, "such as 100Mbit")
+            for text in ("100", "100MB", "1kbit")
+        ),
         ({"delay": "80ms"}, "need a cluster with regions"),
     ],
 )
@@ -85,13 +101,24 @@ def test_the_link_process_forwards_traffic_unless_the_link_is_cut(home):
     far = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
     assert link.start(home, cluster)
     assert not link.start(home, cluster)
-    assert cut_directions(link.set_cut(home, Selection("eu"), output, cut=True)) == ["us>eu", "eu>us", "eu>asia", "asia>eu"]
-    assert cut_directions(link.set_cut(home, Selection(source="eu"), output, cut=False)) == ["us>eu", "asia>eu"]
+    assert cut_directions(link.set_cut(home, Selection("eu"), output, cut=True)) == [
+        "us>eu",
+        "eu>us",
+        "eu>asia",
+        "asia>eu",
+    ]
+    assert cut_directions(link.set_cut(home, Selection(source="eu"), output, cut=False)) == [
+        "us>eu",
+        "asia>eu",
+    ]
     if os.geteuid() == 0:  # some kernels let only root attach the filter that drops packets
         with pytest.raises(TimeoutError):
             socket.create_connection(far, timeout=0.2)
     assert link.start(home, cluster)
-    with socket.create_server(("127.0.0.1", far[1])) as server, socket.create_connection(far) as client:
+    with (
+        socket.create_server(("127.0.0.1", far[1])) as server,
+        socket.create_connection(far) as client,
+    ):
         client.sendall(b"hello")
         with closing(server.accept()[0]) as accepted:
             assert accepted.recv(5) == b"hello"
@@ -102,7 +129,10 @@ def test_the_link_process_forwards_traffic_unless_the_link_is_cut(home):
 def test_a_port_in_use_is_reported(home):
     cluster = home.load()
     address = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
-    with socket.create_server(address), pytest.raises(CommandError, match=f"exited: .*in use.*{address[1]}"):
+    with (
+        socket.create_server(address),
+        pytest.raises(CommandError, match=f"exited: .*in use.*{address[1]}"),
+    ):
         link.start(home, cluster)
     assert processes.running(link.files_of(home)) is None
 

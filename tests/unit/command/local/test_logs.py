@@ -23,7 +23,15 @@ def cluster(tmp_path: Path) -> Cluster:
 def write(file: Path, second: int, event: str, **fields: object) -> None:
     with file.open("a") as log:
         log.write(
-            json.dumps({**fields, "event": event, "level": "info", "timestamp": f"2026-12-26T05:00:{second:02}.123456Z"}) + "\n"
+            json.dumps(
+                {
+                    **fields,
+                    "event": event,
+                    "level": "info",
+                    "timestamp": f"2026-12-26T05:00:{second:02}.123456Z",
+                }
+            )
+            + "\n"
         )
 
 
@@ -32,7 +40,9 @@ def logs(cluster: Cluster, capsys: Captured, *options: str) -> list[str]:
     return capsys.readouterr().out.splitlines()
 
 
-def test_current_and_rotated_logs_of_all_nodes_are_merged_by_time(cluster: Cluster, capsys: Captured) -> None:
+def test_current_and_rotated_logs_of_all_nodes_are_merged_by_time(
+    cluster: Cluster, capsys: Captured
+) -> None:
     one, two, _ = cluster.nodes
     write(one.folder / "log.1", 1, "first")
     write(two.log, 2, "second", reason="no majority", ms=7, repository="")
@@ -47,14 +57,25 @@ def test_current_and_rotated_logs_of_all_nodes_are_merged_by_time(cluster: Clust
         "    Traceback",
         "      here",
     ]
-    assert [json.loads(line)["event"] for line in logs(cluster, capsys, "--node", "1", "-n", "1", "--json")] == ["third"]
+    assert [
+        json.loads(line)["event"]
+        for line in logs(cluster, capsys, "--node", "1", "-n", "1", "--json")
+    ] == ["third"]
 
 
-def test_filtering_by_transaction_shows_the_lines_of_every_attempt(cluster: Cluster, capsys: Captured) -> None:
+def test_filtering_by_transaction_shows_the_lines_of_every_attempt(
+    cluster: Cluster, capsys: Captured
+) -> None:
     for node, txn in zip(cluster.nodes, ("2026-ab", "2026-cd", "2026-ab.2"), strict=True):
         write(node.log, 1, "voted", transaction=txn)
-    assert [line.split()[2] for line in logs(cluster, capsys, "--tx", "2026-ab.2")] == ["node-1", "node-3"]
-    assert main(["-C", str(cluster.nodes[0].folder.parent), "logs", "--tx", "2026-ef"]) == Exit.NOT_FOUND
+    assert [line.split()[2] for line in logs(cluster, capsys, "--tx", "2026-ab.2")] == [
+        "node-1",
+        "node-3",
+    ]
+    assert (
+        main(["-C", str(cluster.nodes[0].folder.parent), "logs", "--tx", "2026-ef"])
+        == Exit.NOT_FOUND
+    )
     assert "gitquorum tx show 2026-ef" in capsys.readouterr().err
 
 

@@ -31,12 +31,17 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def init(*urls: str) -> int:
-    return command.main(["init", "--cluster", "berlin", *(word for url in urls for word in ("--url", url))])
+    return command.main(
+        ["init", "--cluster", "berlin", *(word for url in urls for word in ("--url", url))]
+    )
 
 
 def test_each_machine_gets_a_valid_node_configuration(tmp_path: Path) -> None:
     assert init(*URLS) == Exit.OK
-    configs = [Config.from_file(tmp_path / f"git{number}.example.org" / "node.toml") for number in (1, 2, 3)]
+    configs = [
+        Config.from_file(tmp_path / f"git{number}.example.org" / "node.toml")
+        for number in (1, 2, 3)
+    ]
     assert [(config.me, config.cluster, config.port, config.access) for config in configs] == [
         ("node-1", "berlin", 443, "tokens"),
         ("node-2", "berlin", 443, "tokens"),
@@ -54,15 +59,23 @@ def test_the_systemd_unit_uses_the_paths_from_the_deployment_guide() -> None:
     assert init(*URLS) == Exit.OK
     unit = Path("git1.example.org/gitquorum.service").read_text()
     page = (Path(command.__file__).parents[1] / "docs/run/deploy.md").read_text()
-    assert "\nExecStart=/opt/gitquorum/bin/gitquorum serve --config /srv/gitquorum/node.toml\n" in unit
+    assert (
+        "\nExecStart=/opt/gitquorum/bin/gitquorum serve --config /srv/gitquorum/node.toml\n" in unit
+    )
     assert "put the directory's files in `/srv/gitquorum`" in page
 
 
 def test_the_systemd_unit_signals_only_the_main_process() -> None:
     assert init(*URLS) == Exit.OK
     assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
-    page = "".join(path.read_text() for path in sorted(Path(command.__file__).parents[1].glob("docs/run/*.md")))
-    assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == page.count("enable --now") == 1
+    page = "".join(
+        path.read_text() for path in sorted(Path(command.__file__).parents[1].glob("docs/run/*.md"))
+    )
+    assert (
+        page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER))))
+        == page.count("enable --now")
+        == 1
+    )
     assert "systemctl enable --now /" not in page
 
 
@@ -80,8 +93,12 @@ def test_join_explains_how_to_create_the_folder_if_permission_is_denied(
     assert "chown -R" in capsys.readouterr().err
 
 
-def test_a_command_works_from_an_inaccessible_working_directory(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(path: Path, real: Callable[..., os.stat_result] = os.stat, **options: object) -> os.stat_result:
+def test_a_command_works_from_an_inaccessible_working_directory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def refuse(
+        path: Path, real: Callable[..., os.stat_result] = os.stat, **options: object
+    ) -> os.stat_result:
         if ".gitquorum" in str(path):
             raise PermissionError(errno.EACCES, "Permission denied")
         return real(path, **options)
@@ -91,13 +108,17 @@ def test_a_command_works_from_an_inaccessible_working_directory(monkeypatch: pyt
     assert command.main(["node", "join", "gqi_invalid"]) == Exit.USAGE
 
 
-def test_doctor_warns_if_the_service_user_can_change_the_unit_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_doctor_warns_if_the_service_user_can_change_the_unit_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def found(folder: str = machines.NODE_FOLDER) -> list[str]:
         return [check.state for check in installed_unit(Path(folder))]
 
     def owned_by_root_but_for_the_folder(path: Path, **options: bool) -> os.stat_result:
         mode, inode, device, links, _, _, *rest = os.stat(path, **options)
-        return os.stat_result((mode & ~0o022, inode, device, links, int("git1.example.org" in path.parts), 0, *rest))
+        return os.stat_result(
+            (mode & ~0o022, inode, device, links, int("git1.example.org" in path.parts), 0, *rest)
+        )
 
     assert init(*URLS) == Exit.OK
     monkeypatch.setattr(machines, "UNITS", str(tmp_path))
@@ -125,23 +146,31 @@ def test_doctor_warns_if_the_service_user_can_change_the_unit_file(tmp_path: Pat
         (("git1.example.org",), "is not an http:// or https:// URL"),
     ],
 )
-def test_unsuitable_urls_are_refused(capsys: pytest.CaptureFixture[str], urls: tuple[str, ...], said: str) -> None:
+def test_unsuitable_urls_are_refused(
+    capsys: pytest.CaptureFixture[str], urls: tuple[str, ...], said: str
+) -> None:
     assert init(*urls) == Exit.USAGE
     assert said in capsys.readouterr().err
     assert not list(Path().iterdir())
 
 
-def test_rerunning_completes_an_interrupted_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rerunning_completes_an_interrupted_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def run(step: int) -> None:
         init_machines(tmp_path / str(step), URLS[:2], "berlin", Output(False))
 
     monkeypatch.setattr(os, "fsync", lambda _: None)
-    for step in killed_at_each_step(run, prepare=lambda step: (tmp_path / str(step)).mkdir(), steps_min=20):
+    for step in killed_at_each_step(
+        run, prepare=lambda step: (tmp_path / str(step)).mkdir(), steps_min=20
+    ):
         run(step)
         folders = sorted((tmp_path / str(step)).iterdir())
         keys = [[public_text(read_private(folder / "key.pem"))] for folder in folders]
         for folder in folders:
-            assert [member["public_keys"] for member in read_toml(folder / "node.toml")["members"]] == keys
+            assert [
+                member["public_keys"] for member in read_toml(folder / "node.toml")["members"]
+            ] == keys
 
 
 def test_an_existing_key_is_never_replaced(capsys: pytest.CaptureFixture[str]) -> None:
@@ -163,10 +192,16 @@ def test_a_node_with_a_loopback_url_listens_only_on_that_address(tmp_path: Path)
 def test_a_renewed_certificate_covers_all_host_names(capsys):
     assert init("https://192.0.2.1") == Exit.OK
     folder = Path("192.0.2.1")
-    (folder / "node.toml").write_text('public_url = "https://git.example.org"\n' + (folder / "node.toml").read_text())
+    (folder / "node.toml").write_text(
+        'public_url = "https://git.example.org"\n' + (folder / "node.toml").read_text()
+    )
     assert command.main(["-C", str(folder), "renew-certificate"]) == Exit.OK
     names = ["-verify_ip", "192.0.2.1", "-verify_hostname", "git.example.org"]
-    subprocess.run(["openssl", "verify", "-x509_strict", *names, "-CAfile", "ca.pem", "cert.pem"], cwd=folder, check=True)
+    subprocess.run(
+        ["openssl", "verify", "-x509_strict", *names, "-CAfile", "ca.pem", "cert.pem"],
+        cwd=folder,
+        check=True,
+    )
 
     foreign = certify(folder)[0].read_bytes()
     assert command.main(["-C", str(folder), "renew-certificate"]) == Exit.FAILED

@@ -108,7 +108,9 @@ async def test_cutting_one_direction_leaves_the_other_direction_open(line):
     await stays_silent(reader.read(1))
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="some kernels let only root attach the filter that drops packets")
+@pytest.mark.skipif(
+    os.geteuid() != 0, reason="some kernels let only root attach the filter that drops packets"
+)
 async def test_a_connection_attempt_gets_no_answer_while_the_link_is_cut(line):
     line.back.set_cut(True)
     await stays_silent(line.connect())

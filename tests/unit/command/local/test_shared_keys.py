@@ -1,4 +1,5 @@
-"""Tests the ``hook.key`` file and the list of webhook targets. The list can be set only if the key exists."""
+"""Tests the ``hook.key`` file and the list of webhook targets.
+The list can be set only if the key exists."""
 
 from pathlib import Path
 
@@ -35,7 +36,10 @@ def test_a_key_that_is_short_or_readable_by_others_is_refused(tmp_path: Path) ->
 
 
 def test_webhook_targets_are_normalized_to_origins(tmp_path: Path) -> None:
-    config = make_config(tmp_path, hook_targets=["https://CI.example.org:443/", "http://[::1]:8080", "https://ci.example.org"])
+    config = make_config(
+        tmp_path,
+        hook_targets=["https://CI.example.org:443/", "http://[::1]:8080", "https://ci.example.org"],
+    )
     assert config.hook_targets == ("http://[::1]:8080", "https://ci.example.org")
     for wrong in ("https://ci.example.org/events", "ci.example.org", "https://*.example.org"):
         with pytest.raises(ValueError, match="https://host"):

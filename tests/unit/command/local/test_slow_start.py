@@ -15,14 +15,18 @@ NODES = (SimpleNamespace(id="node-1"),)
 @pytest.fixture
 def clock(monkeypatch):
     """Each pause takes ten seconds."""
-    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now, sleep=lambda _: setattr(clock, "now", clock.now + 10))
+    clock = SimpleNamespace(
+        now=0, monotonic=lambda: clock.now, sleep=lambda _: setattr(clock, "now", clock.now + 10)
+    )
     monkeypatch.setattr(up, "time", clock)
     monkeypatch.setattr(up.processes, "running", lambda _: True)
     return clock
 
 
 def test_a_node_that_reports_progress_gets_more_time(clock, monkeypatch):
-    monkeypatch.setattr(up, "why_not_ready", lambda *_: f"step {clock.now // 50}" if clock.now < 150 else None)
+    monkeypatch.setattr(
+        up, "why_not_ready", lambda *_: f"step {clock.now // 50}" if clock.now < 150 else None
+    )
     up.wait_ready(NODES, 60)
     assert clock.now == 150
 

@@ -29,11 +29,15 @@ class Shell:
 
     def doctor(self, *before: str) -> list[dict[str, str]]:
         command.main([*before, "doctor", "--json"])
-        return [each for each in json.loads(self._capsys.readouterr().out) if each["check"] == "alerts"]
+        return [
+            each for each in json.loads(self._capsys.readouterr().out) if each["check"] == "alerts"
+        ]
 
 
 @pytest.fixture
-def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Shell:
+def shell(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> Shell:
     monkeypatch.chdir(tmp_path)
     for name in ("GITQUORUM_HOME", "GITQUORUM_SMTP_PASSWORD"):
         monkeypatch.delenv(name, raising=False)
@@ -57,7 +61,10 @@ def test_observability_can_be_added_to_an_existing_project(shell: Shell) -> None
     assert not FILES.exists()
     shell(*COMPOSE)
     assert "COMPOSE_PROFILES=observability\n" in Path(".env").read_text()
-    assert '{"cluster": "berlin", "node": "node-3"}' in (FILES / "prometheus/prometheus.yml").read_text()
+    assert (
+        '{"cluster": "berlin", "node": "node-3"}'
+        in (FILES / "prometheus/prometheus.yml").read_text()
+    )
 
 
 def test_existing_profiles_in_the_env_file_are_not_modified(shell: Shell) -> None:
@@ -77,7 +84,9 @@ def test_a_second_run_preserves_the_receiver_and_edited_rules(shell: Shell) -> N
     assert (FILES / "prometheus/rules.yml").read_text() == "groups: []\n"
 
 
-@pytest.mark.parametrize("name", ["", "grafana", "grafana/admin-password", "grafana/admin-password.new"])
+@pytest.mark.parametrize(
+    "name", ["", "grafana", "grafana/admin-password", "grafana/admin-password.new"]
+)
 def test_a_symbolic_link_is_refused(shell: Shell, tmp_path: Path, name: str) -> None:
     (FILES / name).parent.mkdir(parents=True)
     (FILES / name).symlink_to(tmp_path / "elsewhere")
@@ -101,19 +110,26 @@ def test_a_symbolic_link_is_refused(shell: Shell, tmp_path: Path, name: str) -> 
         ("--smtp example.org:25", "needs an e-mail address"),
     ],
 )
-def test_an_invalid_receiver_is_refused_before_any_file_is_written(shell: Shell, options: str, advice: str) -> None:
+def test_an_invalid_receiver_is_refused_before_any_file_is_written(
+    shell: Shell, options: str, advice: str
+) -> None:
     assert advice in shell(*COMPOSE, *options.split(), code=Exit.USAGE)
     assert not FILES.parent.exists()
 
 
 def test_conflicting_options_are_refused(shell: Shell) -> None:
-    assert "needs --observability" in shell("init", "--compose", "--alert-to", HOOK, code=Exit.USAGE)
-    assert "make the cluster first" in shell("init", "--observability", "--nodes", "5", code=Exit.USAGE)
+    assert "needs --observability" in shell(
+        "init", "--compose", "--alert-to", HOOK, code=Exit.USAGE
+    )
+    assert "make the cluster first" in shell(
+        "init", "--observability", "--nodes", "5", code=Exit.USAGE
+    )
     assert "gitquorum up" in shell("init", "--observability", code=Exit.NOT_FOUND)
 
 
 @pytest.mark.parametrize(
-    ("server", "starttls"), [("example.org:587", True), ("example.org:465", False), ("localhost:25", False)]
+    ("server", "starttls"),
+    [("example.org:587", True), ("example.org:465", False), ("localhost:25", False)],
 )
 def test_mail_to_a_remote_server_is_always_encrypted(server: str, starttls: bool) -> None:
     receiver = receiver_of("ops@example.org", server, None)
@@ -129,21 +145,36 @@ def test_commented_out_receivers_and_the_watchdog_receiver_are_ignored() -> None
     assert not names_a_receiver(plain.replace("- name: watchdog\n", "- name: watchdog\n" + hook))
 
 
-@pytest.mark.parametrize("write", [yaml.safe_dump, json.dumps, lambda tree: yaml.safe_dump(tree, default_flow_style=True)])
-@pytest.mark.parametrize(("emails", "expected"), [([{"to": "ops@example.org"}], True), ([], False), (None, False)])
+@pytest.mark.parametrize(
+    "write",
+    [yaml.safe_dump, json.dumps, lambda tree: yaml.safe_dump(tree, default_flow_style=True)],
+)
+@pytest.mark.parametrize(
+    ("emails", "expected"), [([{"to": "ops@example.org"}], True), ([], False), (None, False)]
+)
 def test_receivers_are_found_in_a_file_that_a_program_has_written(write, emails, expected) -> None:
     tree = yaml.safe_load(shipped("alertmanager.yml"))
-    tree["receivers"] = [{"name": "watchdog", "discord_configs": [{"title": "a"}]}, {"name": "people", "email_configs": emails}]
+    tree["receivers"] = [
+        {"name": "watchdog", "discord_configs": [{"title": "a"}]},
+        {"name": "people", "email_configs": emails},
+    ]
     assert names_a_receiver(write(tree)) is expected
 
 
-def test_the_prometheus_config_of_one_machine_also_lists_the_other_machines(shell: Shell, tmp_path: Path) -> None:
-    init_machines(tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder())
+def test_the_prometheus_config_of_one_machine_also_lists_the_other_machines(
+    shell: Shell, tmp_path: Path
+) -> None:
+    init_machines(
+        tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder()
+    )
     here = ("-C", "git1.example.org")
     config = Path("git1.example.org/node.toml")
     assert "has no metrics_port" in shell(*here, "init", "--observability", code=Exit.FAILED)
     config.write_text('metrics_port = 3101\nmetrics_host = "0.0.0.0"\n' + config.read_text())
     shell(*here, "init", "--observability", "--alert-to", HOOK)
     (job,) = yaml.safe_load(config.with_name("prometheus.yml").read_text())["scrape_configs"]
-    assert job["static_configs"][2] == {"targets": ["git3.example.org:3101"], "labels": {"cluster": "berlin", "node": "node-3"}}
+    assert job["static_configs"][2] == {
+        "targets": ["git3.example.org:3101"],
+        "labels": {"cluster": "berlin", "node": "node-3"},
+    }
     assert config.with_name("alertmanager.yml").stat().st_mode & 0o077 == 0

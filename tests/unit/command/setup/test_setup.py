@@ -59,7 +59,10 @@ def test_the_service_user_owns_the_folder_and_root_owns_the_unit(machine) -> Non
     assert config.client_url == machine.url
     assert config.replicas == 3
     assert config.mutual_tls == "strict"
-    owners = {(path.stat().st_uid, path.stat().st_mode & 0o077) for path in (machine.folder, *machine.folder.glob("*.*"))}
+    owners = {
+        (path.stat().st_uid, path.stat().st_mode & 0o077)
+        for path in (machine.folder, *machine.folder.glob("*.*"))
+    }
     assert owners == {(UID, 0)}
     assert config.data_dir.stat().st_uid == UID
     assert machine.unit.stat().st_uid == os.getuid()
@@ -69,7 +72,12 @@ def test_the_service_user_owns_the_folder_and_root_owns_the_unit(machine) -> Non
 def test_a_dry_run_lists_the_checks_and_steps_and_changes_nothing(machine) -> None:
     before = machine.files()
     result = found(machine, "--dry-run", "--json").json
-    assert [each["check"] for each in result["checks"] if each["state"] == "ok"] == ["name", "port", "clock", "disk"]
+    assert [each["check"] for each in result["checks"] if each["state"] == "ok"] == [
+        "name",
+        "port",
+        "clock",
+        "disk",
+    ]
     assert result["steps"][0] == "create the user gitquorum"
     assert machine.files() == before
 
@@ -100,14 +108,21 @@ def test_a_port_that_a_service_holds_is_freed_through_systemd(monkeypatch) -> No
     monkeypatch.setattr(Path, "read_text", lambda *_, **__: "0::/system.slice/nginx.service\n")
     port = base_port(1)
     with socket.create_server(("127.0.0.1", port)):
-        for main, fix in ((os.getpid(), "systemctl disable --now nginx.service"), (0, f"kill {os.getpid()}")):
+        for main, fix in (
+            (os.getpid(), "systemctl disable --now nginx.service"),
+            (0, f"kill {os.getpid()}"),
+        ):
             monkeypatch.setattr(service, "ask", lambda *_, main=main: str(main))
             assert checks._port("127.0.0.1", port).fix.endswith(fix)
 
 
 def test_a_join_changes_nothing_while_the_inviter_is_silent(machine) -> None:
-    invitation = InvitationText("node-2", f"https://127.0.0.2:{base_port(1)}", (), url=machine.url).encode()
-    assert "checks failed: cluster\n" in refusal(machine, lambda: machine.run("setup", "--join", invitation))
+    invitation = InvitationText(
+        "node-2", f"https://127.0.0.2:{base_port(1)}", (), url=machine.url
+    ).encode()
+    assert "checks failed: cluster\n" in refusal(
+        machine, lambda: machine.run("setup", "--join", invitation)
+    )
 
 
 @pytest.mark.parametrize(
@@ -121,11 +136,26 @@ def test_a_join_changes_nothing_while_the_inviter_is_silent(machine) -> None:
         ("--url https://127.0.0.1:3021 --admin ada --ssh", "a port of its own"),
         ("--join gqi_cut", "invalid invitation"),
         ("--join gqi_cut --ssh", "learns them from the cluster"),
-        ("--url https://127.0.0.1 --admin ada --broker amqps://u:geheim@127.0.0.1:x/v", "write --broker like"),
-        ("--url https://127.0.0.1 --admin ada --broker amqp://u:geheim@mq.invalid/v", "not encrypted"),
-        ("--url https://git.invalid --admin ada --broker amqps://u:geheim@localhost/v", "the other machines"),
-        ("--url https://127.0.0.1 --admin ada --broker amqps://node-1:geheim@127.0.0.1/v", "named after a node"),
-        ("--url https://127.0.0.1 --admin ada --broker amqps://u@127.0.0.1/v", "password is missing"),
+        (
+            "--url https://127.0.0.1 --admin ada --broker amqps://u:geheim@127.0.0.1:x/v",
+            "write --broker like",
+        ),
+        (
+            "--url https://127.0.0.1 --admin ada --broker amqp://u:geheim@mq.invalid/v",
+            "not encrypted",
+        ),
+        (
+            "--url https://git.invalid --admin ada --broker amqps://u:geheim@localhost/v",
+            "the other machines",
+        ),
+        (
+            "--url https://127.0.0.1 --admin ada --broker amqps://node-1:geheim@127.0.0.1/v",
+            "named after a node",
+        ),
+        (
+            "--url https://127.0.0.1 --admin ada --broker amqps://u@127.0.0.1/v",
+            "password is missing",
+        ),
     ],
 )
 def test_bad_arguments_are_refused_without_showing_a_password(machine, words, said) -> None:
@@ -134,7 +164,9 @@ def test_bad_arguments_are_refused_without_showing_a_password(machine, words, sa
     assert "geheim" not in errors, errors
 
 
-@pytest.mark.parametrize("left", ["node.toml", "key.pem", "data/.journal/journal.db", "cluster.json"])
+@pytest.mark.parametrize(
+    "left", ["node.toml", "key.pem", "data/.journal/journal.db", "cluster.json"]
+)
 def test_a_folder_that_setup_did_not_make_is_never_touched(machine, left) -> None:
     (machine.folder / left).parent.mkdir(parents=True)
     (machine.folder / left).touch()
@@ -154,8 +186,15 @@ def test_a_rerun_keeps_a_changed_unit_and_refuses_other_arguments(machine) -> No
     machine.unit.write_text(machine.unit.read_text() + "# changed\n")
     refusal(machine, lambda: found(machine), Exit.OK)
     refusal(machine, lambda: machine.run("setup"), Exit.OK)
-    for other in (("--admin", "bob"), ("--url", "https://127.0.0.2"), ("--ssh-port", "22"), ("--cluster", "other")):
-        assert f"{other[0]} differs" in refusal(machine, lambda other=other: found(machine, *other), Exit.USAGE)
+    for other in (
+        ("--admin", "bob"),
+        ("--url", "https://127.0.0.2"),
+        ("--ssh-port", "22"),
+        ("--cluster", "other"),
+    ):
+        assert f"{other[0]} differs" in refusal(
+            machine, lambda other=other: found(machine, *other), Exit.USAGE
+        )
 
 
 @pytest.mark.slow
@@ -176,7 +215,9 @@ def test_a_rerun_finishes_a_run_that_was_killed_at_any_step(machine) -> None:
             each.close()
 
 
-def test_force_puts_the_earlier_node_aside_once_and_only_if_the_checks_pass(machine, monkeypatch) -> None:
+def test_force_puts_the_earlier_node_aside_once_and_only_if_the_checks_pass(
+    machine, monkeypatch
+) -> None:
     def again(*more):
         return machine.run("setup", "--url", machine.url, "--admin", "bob", *more)
 
@@ -211,10 +252,14 @@ def test_force_puts_the_earlier_node_aside_once_and_only_if_the_checks_pass(mach
 )
 def test_bad_input_changes_nothing_on_a_machine(machine, words, said) -> None:
     assert found(machine).code == Exit.OK
-    assert said in refusal(machine, lambda: machine.run(*words.format_map(vars(machine)).split()), Exit.USAGE)
+    assert said in refusal(
+        machine, lambda: machine.run(*words.format_map(vars(machine)).split()), Exit.USAGE
+    )
 
 
-def test_a_certificate_is_copied_for_the_node_if_it_covers_its_name(machine, tmp_path, monkeypatch) -> None:
+def test_a_certificate_is_copied_for_the_node_if_it_covers_its_name(
+    machine, tmp_path, monkeypatch
+) -> None:
     def lineage(name):
         authority.create(tmp_path)
         authority.issue(tmp_path, [name])
@@ -225,7 +270,9 @@ def test_a_certificate_is_copied_for_the_node_if_it_covers_its_name(machine, tmp
     monkeypatch.setattr(tls, "POLL_S", 0)
     assert found(machine).code == Exit.OK
     other = lineage("other.example.org")
-    assert "does not cover 127.0.0.1" in refusal(machine, lambda: machine.run("install-certificate", **other), Exit.USAGE)
+    assert "does not cover 127.0.0.1" in refusal(
+        machine, lambda: machine.run("install-certificate", **other), Exit.USAGE
+    )
     own = lineage("127.0.0.1")
     assert "lock out the clients" in machine.run("install-certificate", "--dry-run", **own).out
     assert machine.run("install-certificate", **own).code == Exit.OK
@@ -239,7 +286,12 @@ def test_a_certificate_is_copied_for_the_node_if_it_covers_its_name(machine, tmp
 def test_doctor_names_a_file_that_only_root_can_read_and_its_command_fixes_that(machine) -> None:
     def commands():
         findings = json.loads(machine.run("doctor", "--json").out)
-        return [line for each in findings if each["check"] == "configuration" for line in each["commands"]]
+        return [
+            line
+            for each in findings
+            if each["check"] == "configuration"
+            for line in each["commands"]
+        ]
 
     assert found(machine).code == Exit.OK
     os.chown(machine.folder / "tls.pem", 0, 0)
@@ -258,7 +310,9 @@ def test_a_node_that_keeps_exiting_ends_the_wait(machine, monkeypatch) -> None:
 
 
 @pytest.mark.skipif(not IS_ROOT, reason="only root has rights to give up")
-def test_root_writes_nothing_through_the_links_or_the_unit_that_the_service_user_plants(machine) -> None:
+def test_root_writes_nothing_through_the_links_or_the_unit_that_the_service_user_plants(
+    machine,
+) -> None:
     assert found(machine).code == Exit.OK
     machine.unit.unlink()
     (machine.folder / "gitquorum.service").write_text("[Service]\nExecStart=/planted\n")
@@ -282,16 +336,24 @@ def test_a_folder_from_init_is_refused_but_commands_find_it(machine) -> None:
 def test_a_script_with_a_token_does_not_become_the_operator(machine, monkeypatch) -> None:
     def secret(*words):
         sent = []
-        monkeypatch.setattr(own_folder, "acting_with", lambda wallet: nullcontext(sent.append(wallet.secret(machine.url))))
+        monkeypatch.setattr(
+            own_folder,
+            "acting_with",
+            lambda wallet: nullcontext(sent.append(wallet.secret(machine.url))),
+        )
         machine.run(*words, "--help", GITQUORUM_TOKEN="gqt_limited")
         return sent[0]
 
     assert found(machine).code == Exit.OK
     assert secret("repo", "delete") == "gqt_limited"
-    assert {secret("node", "add"), secret("-C", str(machine.folder), "repo", "delete")}.isdisjoint(("", "gqt_limited"))
+    assert {secret("node", "add"), secret("-C", str(machine.folder), "repo", "delete")}.isdisjoint(
+        ("", "gqt_limited")
+    )
 
 
-def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, monkeypatch) -> None:
+def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(
+    machine, monkeypatch
+) -> None:
     def code(*words, **environment):
         return machine.run(*words, "token", "operator", **environment).code
 
@@ -309,10 +371,14 @@ def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, 
         assert machine.run("node", "reset", "node-1").code == expected
     logins.unlink()
 
-    assert "nothing to stop" in refusal(machine, lambda: machine.run("down", "--purge", "--yes"), Exit.OK)
+    assert "nothing to stop" in refusal(
+        machine, lambda: machine.run("down", "--purge", "--yes"), Exit.OK
+    )
     with monkeypatch.context() as running:
         running.setattr(service, "may_be_running", lambda: True)
-        assert "systemctl stop gitquorum" in refusal(machine, lambda: machine.run("down"), Exit.USAGE)
+        assert "systemctl stop gitquorum" in refusal(
+            machine, lambda: machine.run("down"), Exit.USAGE
+        )
     for words in ("kill node-1", "start node-1", "env", "link cut", "broker kill", "broker start"):
         said = refusal(machine, lambda words=words: machine.run(*words.split()), Exit.NOT_FOUND)
         assert "systemctl start gitquorum" in said
@@ -322,6 +388,8 @@ def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, 
         guest.setattr(os, "access", lambda *_: False)
         assert "with sudo" in machine.run("status").err
 
-    assert machine.run("init", "--nodes", "1", "--json").json["directory"] == str(machine.home / ".gitquorum")
+    assert machine.run("init", "--nodes", "1", "--json").json["directory"] == str(
+        machine.home / ".gitquorum"
+    )
     (machine.folder / "key.pem").unlink()
     assert code() == Exit.OK

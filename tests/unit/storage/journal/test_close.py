@@ -1,4 +1,5 @@
-"""If a journal cannot be marked as closed, its write-ahead log is kept. Otherwise the next start would report damage."""
+"""If a journal cannot be marked as closed, its write-ahead log is kept.
+Otherwise the next start would report damage."""
 
 import errno
 import sqlite3
@@ -17,11 +18,17 @@ async def test_the_journal_stays_intact_if_no_new_file_can_be_created(tmp_path, 
     journal = SqliteJournal.open(tmp_path, node="node-1", cluster="test")
     await journal.levels.raise_to(FINAL)
     with monkeypatch.context() as patch:
-        patch.setattr(Path, "touch", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+        patch.setattr(
+            Path, "touch", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+        )
         if fails == "while running":
             journal.fail("an fsync failed")
         else:
-            patch.setattr(file_check, "mark_closed", Mock(side_effect=sqlite3.OperationalError("database or disk is full")))
+            patch.setattr(
+                file_check,
+                "mark_closed",
+                Mock(side_effect=sqlite3.OperationalError("database or disk is full")),
+            )
         await journal.close()
     assert journal.failed
     reopened = SqliteJournal.open(tmp_path, node="node-1", cluster="test")

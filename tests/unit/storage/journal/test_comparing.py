@@ -1,4 +1,5 @@
-"""Tests the journal's hash tree, bookmarks and seal. The seal lets a node skip its startup checks."""
+"""Tests the journal's hash tree, bookmarks and seal.
+The seal lets a node skip its startup checks."""
 
 import asyncio
 import sqlite3
@@ -73,14 +74,18 @@ async def test_the_stored_tree_matches_an_in_memory_tree_after_changes_and_a_res
         "UPDATE tree_sums SET leaves = leaves + 1 WHERE length(prefix) = 1",
     ],
 )
-async def test_a_damaged_hash_tree_is_rebuilt_after_a_query_detects_the_damage(journal: SqliteJournal, sql: str) -> None:
+async def test_a_damaged_hash_tree_is_rebuilt_after_a_query_detects_the_damage(
+    journal: SqliteJournal, sql: str
+) -> None:
     root = await grown(journal)
     prefixes = ["", *"0123456789abcdef"]
     await damage(journal, sql)
     with pytest.raises(StorageError, match="hash tree is damaged"):
         await journal.tree.subtrees(prefixes)
     assert await grown(journal) == root
-    assert await journal.tree.subtrees(prefixes) == [HashTree(MODEL).subtree(prefix) for prefix in prefixes]
+    assert await journal.tree.subtrees(prefixes) == [
+        HashTree(MODEL).subtree(prefix) for prefix in prefixes
+    ]
 
 
 async def test_the_tree_forgets_repositories_dropped_by_a_rejoin(journal: SqliteJournal) -> None:
@@ -97,7 +102,9 @@ async def test_a_damaged_bookmark_counts_as_absent(journal: SqliteJournal) -> No
     assert await journal.followed.bookmark(ME) == Bookmark()
 
 
-async def test_a_position_counts_as_missing_if_it_is_newer_divergent_or_unknown(journal: SqliteJournal) -> None:
+async def test_a_position_counts_as_missing_if_it_is_newer_divergent_or_unknown(
+    journal: SqliteJournal,
+) -> None:
     other = Digest("f" * 64)
     lacked = [Summary(FIRST.repository, Position(version, other)) for version in (1, 2)]
     lacked.append(Summary(RepoId("o/new"), FIRST.position))
@@ -106,8 +113,11 @@ async def test_a_position_counts_as_missing_if_it_is_newer_divergent_or_unknown(
 
 
 @pytest.mark.parametrize("rot", ["promised_round = 7", "repository = 'o/s0'"])
-async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(journal: SqliteJournal, tmp_path: Path, rot: str) -> None:
-    """A row with a corrupted key must not be treated as absent, or the node would forget a promise (R4)."""
+async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(
+    journal: SqliteJournal, tmp_path: Path, rot: str
+) -> None:
+    """A row with a corrupted key must not be treated as absent, or the node would forget a promise
+    (R4)."""
     await journal.close()
     file = tmp_path / FOLDER_NAME / FILE_NAME
     with closing(sqlite3.connect(file)) as db, db:
@@ -129,7 +139,8 @@ async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(journal: Sqlit
 async def test_shutdown_interrupts_a_scrub_query_and_seals_the_journal(
     journal: SqliteJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With a million repositories, the scrub's query takes minutes. Without a seal, the startup check would take as long."""
+    """With a million repositories, the scrub's query takes minutes.
+    Without a seal, the startup check would take as long."""
     begun = threading.Event()
     ended = threading.Event()
 
@@ -137,7 +148,10 @@ async def test_shutdown_interrupts_a_scrub_query_and_seals_the_journal(
         db.execute("SELECT * FROM registers").fetchall()
         begun.set()
         with suppress(sqlite3.OperationalError):
-            db.execute("WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 1e8) SELECT MAX(i) FROM n")
+            db.execute(
+                "WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 1e8) "
+                "SELECT MAX(i) FROM n"
+            )
             ended.set()
         return "page 7 is never used"  # SQLite skips pages when it is interrupted
 

@@ -37,13 +37,22 @@ WITHOUT_ME = WITH_ME.successor((PEER, "node-8", "node-9"), 2)
 @pytest.fixture(params=["sqlite", "memory"])
 async def journal(request, tmp_path):
     on_disk = request.param == "sqlite"
-    journal = SqliteJournal.open(tmp_path, node=ME, cluster="test", linger_s=0.01) if on_disk else MemoryJournal(ME)
+    journal = (
+        SqliteJournal.open(tmp_path, node=ME, cluster="test", linger_s=0.01)
+        if on_disk
+        else MemoryJournal(ME)
+    )
     yield journal
     await journal.close()
 
 
 def handover(base, old, new):
-    return Change(REPO, base, ChangeKind.HANDOVER, (replace(request(f"h-{new.number}"), handover=Handover(old, new)),))
+    return Change(
+        REPO,
+        base,
+        ChangeKind.HANDOVER,
+        (replace(request(f"h-{new.number}"), handover=Handover(old, new)),),
+    )
 
 
 async def write(journal, change, **more):
@@ -54,7 +63,9 @@ async def write(journal, change, **more):
 async def test_the_stored_voters_and_label_match_the_register(journal):
     early = handover(ORIGIN, MEMBERS, WITH_ME)
     created = replace(create(base=early.position), voters=WITH_ME)
-    labeled = Change(REPO, created.position, ChangeKind.LABEL, (replace(request("label"), label=Label(7)),))
+    labeled = Change(
+        REPO, created.position, ChangeKind.LABEL, (replace(request("label"), label=Label(7)),)
+    )
     deleted = delete(labeled, "delete")
     register = Register(REPO, MEMBERS)
     last = handover(deleted.position, WITH_ME, WITHOUT_ME)
@@ -70,20 +81,36 @@ async def test_the_stored_voters_and_label_match_the_register(journal):
 async def test_the_stored_object_format_matches_the_register(journal):
     ref, inline = pack(1)
     ref = replace(ref, name=f"pack-{'1' * 64}")
-    register = Register(REPO, MEMBERS).applied(await write(journal, created := replace(create(), voters=MEMBERS)))
+    register = Register(REPO, MEMBERS).applied(
+        await write(journal, created := replace(create(), voters=MEMBERS))
+    )
     pushed = update(created, "push", packs=(ref,))
     moved = handover(pushed.position, MEMBERS, WITH_ME)
     deleted = delete(moved, "delete")
-    for change in (pushed, moved, deleted, replace(create("again", deleted.position), voters=WITH_ME)):
-        register = register.applied(await write(journal, change, packs=[inline] if change.packs else []))
+    for change in (
+        pushed,
+        moved,
+        deleted,
+        replace(create("again", deleted.position), voters=WITH_ME),
+    ):
+        register = register.applied(
+            await write(journal, change, packs=[inline] if change.packs else [])
+        )
         assert (await journal.load(REPO, MEMBERS)).register.value == register.value
         assert register.takes_any_format == (change.kind is ChangeKind.CREATE)
 
 
 async def test_only_a_promise_and_the_new_voter_set_remain_after_a_departure(journal):
     ref, inline = pack(1)
-    pushed = await write(journal, update(await write(journal, create()), "push", point(), packs=(ref,)), packs=[inline])
-    last = await write(journal, handover((await write(journal, upload(pushed, "upload", 1))).position, MEMBERS, WITH_ME))
+    pushed = await write(
+        journal,
+        update(await write(journal, create()), "push", point(), packs=(ref,)),
+        packs=[inline],
+    )
+    last = await write(
+        journal,
+        handover((await write(journal, upload(pushed, "upload", 1))).position, MEMBERS, WITH_ME),
+    )
     assert not await journal.depart(REPO, Moved(pushed.position, MEMBERS)), "it knows a later set"
     moved = Moved(last.position, WITHOUT_ME)
     assert await journal.depart(REPO, moved)
@@ -99,7 +126,9 @@ async def test_only_a_promise_and_the_new_voter_set_remain_after_a_departure(jou
 
     await write(journal, create())
     assert journal.sequence == 6, "peers that have read up to 5 must see the next change"
-    assert (await journal.write(promise(ballot(WITH_ME.first_round + 99)), at_ms=1))[0] is WriteVerdict.REFUSED
+    assert (await journal.write(promise(ballot(WITH_ME.first_round + 99)), at_ms=1))[
+        0
+    ] is WriteVerdict.REFUSED
 
 
 async def test_the_hash_tree_for_a_peer_covers_only_shared_repositories(journal):
@@ -115,6 +144,9 @@ async def test_the_hash_tree_for_a_peer_covers_only_shared_repositories(journal)
     assert await shared(created) == {PEER, OTHER}
     last = await write(journal, handover(created.position, MEMBERS, WITH_ME))
     assert await shared(last) == {PEER, "node-9"}
-    assert [len((await journal.tree.subtrees([""], peer))[0].leaves) for peer in (PEER, OTHER)] == [1, 0]
+    assert [len((await journal.tree.subtrees([""], peer))[0].leaves) for peer in (PEER, OTHER)] == [
+        1,
+        0,
+    ]
     await journal.depart(REPO, Moved(last.position, WITHOUT_ME))
     assert not await shared(last)

@@ -1,4 +1,5 @@
-"""Tests the journal on disk: group commit, fsync counts, crashes, full or failing disks, and exclusive access."""
+"""Tests the journal on disk: group commit, fsync counts, crashes, full or failing disks, and
+exclusive access."""
 
 import asyncio
 import os
@@ -14,7 +15,13 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import DataDirectoryInUse, DiskFull, DiskRefused, JournalRefused, StorageError
+from node.ports.errors import (
+    DataDirectoryInUse,
+    DiskFull,
+    DiskRefused,
+    JournalRefused,
+    StorageError,
+)
 from node.ports.journal import TransactionRecord
 from node.protocol.consensus.acceptor import WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind
@@ -25,7 +32,14 @@ from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.startup import file_check as journal_whole
 from node.storage.journal.tables.epochs import read_epoch
 from node.storage.journal.tables.rows import row_sum
-from tests.support.in_process.insides import connection, copy_back_next, damage, look, within, writer
+from tests.support.in_process.insides import (
+    connection,
+    copy_back_next,
+    damage,
+    look,
+    within,
+    writer,
+)
 from tests.support.values.journal import (
     ME,
     MEMBERS,
@@ -64,7 +78,8 @@ async def promise_all(journal: SqliteJournal, number: int, round_: int = 1) -> l
 
 
 class ConcurrencyLimiter:
-    """Blocks the writer thread until the test releases it, so that later writes accumulate in the queue."""
+    """Blocks the writer thread until the test releases it, so that later writes accumulate in the
+    queue."""
 
     def __init__(self, journal: SqliteJournal) -> None:
         self._open = threading.Event()
@@ -117,7 +132,9 @@ async def test_an_idle_journal_measures_its_delay_with_a_write_that_changes_noth
     assert await within(journal, lambda db: read_epoch(db, epoch.journal)) == epoch
 
 
-async def test_writes_that_are_queued_together_share_one_transaction(journal: SqliteJournal) -> None:
+async def test_writes_that_are_queued_together_share_one_transaction(
+    journal: SqliteJournal,
+) -> None:
     gate = await closed_gate(journal)
     writes = asyncio.ensure_future(promise_all(journal, 100))
     await submitted()
@@ -140,7 +157,9 @@ async def test_a_write_that_changes_nothing_costs_no_fsync(journal: SqliteJourna
     assert journal.commits == 1
 
 
-async def test_notes_are_batched_with_other_writes_and_need_no_extra_fsync(journal: SqliteJournal) -> None:
+async def test_notes_are_batched_with_other_writes_and_need_no_extra_fsync(
+    journal: SqliteJournal,
+) -> None:
     first = create()
     second = update(first, "t-2", point())
     record = TransactionRecord(TxnId("t-1"), REPO, "create", ME, "tester", 1, OutcomeKind.COMMITTED)
@@ -158,7 +177,9 @@ async def test_notes_are_batched_with_other_writes_and_need_no_extra_fsync(journ
     assert await journal.transaction(TxnId("t-1")) == record
 
 
-async def test_deferred_sync_marks_are_flushed_soon_even_without_other_writes(tmp_path: Path) -> None:
+async def test_deferred_sync_marks_are_flushed_soon_even_without_other_writes(
+    tmp_path: Path,
+) -> None:
     journal = open_(tmp_path, linger_s=0.3)
     try:
         await journal.write(commit(create()), at_ms=1)
@@ -167,7 +188,8 @@ async def test_deferred_sync_marks_are_flushed_soon_even_without_other_writes(tm
         async with asyncio.timeout(10):
             while await journal.unsynced():  # noqa: ASYNC110 - another thread writes, no event tells of it
                 await asyncio.sleep(0.01)
-        await until(lambda: journal.commits >= 2)  # Readers see a commit before the writer thread counts it.
+        # Readers see a commit before the writer thread counts it.
+        await until(lambda: journal.commits >= 2)
         assert journal.commits == 2
     finally:
         await journal.close()
@@ -202,7 +224,10 @@ async def test_the_write_queue_limits_the_number_and_total_size_of_writes(tmp_pa
         ref, inline = pack(1)
         big = [type(inline)(ref.sha256, b"x" * 600, b"y") for _ in range(2)]
         change = update(create(), "t-2", point(), packs=(ref,))
-        heavy = [asyncio.ensure_future(journal.write(accept(ballot(1, 1), change), at_ms=1, packs=(b,))) for b in big]
+        heavy = [
+            asyncio.ensure_future(journal.write(accept(ballot(1, 1), change), at_ms=1, packs=(b,)))
+            for b in big
+        ]
         await asyncio.sleep(0)
         with pytest.raises(DiskRefused, match="overloaded"):
             await heavy[1]
@@ -223,7 +248,9 @@ async def test_the_write_queue_limits_the_number_and_total_size_of_writes(tmp_pa
 # ---------------------------------------------------------------- disks that fail
 
 
-async def test_writes_fail_on_a_full_disk_and_resume_when_space_is_freed(journal: SqliteJournal) -> None:
+async def test_writes_fail_on_a_full_disk_and_resume_when_space_is_freed(
+    journal: SqliteJournal,
+) -> None:
     await journal.write(commit(create()), at_ms=1)
     db = connection(journal)
     (pages,) = db.execute("PRAGMA page_count").fetchone()
@@ -237,7 +264,9 @@ async def test_writes_fail_on_a_full_disk_and_resume_when_space_is_freed(journal
     db.execute("PRAGMA max_page_count = 1000000")
     results = await promise_all(journal, 500, round_=2)
     assert [verdict for verdict, _ in results] == [WriteVerdict.DONE] * 500
-    assert await journal.unsynced() == [], "the note rode in the refused batch, and again in a later one"
+    assert await journal.unsynced() == [], (
+        "the note rode in the refused batch, and again in a later one"
+    )
 
 
 class FailingConnection(sqlite3.Connection):
@@ -257,13 +286,18 @@ async def test_a_failed_fsync_makes_all_later_writes_fail_with_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connect = sqlite3.connect
-    monkeypatch.setattr(sqlite3, "connect", lambda *a, **k: connect(*a, factory=FailingConnection, **k))
+    monkeypatch.setattr(
+        sqlite3, "connect", lambda *a, **k: connect(*a, factory=FailingConnection, **k)
+    )
     journal = open_(tmp_path, linger_s=LONG_S)
     try:
         await journal.write(promise(ballot(1)), at_ms=1)
         monkeypatch.setattr(FailingConnection, "fails", True)
         results = await promise_all(journal, 3)
-        assert all(isinstance(result, StorageError) and "disk I/O error" in str(result) for result in results)
+        assert all(
+            isinstance(result, StorageError) and "disk I/O error" in str(result)
+            for result in results
+        )
         monkeypatch.setattr(FailingConnection, "fails", False)
         for attempt in (journal.write(promise(ballot(2)), at_ms=1), journal.mark_synced(REPO, 1)):
             with pytest.raises(DiskRefused, match="disk I/O error"):
@@ -277,7 +311,9 @@ async def test_a_failed_fsync_makes_all_later_writes_fail_with_the_reason(
     await again.close()
 
 
-@pytest.mark.parametrize(("code", "ends"), [(sqlite3.SQLITE_IOERR_FSYNC, True), (sqlite3.SQLITE_FULL, False)])
+@pytest.mark.parametrize(
+    ("code", "ends"), [(sqlite3.SQLITE_IOERR_FSYNC, True), (sqlite3.SQLITE_FULL, False)]
+)
 async def test_a_checkpoint_error_stops_all_writes_unless_the_disk_is_full(
     journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch, code: int, ends: bool
 ) -> None:
@@ -310,7 +346,9 @@ async def test_a_bug_in_one_write_does_not_affect_other_writes(journal: SqliteJo
     assert rows == (0,)
 
 
-async def test_a_closed_journal_reports_that_it_is_closed_and_can_be_closed_again(tmp_path: Path) -> None:
+async def test_a_closed_journal_reports_that_it_is_closed_and_can_be_closed_again(
+    tmp_path: Path,
+) -> None:
     journal = open_(tmp_path)
     await journal.close()
     await journal.close()
@@ -325,7 +363,9 @@ async def test_a_closed_journal_reports_that_it_is_closed_and_can_be_closed_agai
 # ---------------------------------------------------------------- who may open it
 
 
-async def test_the_database_is_in_wal_mode_with_full_synchronisation(journal: SqliteJournal) -> None:
+async def test_the_database_is_in_wal_mode_with_full_synchronisation(
+    journal: SqliteJournal,
+) -> None:
     db = connection(journal)
     assert db.execute("PRAGMA journal_mode").fetchone() == ("wal",)
     assert db.execute("PRAGMA synchronous").fetchone() == (2,)
@@ -334,7 +374,9 @@ async def test_the_database_is_in_wal_mode_with_full_synchronisation(journal: Sq
         await readonly
 
 
-async def test_creating_a_journal_syncs_the_enclosing_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_creating_a_journal_syncs_the_enclosing_folders(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     synced: list[Path] = []
     monkeypatch.setattr(journal_schema, "sync_directory", synced.append)
     data_dir = tmp_path / "data"
@@ -342,7 +384,9 @@ async def test_creating_a_journal_syncs_the_enclosing_folders(tmp_path: Path, mo
     assert synced == [data_dir / ".journal", data_dir, tmp_path]
 
 
-async def test_opening_a_journal_twice_in_one_process_is_refused(journal: SqliteJournal, tmp_path: Path) -> None:
+async def test_opening_a_journal_twice_in_one_process_is_refused(
+    journal: SqliteJournal, tmp_path: Path
+) -> None:
     with pytest.raises(DataDirectoryInUse, match="by this process"):
         open_(tmp_path)
 
@@ -365,7 +409,9 @@ async def test_a_journal_of_another_node_or_cluster_is_refused(tmp_path: Path) -
 async def test_an_unknown_format_is_refused(tmp_path: Path) -> None:
     await open_(tmp_path).close()
     db = sqlite3.connect(tmp_path / FILE)
-    _, *row, _ = db.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
+    _, *row, _ = db.execute(
+        "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
+    ).fetchone()
     other = max(journal_schema.FORMATS) + 1
     db.execute("UPDATE identity SET schema = ?, sum = ?", (other, row_sum("identity", other, *row)))
     db.commit()
@@ -381,7 +427,9 @@ async def test_a_database_of_another_application_is_refused(tmp_path: Path) -> N
         open_(tmp_path)
 
 
-async def test_an_empty_file_left_by_an_interrupted_creation_becomes_a_new_journal(tmp_path: Path) -> None:
+async def test_an_empty_file_left_by_an_interrupted_creation_becomes_a_new_journal(
+    tmp_path: Path,
+) -> None:
     (tmp_path / FILE).parent.mkdir()
     (tmp_path / FILE).touch()
     journal = open_(tmp_path)
@@ -390,7 +438,9 @@ async def test_an_empty_file_left_by_an_interrupted_creation_becomes_a_new_journ
 
 
 @pytest.mark.parametrize("where", [0, 0.3, 0.6])
-async def test_a_damaged_journal_is_moved_aside_and_the_node_has_to_rejoin(tmp_path: Path, where: float) -> None:
+async def test_a_damaged_journal_is_moved_aside_and_the_node_has_to_rejoin(
+    tmp_path: Path, where: float
+) -> None:
     journal = open_(tmp_path)
     await promise_all(journal, 500)
     before = journal.identity
@@ -414,7 +464,9 @@ async def test_a_damaged_journal_is_moved_aside_and_the_node_has_to_rejoin(tmp_p
 
 
 @pytest.mark.parametrize("column", ["repository", "promised_round", "digest", "sum"])
-async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(tmp_path: Path, column: str) -> None:
+async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(
+    tmp_path: Path, column: str
+) -> None:
     journal = open_(tmp_path)
     await journal.write(commit(create()), at_ms=1)
     await journal.write(promise(ballot(3), RepoId("o/other")), at_ms=1)
@@ -424,7 +476,9 @@ async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(tmp_path: Pa
     journal = open_(tmp_path)
     try:
         assert journal.epochs.member_record.state is MemberState.REJOINING
-        assert await journal.integrity.keys("", 10) == [RepoId("o/other")], "it is dropped, and learned again"
+        assert await journal.integrity.keys("", 10) == [RepoId("o/other")], (
+            "it is dropped, and learned again"
+        )
         assert await journal.history(REPO, 0, 10) == ()
         assert (await journal.load(RepoId("o/other"), MEMBERS)).record.promised == ballot(3)
     finally:
@@ -433,7 +487,9 @@ async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(tmp_path: Pa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("offset", [*range(24), 44, 56, 57, 58, 59])
-async def test_a_node_starts_even_if_any_byte_of_the_journal_header_is_corrupt(tmp_path: Path, offset: int) -> None:
+async def test_a_node_starts_even_if_any_byte_of_the_journal_header_is_corrupt(
+    tmp_path: Path, offset: int
+) -> None:
     journal = open_(tmp_path)
     await promise_all(journal, 5)
     await journal.close()
@@ -453,7 +509,9 @@ async def test_a_renamed_column_counts_as_damage(tmp_path: Path) -> None:
     await open_(tmp_path).close()
     data = (tmp_path / FILE).read_bytes()
     assert b"committed_at_ms INTEGER" in data
-    (tmp_path / FILE).write_bytes(data.replace(b"committed_at_ms INTEGER", b"committed_at_mz INTEGER"))
+    (tmp_path / FILE).write_bytes(
+        data.replace(b"committed_at_ms INTEGER", b"committed_at_mz INTEGER")
+    )
     journal = open_(tmp_path)
     assert journal.epochs.member_record.state is MemberState.REJOINING
     await journal.close()
@@ -497,7 +555,9 @@ asyncio.run(main())
 @pytest.fixture
 def other(tmp_path: Path) -> Any:
     """Starts a process that writes to the journal and prints every acknowledged commit."""
-    process = subprocess.Popen([sys.executable, "-c", WRITER, str(tmp_path)], stdout=subprocess.PIPE, text=True)
+    process = subprocess.Popen(
+        [sys.executable, "-c", WRITER, str(tmp_path)], stdout=subprocess.PIPE, text=True
+    )
     yield process
     process.kill()
     process.wait()
@@ -536,7 +596,9 @@ async def test_a_second_process_is_refused_with_an_error_naming_the_lock_holder(
     other.stdout.readline()
     with pytest.raises(DataDirectoryInUse) as refusal:
         open_(tmp_path)
-    assert all(words in str(refusal.value) for words in (str(tmp_path), f"kill {other.pid}", "data_dir"))
+    assert all(
+        words in str(refusal.value) for words in (str(tmp_path), f"kill {other.pid}", "data_dir")
+    )
     other.kill()
     other.wait()
     start = time.monotonic()
@@ -566,7 +628,9 @@ async def test_j1_a_deferred_commit_is_flushed_after_a_delay_or_on_close(tmp_pat
     assert (await last)[1].committed.version == 2
 
 
-async def test_j2_a_deferred_commit_stays_first_in_the_queue_while_the_disk_is_full(journal: SqliteJournal) -> None:
+async def test_j2_a_deferred_commit_stays_first_in_the_queue_while_the_disk_is_full(
+    journal: SqliteJournal,
+) -> None:
     first = create()
     await journal.write(commit(first), at_ms=1)
     large = update(first, "t1", *(point(f"refs/heads/{number}") for number in range(2000)))
@@ -578,14 +642,19 @@ async def test_j2_a_deferred_commit_stays_first_in_the_queue_while_the_disk_is_f
         await journal.write(following, at_ms=1)
     assert len(await journal.history(REPO, 0, 10)) == 1
     with pytest.raises(DiskFull):
-        await journal.load(REPO, MEMBERS)  # a replica is not reloaded while its commit is queued (J3)
+        # A replica is not reloaded while its commit is queued (J3).
+        await journal.load(REPO, MEMBERS)
     assert not later.done()
     db.execute("PRAGMA max_page_count = 1000000")
     assert (await journal.write(following, at_ms=1))[0] is (await later)[0] is WriteVerdict.DONE
 
 
-@pytest.mark.parametrize("question", ["history", "find", "load", "repositories", "summaries", "records"])
-async def test_j3_a_query_is_answered_after_the_queued_commits(journal: SqliteJournal, question: str) -> None:
+@pytest.mark.parametrize(
+    "question", ["history", "find", "load", "repositories", "summaries", "records"]
+)
+async def test_j3_a_query_is_answered_after_the_queued_commits(
+    journal: SqliteJournal, question: str
+) -> None:
     later = journal.write(commit(create()), at_ms=1, later=True)
     await {
         "history": lambda: journal.history(REPO, 0, 10),

@@ -1,4 +1,5 @@
-"""Tests how the SQLite and in-memory journals store their epoch, membership and peer epochs (R4)."""
+"""Tests how the SQLite and in-memory journals store their epoch, membership and peer epochs
+(R4)."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -14,7 +15,19 @@ from node.protocol.recovery.epochs import JournalEpoch, MemberState
 from node.storage.journal.codec import epoch_from_text, epoch_to_text
 from node.storage.journal.journal import SqliteJournal
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.values.journal import ME, MEMBERS, REPO, accept, ballot, commit, create, pack, point, promise, update
+from tests.support.values.journal import (
+    ME,
+    MEMBERS,
+    REPO,
+    accept,
+    ballot,
+    commit,
+    create,
+    pack,
+    point,
+    promise,
+    update,
+)
 
 B = NodeId("node-2")
 Open = Callable[[], Awaitable[SqliteJournal | MemoryJournal]]
@@ -54,7 +67,12 @@ async def test_every_start_is_counted_and_has_a_unique_id(open_: Open) -> None:
 
 async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> None:
     journal = await open_()
-    for op in (promise(ballot(1)), promise(ballot(1)), accept(ballot(1, 1), create()), commit(create())):
+    for op in (
+        promise(ballot(1)),
+        promise(ballot(1)),
+        accept(ballot(1, 1), create()),
+        commit(create()),
+    ):
         await journal.write(op, at_ms=1)
     # A repeated promise writes nothing.
     assert journal.epochs.epoch.writes == 3
@@ -64,8 +82,11 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
     assert journal.epochs.epoch.writes_at_boot == 3
 
 
-async def test_the_rejoin_flag_can_be_set_after_a_cancelled_attempt_to_clear_it(open_: Open) -> None:
-    """A cancelled write may still clear the mark on disk. So the mark is always rewritten, even if it is set in memory."""
+async def test_the_rejoin_flag_can_be_set_after_a_cancelled_attempt_to_clear_it(
+    open_: Open,
+) -> None:
+    """A cancelled write may still clear the mark on disk.
+    So the mark is always rewritten, even if it is set in memory."""
     journal = await open_()
     await journal.mark_rejoining("lost", 6)
     await journal.epochs.keep_attempt(2)
@@ -82,7 +103,9 @@ async def test_the_rejoin_flag_can_be_set_after_a_cancelled_attempt_to_clear_it(
     assert record.tried == 2
 
 
-async def test_a_journal_remembers_the_founders_and_the_first_reason_for_a_rejoin(open_: Open) -> None:
+async def test_a_journal_remembers_the_founders_and_the_first_reason_for_a_rejoin(
+    open_: Open,
+) -> None:
     journal = await open_()
     assert journal.epochs.member_record.state is MemberState.NEW
     await journal.epochs.found(("a", "b"), 5)
@@ -99,12 +122,15 @@ async def test_a_journal_remembers_the_founders_and_the_first_reason_for_a_rejoi
     assert record.reason == "lost"
     assert record.since_ms == 6
     assert record.tried == 3
-    await asyncio.gather(journal.epochs.add_founders(("c",)), journal.epochs.clear_rejoining(3, ((B, 4),), 8))
+    await asyncio.gather(
+        journal.epochs.add_founders(("c",)), journal.epochs.clear_rejoining(3, ((B, 4),), 8)
+    )
     journal = await open_()
     assert journal.epochs.member_record.state is MemberState.MEMBER
     assert journal.epochs.member_record.founders == ("a", "b", "c")
     assert journal.identity.incarnation == journal.epochs.epoch.incarnation == 3
-    assert journal.epochs.incarnations == ((B, 4),)  # the node has relearned the incarnations from its peers
+    # The node has relearned the incarnations from its peers.
+    assert journal.epochs.incarnations == ((B, 4),)
 
 
 async def test_an_incarnation_is_granted_to_only_one_requester(open_: Open) -> None:
@@ -165,7 +191,9 @@ async def test_acceptor_records_are_listed_in_order_of_repository_name(open_: Op
     assert first[0].voters == create().voters
     assert first[0].committed.version == 1
     assert first[0].accepted is None
-    assert first[1].accepted == Accepted(ballot(1, 1), create(repository=other).base, create(repository=other))
+    assert first[1].accepted == Accepted(
+        ballot(1, 1), create(repository=other).base, create(repository=other)
+    )
     assert last[0].voters == MEMBERS
     assert last[0].promised == ballot(7)
     assert last[0].committed.version == 0

@@ -1,4 +1,5 @@
-"""The scrub must find each kind of journal damage on disk, and each repair must leave the journal intact."""
+"""The scrub must find each kind of journal damage on disk, and each repair must leave the journal
+intact."""
 
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -15,7 +16,17 @@ from node.protocol.model.register import Register
 from node.storage.journal.integrity.repair import REPAIRED
 from node.storage.journal.journal import SqliteJournal
 from tests.support.in_process.insides import damage, look
-from tests.support.values.journal import ME, MEMBERS, REPO, certificate, commit, create, pack, point, update
+from tests.support.values.journal import (
+    ME,
+    MEMBERS,
+    REPO,
+    certificate,
+    commit,
+    create,
+    pack,
+    point,
+    update,
+)
 
 TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 
@@ -47,12 +58,17 @@ async def test_set_aside_replicas_are_listed_by_cause(journal: SqliteJournal) ->
     assert await journal.integrity.aside(Cause.DAMAGED) == []
 
 
-async def test_a_replica_is_not_readmitted_if_it_was_set_aside_again_for_another_reason(journal: SqliteJournal) -> None:
+async def test_a_replica_is_not_readmitted_if_it_was_set_aside_again_for_another_reason(
+    journal: SqliteJournal,
+) -> None:
     assert await journal.integrity.clear_set_aside(REPO, None) is None
     await journal.set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
     assert await journal.integrity.clear_set_aside(REPO, None) == SetAside(Cause.DAMAGED, "a pack")
     await journal.set_aside(REPO, TWO_DIGESTS)
-    assert await journal.integrity.clear_set_aside(REPO, SetAside(Cause.DAMAGED, "a pack")) == TWO_DIGESTS
+    assert (
+        await journal.integrity.clear_set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
+        == TWO_DIGESTS
+    )
     assert (await journal.load(REPO, MEMBERS)).aside == TWO_DIGESTS
     assert await journal.integrity.clear_set_aside(REPO, TWO_DIGESTS) is None
     assert (await journal.load(REPO, MEMBERS)).aside is None
@@ -98,7 +114,12 @@ async def repair_pack(journal: SqliteJournal) -> None:
 
 Repair = Callable[[SqliteJournal], Awaitable[None]]
 KINDS: list[tuple[str, DamagedPart, int, Repair]] = [
-    ("UPDATE history SET change = replace(change, 'tester', 'taster') WHERE version = 2", PART.HISTORY, 2, repair_second),
+    (
+        "UPDATE history SET change = replace(change, 'tester', 'taster') WHERE version = 2",
+        PART.HISTORY,
+        2,
+        repair_second,
+    ),
     ("UPDATE history SET digest = '0' WHERE version = 2", PART.HISTORY, 2, repair_second),
     ("UPDATE history SET version = 99 WHERE version = 2", PART.HISTORY, 2, repair_second),
     ("DELETE FROM history WHERE version = 3", PART.HISTORY, 3, repair_third),
@@ -125,7 +146,9 @@ async def test_an_intact_journal_has_no_findings(journal: SqliteJournal) -> None
     assert await journal.integrity.committed(REPO) == THIRD.position
 
 
-@pytest.mark.parametrize(("sql", "part", "version", "repair"), KINDS, ids=[sql[:50] for sql, *_ in KINDS])
+@pytest.mark.parametrize(
+    ("sql", "part", "version", "repair"), KINDS, ids=[sql[:50] for sql, *_ in KINDS]
+)
 async def test_each_kind_of_journal_damage_is_found_and_repaired(
     journal: SqliteJournal, sql: str, part: DamagedPart, version: int, repair: Repair
 ) -> None:
@@ -136,7 +159,8 @@ async def test_each_kind_of_journal_damage_is_found_and_repaired(
     assert await found(journal) == []
     assert await journal.integrity.verify_database(0.0) == ""
     after = await dumped(journal)
-    if part is not PART.VALUE:  # a state repair resets the synced version, so the repository is checked again
+    # A state repair resets the synced version, so the repository is checked again.
+    if part is not PART.VALUE:
         assert after == before
     loaded = await journal.load(REPO, MEMBERS)
     assert loaded.register == value()
@@ -166,18 +190,36 @@ async def test_a_repair_preserves_the_reason_why_a_replica_was_set_aside(
 async def test_an_unreadable_reason_for_setting_a_replica_aside_counts_as_the_most_severe(
     journal: SqliteJournal,
 ) -> None:
-    await damage(journal, "UPDATE registers SET aside = 'DAMAGEE', aside_detail = CAST(x'ff41' AS TEXT)")
+    await damage(
+        journal, "UPDATE registers SET aside = 'DAMAGEE', aside_detail = CAST(x'ff41' AS TEXT)"
+    )
     await repair_value(journal)
     assert (await journal.load(REPO, MEMBERS)).aside == SetAside(Cause.HISTORY, r"\udcffA")
     assert await found(journal) == []
 
 
 async def dumped(journal: SqliteJournal) -> Any:
-    tables = ("registers", "refs", "history", "history_txns", "history_keys", "pack_uses", "inline_packs")
+    tables = (
+        "registers",
+        "refs",
+        "history",
+        "history_txns",
+        "history_keys",
+        "pack_uses",
+        "inline_packs",
+    )
 
     def dump(db: sqlite3.Connection) -> Any:
-        columns = {"history": "repository, version, digest, change, certificate, committed_at_ms, sum, certificate_sum"}
-        return {name: sorted(map(repr, db.execute(f"SELECT {columns.get(name, '*')} FROM {name}"))) for name in tables}
+        columns = {
+            "history": (
+                "repository, version, digest, change, certificate, committed_at_ms, sum, "
+                "certificate_sum"
+            )
+        }
+        return {
+            name: sorted(map(repr, db.execute(f"SELECT {columns.get(name, '*')} FROM {name}")))
+            for name in tables
+        }
 
     await journal.flush()
     return {
@@ -186,14 +228,18 @@ async def dumped(journal: SqliteJournal) -> Any:
     }
 
 
-async def test_a_damaged_acceptor_record_is_reported_but_never_repaired(journal: SqliteJournal) -> None:
+async def test_a_damaged_acceptor_record_is_reported_but_never_repaired(
+    journal: SqliteJournal,
+) -> None:
     await damage(journal, "UPDATE registers SET promised_round = 7, head = 'x'")
     assert await found(journal) == [(PART.RECORD, 0)]
     with pytest.raises(Exception, match="acceptor record"):
         await journal.integrity.repair_value(value())
 
 
-async def test_reindexing_drops_a_row_that_names_an_unknown_repository(journal: SqliteJournal) -> None:
+async def test_reindexing_drops_a_row_that_names_an_unknown_repository(
+    journal: SqliteJournal,
+) -> None:
     await damage(journal, "UPDATE refs SET repository = 'alkce/project'")
     assert "alkce/project" in await journal.integrity.verify_database(0.0)
     await journal.integrity.reindex()
@@ -201,12 +247,16 @@ async def test_reindexing_drops_a_row_that_names_an_unknown_repository(journal: 
     assert await found(journal) == [(PART.REFS, 0)]
 
 
-async def test_a_state_repair_is_refused_if_history_has_grown_since_the_check(journal: SqliteJournal) -> None:
+async def test_a_state_repair_is_refused_if_history_has_grown_since_the_check(
+    journal: SqliteJournal,
+) -> None:
     old = Register(REPO, MEMBERS).applied(FIRST)
     assert not await journal.integrity.repair_value(old)
 
 
-async def test_long_histories_are_checked_in_pieces(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_long_histories_are_checked_in_pieces(
+    journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
     from node.storage.journal.integrity import verify as journal_verify
 
     monkeypatch.setattr(journal_verify, "HISTORY_STEP", 1)

@@ -1,4 +1,5 @@
-"""Runs the same tests against the SQLite journal and the in-memory journal. The tests also reopen the SQLite journal."""
+"""Runs the same tests against the SQLite journal and the in-memory journal.
+The tests also reopen the SQLite journal."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -64,9 +65,15 @@ class Bench:
         await self.start()
 
     async def write(
-        self, op: Op, certificate: Certificate | None = None, packs: tuple[InlinePack, ...] = (), at_ms: int = 7
+        self,
+        op: Op,
+        certificate: Certificate | None = None,
+        packs: tuple[InlinePack, ...] = (),
+        at_ms: int = 7,
     ) -> WriteVerdict:
-        verdict, record = await self.journal.write(op, at_ms=at_ms, certificate=certificate, packs=packs)
+        verdict, record = await self.journal.write(
+            op, at_ms=at_ms, certificate=certificate, packs=packs
+        )
         assert record == (await self.load(op.repository)).record
         return verdict
 
@@ -86,7 +93,12 @@ async def bench(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
         if request.param == "memory":
             return memory
         return await asyncio.to_thread(
-            SqliteJournal.open, tmp_path, node=ME, cluster="test", transactions_max=TRANSACTIONS_MAX, linger_s=0.01
+            SqliteJournal.open,
+            tmp_path,
+            node=ME,
+            cluster="test",
+            transactions_max=TRANSACTIONS_MAX,
+            linger_s=0.01,
         )
 
     bench = Bench(open_)
@@ -95,7 +107,9 @@ async def bench(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
     await bench.journal.close()
 
 
-async def test_an_unknown_repository_loads_as_empty_with_the_configured_members(bench: Bench) -> None:
+async def test_an_unknown_repository_loads_as_empty_with_the_configured_members(
+    bench: Bench,
+) -> None:
     assert await bench.load() == Loaded(AcceptorRecord(), Register(REPO, MEMBERS))
 
 
@@ -167,7 +181,10 @@ async def test_a_commit_stores_all_its_data_atomically(bench: Bench) -> None:
     assert loaded.register.voters == OTHERS
     assert bench.journal.sequence == 2
     entries = await bench.journal.history(REPO, 0, 10)
-    assert [(e.change, e.certificate, e.committed_at_ms) for e in entries] == [(first, None, 7), (second, proof, 99)]
+    assert [(e.change, e.certificate, e.committed_at_ms) for e in entries] == [
+        (first, None, 7),
+        (second, proof, 99),
+    ]
     assert await bench.journal.history(REPO, 1, 10) == entries[1:]
     assert await bench.journal.history(REPO, 0, 1) == entries[:1]
     assert await bench.journal.find(TxnId("t-push")) == (REPO, entries[1])
@@ -184,7 +201,10 @@ async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> No
     upload = replace(request("tx-3"), lfs=LfsUpdate(adds=(LargeFile(packed.sha256, 1000),)))
     uploaded = Change(REPO, pushed.position, ChangeKind.UPLOAD, (upload,))
     await bench.commit_all(created, pushed, uploaded)
-    assert await bench.journal.sizes([REPO, "no/such"]) == {REPO: len(inline.pack + inline.index) + 1000, "no/such": 0}
+    assert await bench.journal.sizes([REPO, "no/such"]) == {
+        REPO: len(inline.pack + inline.index) + 1000,
+        "no/such": 0,
+    }
     assert not bench.journal.files_removed
     again = Change(REPO, uploaded.position, ChangeKind.UPLOAD, (replace(upload, txn="tx-4"),))
     await bench.commit_all(again, delete(again, "tx-5"))
@@ -192,7 +212,9 @@ async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> No
     assert await bench.journal.sizes([REPO]) == {REPO: 0}
 
 
-async def test_an_out_of_order_commit_is_classified_as_moved_repeated_or_divergent(bench: Bench) -> None:
+async def test_an_out_of_order_commit_is_classified_as_moved_repeated_or_divergent(
+    bench: Bench,
+) -> None:
     first = create()
     second = update(first, "t-2", point(new=5))
     third = update(second, "t-3", point(new=6, old=5))
@@ -202,15 +224,21 @@ async def test_an_out_of_order_commit_is_classified_as_moved_repeated_or_diverge
     assert await bench.write(commit(update(first, "t-beside", point(new=9)))) is DIVERGENT
     await bench.commit_all(third)
     assert await bench.write(commit(first)) is REPEATED
-    assert await bench.write(commit(update(first, "t-beside", point(new=9)))) is DIVERGENT, "V3: also below the newest version"
+    assert await bench.write(commit(update(first, "t-beside", point(new=9)))) is DIVERGENT, (
+        "V3: also below the newest version"
+    )
     assert bench.journal.sequence == 3
 
 
-async def test_a_repeated_commit_adds_a_missing_certificate_but_never_replaces_one(bench: Bench) -> None:
+async def test_a_repeated_commit_adds_a_missing_certificate_but_never_replaces_one(
+    bench: Bench,
+) -> None:
     change = create()
     await bench.commit_all(change)
     assert await bench.write(commit(change), certificate=certificate(change)) is REPEATED
-    assert await bench.write(commit(change), certificate=certificate(change, ballot(9, 1))) is REPEATED
+    assert (
+        await bench.write(commit(change), certificate=certificate(change, ballot(9, 1))) is REPEATED
+    )
     await bench.restart()
     (entry,) = await bench.journal.history(REPO, 0, 10)
     assert entry.certificate == certificate(change)
@@ -224,10 +252,15 @@ async def test_a_certificate_can_be_added_only_to_the_matching_change(bench: Ben
     await bench.journal.add_certificate(certificate(first))
     await bench.journal.add_certificate(certificate(create(repository=RepoId("bob/unknown"))))
     await bench.restart()
-    assert [entry.certificate for entry in await bench.journal.history(REPO, 0, 10)] == [certificate(first), None]
+    assert [entry.certificate for entry in await bench.journal.history(REPO, 0, 10)] == [
+        certificate(first),
+        None,
+    ]
 
 
-async def test_a_commit_with_the_wrong_certificate_is_refused_and_writes_nothing(bench: Bench) -> None:
+async def test_a_commit_with_the_wrong_certificate_is_refused_and_writes_nothing(
+    bench: Bench,
+) -> None:
     change = create()
     with pytest.raises(StorageError, match="another change"):
         await bench.write(commit(change), certificate=certificate(create("t-other")))
@@ -254,8 +287,11 @@ async def test_a_deleted_repository_keeps_its_voters_and_can_be_created_again(be
     assert await bench.journal.repositories("", 10) == [register]
 
 
-async def test_an_acceptance_is_refused_if_a_higher_promise_arrives_between_check_and_write(bench: Bench) -> None:
-    """The acceptance rereads the acceptor record, so it sees the promise even if both are written in one transaction."""
+async def test_an_acceptance_is_refused_if_a_higher_promise_arrives_between_check_and_write(
+    bench: Bench,
+) -> None:
+    """The acceptance rereads the acceptor record, so it sees the promise even if both are written
+    in one transaction."""
     seen = (await bench.load()).record
     assert seen.promised == NO_BALLOT
     claim = bench.journal.write(promise(ballot(5)), at_ms=1)
@@ -268,7 +304,9 @@ async def test_an_acceptance_is_refused_if_a_higher_promise_arrives_between_chec
 
 
 async def test_two_different_changes_at_one_ballot_count_as_a_divergence(bench: Bench) -> None:
-    writes = [bench.journal.write(accept(ballot(1, 1), create(f"t-{n}")), at_ms=1) for n in range(2)]
+    writes = [
+        bench.journal.write(accept(ballot(1, 1), create(f"t-{n}")), at_ms=1) for n in range(2)
+    ]
     verdicts = [verdict for verdict, _ in await asyncio.gather(*writes)]
     assert verdicts == [DONE, DIVERGENT]
 
@@ -283,8 +321,12 @@ async def test_the_first_alarm_survives_later_alarms_and_promises(bench: Bench) 
 
 
 async def test_a_more_severe_alarm_replaces_a_less_severe_one() -> None:
-    """If a damaged replica also diverges, the divergence must be recorded. Otherwise the scrub would readmit the replica."""
-    kinds = tuple(SetAside(cause, "for a reason") for cause in (Cause.DAMAGED, Cause.INTERNAL_ERROR, Cause.HISTORY))
+    """If a damaged replica also diverges, the divergence must be recorded.
+    Otherwise the scrub would readmit the replica."""
+    kinds = tuple(
+        SetAside(cause, "for a reason")
+        for cause in (Cause.DAMAGED, Cause.INTERNAL_ERROR, Cause.HISTORY)
+    )
     for first, second in product(kinds, repeat=2):
         kept = max(first, second, key=kinds.index)
         assert harder(first, second) == kept
@@ -292,10 +334,15 @@ async def test_a_more_severe_alarm_replaces_a_less_severe_one() -> None:
         await journal.set_aside(REPO, first)
         await journal.set_aside(REPO, second)
         assert (await journal.load(REPO, MEMBERS)).aside == kept
-    assert harder(SetAside(Cause.DAMAGED, "a pack"), SetAside(Cause.DAMAGED, "a ref")).detail == "a pack"
+    assert (
+        harder(SetAside(Cause.DAMAGED, "a pack"), SetAside(Cause.DAMAGED, "a ref")).detail
+        == "a pack"
+    )
 
 
-async def test_a_divergence_is_recorded_even_if_the_replica_is_already_damaged(bench: Bench) -> None:
+async def test_a_divergence_is_recorded_even_if_the_replica_is_already_damaged(
+    bench: Bench,
+) -> None:
     await bench.journal.set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
     await bench.journal.set_aside(REPO, SetAside(Cause.HISTORY, "two digests at version 3"))
     await bench.restart()
@@ -332,11 +379,15 @@ async def test_repositories_are_listed_in_sorted_pages_without_refs(bench: Bench
     assert [register.repository for register in page] == ["alice/a", "alice/b"]
     assert [dict(register.refs) for register in page] == [{}, {}]
     assert page[0] == replace((await bench.load(RepoId("alice/a"))).register, refs={})
-    assert [register.repository for register in await bench.journal.repositories("alice/b", 2)] == ["alice/c"]
+    assert [register.repository for register in await bench.journal.repositories("alice/b", 2)] == [
+        "alice/c"
+    ]
 
 
 async def test_summaries_list_the_newest_position_of_each_repository(bench: Bench) -> None:
-    first = {name: create(f"t-{name[-1]}", repository=RepoId(name)) for name in ("o/a", "o/b", "o/c")}
+    first = {
+        name: create(f"t-{name[-1]}", repository=RepoId(name)) for name in ("o/a", "o/b", "o/c")
+    }
     await bench.commit_all(*first.values())
     later = update(first["o/a"], "t-later", point())
     await bench.commit_all(later)
@@ -345,10 +396,14 @@ async def test_summaries_list_the_newest_position_of_each_repository(bench: Benc
     assert await bench.journal.summaries(0, 2) == (3, expected[:2])
     assert await bench.journal.summaries(3, 2) == (4, expected[2:])
     assert await bench.journal.summaries(4, 2) == (4, [])
-    assert await bench.journal.summaries(40, 2) == (4, []), "a peer that remembers more than this journal has must see it"
+    assert await bench.journal.summaries(40, 2) == (4, []), (
+        "a peer that remembers more than this journal has must see it"
+    )
 
 
-async def test_small_packs_are_kept_until_their_change_is_committed_and_synced(bench: Bench) -> None:
+async def test_small_packs_are_kept_until_their_change_is_committed_and_synced(
+    bench: Bench,
+) -> None:
     first = create()
     ref, inline = pack(1)
     stranger = pack(2)[1]
@@ -357,7 +412,9 @@ async def test_small_packs_are_kept_until_their_change_is_committed_and_synced(b
     await bench.write(accept(ballot(1, 1), change), packs=(inline, stranger))
     await bench.restart()
     assert await bench.journal.inline_pack(ref) == inline
-    assert await bench.journal.inline_pack(pack(2)[0]) is None, "a pack that the change does not name is not kept"
+    assert await bench.journal.inline_pack(pack(2)[0]) is None, (
+        "a pack that the change does not name is not kept"
+    )
     assert await bench.journal.packs_in_use() == {ref.sha256}
     await bench.commit_all(change)
     await bench.journal.mark_synced(REPO, 1)
@@ -366,7 +423,9 @@ async def test_small_packs_are_kept_until_their_change_is_committed_and_synced(b
     await bench.journal.mark_synced(REPO, 2)
     await bench.restart()
     assert await bench.journal.inline_pack(ref) is None
-    assert await bench.journal.packs_in_use() == set(), "the accepted record still names it, but the repository has it (O4)"
+    assert await bench.journal.packs_in_use() == set(), (
+        "the accepted record still names it, but the repository has it (O4)"
+    )
 
 
 async def test_small_packs_are_deleted_when_an_abort_replaces_their_change(bench: Bench) -> None:
@@ -376,13 +435,17 @@ async def test_small_packs_are_deleted_when_an_abort_replaces_their_change(bench
     await bench.commit_all(first)
     await bench.write(accept(ballot(1, 1), change), packs=(inline,))
     await bench.write(accept(ballot(2, 1), change))
-    assert await bench.journal.inline_pack(ref) == inline, "accepted again at a higher ballot, without the bytes"
+    assert await bench.journal.inline_pack(ref) == inline, (
+        "accepted again at a higher ballot, without the bytes"
+    )
     await bench.write(accept_none(ballot(2, 2), first.position))
     assert await bench.journal.inline_pack(ref) is None
     assert await bench.journal.packs_in_use() == set()
 
 
-async def test_a_pack_shared_by_two_repositories_is_kept_until_both_release_it(bench: Bench) -> None:
+async def test_a_pack_shared_by_two_repositories_is_kept_until_both_release_it(
+    bench: Bench,
+) -> None:
     ref, inline = pack(1)
     changes = []
     for name in ("o/a", "o/b"):
@@ -421,7 +484,9 @@ def record(number: int, outcome: OutcomeKind | None = OutcomeKind.COMMITTED) -> 
     )  # fmt: skip
 
 
-async def test_the_latest_state_of_a_transaction_is_visible_immediately_and_after_a_restart(bench: Bench) -> None:
+async def test_the_latest_state_of_a_transaction_is_visible_immediately_and_after_a_restart(
+    bench: Bench,
+) -> None:
     bench.journal.keep_transaction(record(1, None))
     assert await bench.journal.transaction(TxnId("t-1")) == record(1, None)
     await bench.restart()
@@ -434,7 +499,13 @@ async def test_the_latest_state_of_a_transaction_is_visible_immediately_and_afte
 
 
 async def test_the_oldest_settled_transactions_are_evicted_first(bench: Bench) -> None:
-    outcomes = [None, OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN, OutcomeKind.ABORTED, OutcomeKind.REJECTED]
+    outcomes = [
+        None,
+        OutcomeKind.COMMITTED,
+        OutcomeKind.UNKNOWN,
+        OutcomeKind.ABORTED,
+        OutcomeKind.REJECTED,
+    ]
     kept = [record(number, outcome) for number, outcome in enumerate(outcomes, 1)]
     for each in [*kept, record(6), record(7)]:
         bench.journal.keep_transaction(each)
@@ -443,7 +514,9 @@ async def test_the_oldest_settled_transactions_are_evicted_first(bench: Bench) -
     assert left == {1, 3, 5, 6, 7}
 
 
-async def test_a_write_that_cannot_be_stored_does_not_fail_other_writes_in_its_batch(bench: Bench) -> None:
+async def test_a_write_that_cannot_be_stored_does_not_fail_other_writes_in_its_batch(
+    bench: Bench,
+) -> None:
     bad = commit(create())
     results = await asyncio.gather(
         bench.journal.write(promise(ballot(1), RepoId("o/a")), at_ms=1),
@@ -465,9 +538,15 @@ async def test_a_history_page_ends_with_a_certificate_even_if_it_is_truncated(
     first = create()
     second = update(first, "t-2", point(new=5))
     third = update(second, "t-3", point(old=5, new=6))
-    journal = await asyncio.to_thread(SqliteJournal.open, tmp_path, node=ME, cluster="test", transactions_max=TRANSACTIONS_MAX)
+    journal = await asyncio.to_thread(
+        SqliteJournal.open, tmp_path, node=ME, cluster="test", transactions_max=TRANSACTIONS_MAX
+    )
     try:
-        for change, proof in ((first, None), (second, certificate(second)), (third, certificate(third))):
+        for change, proof in (
+            (first, None),
+            (second, certificate(second)),
+            (third, certificate(third)),
+        ):
             await journal.write(commit(change), certificate=proof, at_ms=7)
         assert [entry.change for entry in await journal.history(REPO, 0, 10)] == [first, second]
         assert [entry.change for entry in await journal.history(REPO, 2, 10)] == [third]

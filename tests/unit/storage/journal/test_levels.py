@@ -59,13 +59,23 @@ async def test_a_damaged_cluster_level_falls_back_to_level_1(tmp_path):
     assert await reopened(tmp_path) == FINAL
 
 
-async def test_a_migration_runs_only_if_the_journal_is_prepared_for_the_required_level(tmp_path, monkeypatch):
+async def test_a_migration_runs_only_if_the_journal_is_prepared_for_the_required_level(
+    tmp_path, monkeypatch
+):
     prepared = tmp_path / "prepared"
     unprepared = tmp_path / "unprepared"
     prepared.mkdir(), unprepared.mkdir()
     await reopened(prepared, FINAL)
     await reopened(unprepared)
-    monkeypatch.setitem(levels.FORMATS, 99, levels.FormatChange(HIGHEST, ("CREATE TABLE more (one INTEGER) STRICT",)))
-    assert [await reopened(folder) for folder in (prepared, prepared, unprepared)] == [FINAL, FINAL, INITIAL]
+    monkeypatch.setitem(
+        levels.FORMATS,
+        99,
+        levels.FormatChange(HIGHEST, ("CREATE TABLE more (one INTEGER) STRICT",)),
+    )
+    assert [await reopened(folder) for folder in (prepared, prepared, unprepared)] == [
+        FINAL,
+        FINAL,
+        INITIAL,
+    ]
     assert sql(prepared, "SELECT schema, (SELECT count(*) FROM more) FROM identity") == [(99, 0)]
     assert sql(unprepared, "SELECT schema FROM identity") == [(10,)]

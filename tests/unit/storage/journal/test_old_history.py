@@ -1,4 +1,5 @@
-"""Old history is compressed but never deleted, and every query returns the same result as before (K7)."""
+"""Old history is compressed but never deleted, and every query returns the same result as before
+(K7)."""
 
 import asyncio
 import sqlite3
@@ -21,14 +22,29 @@ from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.tables import blocks, compaction
 from node.storage.journal.tables.compaction import NEWEST_PLAIN
 from tests.support.in_process.insides import damage, look, within
-from tests.support.values.journal import ME, MEMBERS, REPO, certificate, commit, create, point, update
+from tests.support.values.journal import (
+    ME,
+    MEMBERS,
+    REPO,
+    certificate,
+    commit,
+    create,
+    point,
+    update,
+)
 from tests.support.values.old_history import LATE_MS, compress, flip, small_blocks, spans
 
 
 def chain(count: int) -> list[Change]:
     changes = [create(key="once")]
     for version in range(2, count + 1):
-        changes.append(update(changes[-1], f"t-{version}", point(new=version, old=version - 1 if version > 2 else 0)))
+        changes.append(
+            update(
+                changes[-1],
+                f"t-{version}",
+                point(new=version, old=version - 1 if version > 2 else 0),
+            )
+        )
     return changes
 
 
@@ -36,17 +52,23 @@ CHANGES = chain(12)
 UNPROVEN = CHANGES[5]
 """The change that has no certificate."""
 ALL = [(1, 4), (5, 8)]
-"""The version ranges of all blocks. Versions 9 to 12 stay uncompressed, because the newest version is never compressed."""
+"""The version ranges of all blocks.
+Versions 9 to 12 stay uncompressed, because the newest version is never compressed."""
 
 
 def entry(change: Change) -> HistoryEntry:
-    return HistoryEntry(change, None if change is UNPROVEN else certificate(change), change.position.version)
+    return HistoryEntry(
+        change, None if change is UNPROVEN else certificate(change), change.position.version
+    )
 
 
 async def keep(journal: SqliteJournal, changes: Sequence[Change]) -> None:
     entries = map(entry, changes)
     await asyncio.gather(
-        *(journal.write(commit(e.change), at_ms=e.committed_at_ms, certificate=e.certificate) for e in entries)
+        *(
+            journal.write(commit(e.change), at_ms=e.committed_at_ms, certificate=e.certificate)
+            for e in entries
+        )
     )
     await journal.mark_synced(REPO, changes[-1].position.version)
     await journal.flush()
@@ -63,7 +85,11 @@ async def journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
 
 async def answers(journal: SqliteJournal) -> list[Any]:
     return [
-        *[await journal.history(REPO, since, limit) for since in (*range(-1, 14), 2**63 - 1) for limit in (1, 3, 100)],
+        *[
+            await journal.history(REPO, since, limit)
+            for since in (*range(-1, 14), 2**63 - 1)
+            for limit in (1, 3, 100)
+        ],
         *[await journal.find(change.txns[0]) for change in CHANGES],
         await journal.find_key(REPO, "once"),
         await journal.latest(None, 10),
@@ -74,12 +100,16 @@ async def answers(journal: SqliteJournal) -> list[Any]:
     ]
 
 
-async def test_every_query_returns_the_same_result_after_compression(journal: SqliteJournal) -> None:
+async def test_every_query_returns_the_same_result_after_compression(
+    journal: SqliteJournal,
+) -> None:
     before = await answers(journal)
     assert await journal.integrity.compressible("", 10) == [REPO]
     assert await compress(journal, REPO) == ALL
     assert await journal.integrity.compressible("", 10) == []
-    assert await look(journal, lambda db: db.execute("SELECT MIN(version) FROM history").fetchone()) == (9,)
+    assert await look(
+        journal, lambda db: db.execute("SELECT MIN(version) FROM history").fetchone()
+    ) == (9,)
     assert await answers(journal) == before
     await damage(journal, "DELETE FROM history_txns")
     await journal.integrity.repair_index(REPO)
@@ -94,7 +124,9 @@ async def test_recent_and_unsynced_changes_stay_uncompressed(journal: SqliteJour
     assert await compress(journal, REPO) == [*ALL, (9, 12)]
 
 
-async def test_compression_does_not_alter_the_recent_changes(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_compression_does_not_alter_the_recent_changes(
+    journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert CHANGES_MAX <= NEWEST_PLAIN
     monkeypatch.setattr(compaction, "NEWEST_PLAIN", 5)
     before = await journal.recent(5)
@@ -102,17 +134,23 @@ async def test_compression_does_not_alter_the_recent_changes(journal: SqliteJour
     assert await journal.recent(5) == before
 
 
-async def test_blocks_of_large_changes_span_few_versions(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_blocks_of_large_changes_span_few_versions(
+    journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
     before = await answers(journal)
     monkeypatch.setattr(blocks, "TEXT_BYTES_MAX", 1)
     assert await compress(journal, REPO) == [(version, version) for version in range(1, 12)]
     assert await answers(journal) == before
 
 
-async def test_a_divergence_is_detected_even_at_a_compressed_version(journal: SqliteJournal) -> None:
+async def test_a_divergence_is_detected_even_at_a_compressed_version(
+    journal: SqliteJournal,
+) -> None:
     await compress(journal, REPO)
     assert (await journal.write(commit(CHANGES[2]), at_ms=1))[0] is WriteVerdict.REPEATED
-    assert (await journal.write(commit(update(CHANGES[1], "t-other")), at_ms=1))[0] is WriteVerdict.DIVERGENT
+    assert (await journal.write(commit(update(CHANGES[1], "t-other")), at_ms=1))[
+        0
+    ] is WriteVerdict.DIVERGENT
 
 
 async def test_a_late_certificate_is_stored_for_a_compressed_change(journal: SqliteJournal) -> None:
@@ -122,10 +160,14 @@ async def test_a_late_certificate_is_stored_for_a_compressed_change(journal: Sql
     await journal.flush()
     assert await spans(journal) == [(1, 4)]
     assert await compress(journal, REPO) == ALL
-    assert await journal.history(REPO, 0, 20) == tuple(replace(entry(c), certificate=certificate(c)) for c in CHANGES)
+    assert await journal.history(REPO, 0, 20) == tuple(
+        replace(entry(c), certificate=certificate(c)) for c in CHANGES
+    )
 
 
-async def test_a_certificate_that_arrives_while_a_block_is_built_is_kept(journal: SqliteJournal) -> None:
+async def test_a_certificate_that_arrives_while_a_block_is_built_is_kept(
+    journal: SqliteJournal,
+) -> None:
     await compress(journal, REPO, before_ms=5)
     piece = await look(journal, lambda db: compaction.piece(db, REPO, LATE_MS))
     assert piece is not None
@@ -144,13 +186,31 @@ async def test_a_damaged_row_is_never_compressed(journal: SqliteJournal) -> None
 
 @pytest.mark.parametrize(
     "edit",
-    ["", "sum = 1", "first_version = 1", "first_version = 69", "last_version = 0", "last_version = 10", "repository = 'a/b'"],
+    [
+        "",
+        "sum = 1",
+        "first_version = 1",
+        "first_version = 69",
+        "last_version = 0",
+        "last_version = 10",
+        "repository = 'a/b'",
+    ],
 )
-async def test_reading_a_damaged_block_fails_until_the_block_is_repaired(journal: SqliteJournal, edit: str) -> None:
+async def test_reading_a_damaged_block_fails_until_the_block_is_repaired(
+    journal: SqliteJournal, edit: str
+) -> None:
     await compress(journal, REPO)
     before = await answers(journal)
-    await (damage(journal, f"UPDATE history_blocks SET {edit} WHERE first_version = 5") if edit else flip(journal, 5))
-    for question in (journal.history(REPO, 0, 20), journal.history(REPO, 5, 1), journal.find(UNPROVEN.txns[0])):
+    await (
+        damage(journal, f"UPDATE history_blocks SET {edit} WHERE first_version = 5")
+        if edit
+        else flip(journal, 5)
+    )
+    for question in (
+        journal.history(REPO, 0, 20),
+        journal.history(REPO, 5, 1),
+        journal.find(UNPROVEN.txns[0]),
+    ):
         with pytest.raises(JournalDamaged):
             await question
     with pytest.raises(JournalDamaged):
@@ -158,7 +218,9 @@ async def test_reading_a_damaged_block_fails_until_the_block_is_repaired(journal
     await journal.add_certificate(certificate(UNPROVEN))
     await journal.flush()  # the writer still works
     damages, _ = await journal.integrity.verify(REPO, 0)
-    assert [(each.part, each.version) for each in damages] == [(DamagedPart.HISTORY, version) for version in (5, 6, 7, 8)]
+    assert [(each.part, each.version) for each in damages] == [
+        (DamagedPart.HISTORY, version) for version in (5, 6, 7, 8)
+    ]
     await journal.integrity.reindex()
     for change in reversed(CHANGES[4:8]):
         await journal.integrity.repair_history(entry(change))
@@ -166,7 +228,9 @@ async def test_reading_a_damaged_block_fails_until_the_block_is_repaired(journal
     assert await compress(journal, REPO) == ALL
 
 
-async def test_forgetting_a_repository_deletes_its_compressed_blocks(journal: SqliteJournal) -> None:
+async def test_forgetting_a_repository_deletes_its_compressed_blocks(
+    journal: SqliteJournal,
+) -> None:
     await compress(journal, REPO)
     await journal.epochs.forget(REPO)
     assert await spans(journal) == []
@@ -179,7 +243,9 @@ async def test_skipped_history_is_compressed_once_it_is_downloaded(journal: Sqli
     for change in changes:
         register = register.applied(change)
     await compress(journal, REPO, before_ms=5)
-    await journal.write(SnapshotOp(REPO, changes[-1], register), at_ms=21, certificate=certificate(changes[-1]))
+    await journal.write(
+        SnapshotOp(REPO, changes[-1], register), at_ms=21, certificate=certificate(changes[-1])
+    )
     await journal.mark_synced(REPO, 21)
     await journal.flush()
     assert await compress(journal, REPO) == [(1, 4)]
@@ -191,7 +257,9 @@ async def test_skipped_history_is_compressed_once_it_is_downloaded(journal: Sqli
     assert [each.change for each in await journal.history(REPO, 0, 100)] == changes
 
 
-async def test_new_rows_reuse_the_pages_of_old_rows(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_new_rows_reuse_the_pages_of_old_rows(
+    journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def pages(db: sqlite3.Connection) -> int:
         return int(db.execute("PRAGMA page_count").fetchone()[0])
 
@@ -224,7 +292,9 @@ asyncio.run(main())
 """
 
 
-async def test_a_crash_during_compression_loses_no_history(journal: SqliteJournal, tmp_path: Path) -> None:
+async def test_a_crash_during_compression_loses_no_history(
+    journal: SqliteJournal, tmp_path: Path
+) -> None:
     before = await answers(journal)
     await journal.close()
     command = [sys.executable, "-c", DIES, str(tmp_path), "INSERT OR REPLACE INTO history_blocks"]

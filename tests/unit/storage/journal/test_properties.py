@@ -43,11 +43,15 @@ REPOSITORIES = [RepoId("o/a"), RepoId("o/b")]
 
 
 async def on_both(*checks: Check) -> None:
-    """Runs each check on a SQLite journal and on an in-memory journal. The SQLite journal is reopened between checks."""
+    """Runs each check on a SQLite journal and on an in-memory journal.
+    The SQLite journal is reopened between checks."""
     memory = MemoryJournal(ME)
     with tempfile.TemporaryDirectory() as folder:
         for check in checks:
-            for journal in (SqliteJournal.open(Path(folder), node=ME, cluster="test", linger_s=30), memory):
+            for journal in (
+                SqliteJournal.open(Path(folder), node=ME, cluster="test", linger_s=30),
+                memory,
+            ):
                 try:
                     await check(journal)
                 finally:
@@ -56,31 +60,57 @@ async def on_both(*checks: Check) -> None:
 
 @st.composite
 def requests(draw: st.DrawFn, txn: str) -> Request:
-    updates = draw(st.lists(st.builds(point, st.sampled_from(REFS), st.integers(0, 5), st.integers(0, 5)), max_size=4))
+    updates = draw(
+        st.lists(
+            st.builds(point, st.sampled_from(REFS), st.integers(0, 5), st.integers(0, 5)),
+            max_size=4,
+        )
+    )
     peeled = [
-        RefUpdate(u.ref, u.old, u.new, oid(77)) if u.ref.startswith("refs/tags") and not u.deletes else u for u in updates
+        RefUpdate(u.ref, u.old, u.new, oid(77))
+        if u.ref.startswith("refs/tags") and not u.deletes
+        else u
+        for u in updates
     ]
     head = draw(st.sampled_from([None, *REFS[:2]]))
     packs = tuple(pack(number)[0] for number in draw(st.sets(st.integers(1, 3), max_size=2)))
-    return Request(TxnId(txn), "tester", ME, 1, tuple(peeled), head, packs, draw(st.sampled_from([None, "k1", "k2"])))
+    return Request(
+        TxnId(txn),
+        "tester",
+        ME,
+        1,
+        tuple(peeled),
+        head,
+        packs,
+        draw(st.sampled_from([None, "k1", "k2"])),
+    )
 
 
 @st.composite
 def histories(draw: st.DrawFn) -> list[Change]:
-    """Generates any sequence of creations, updates and deletions. The journal does not check old ref values."""
+    """Generates any sequence of creations, updates and deletions.
+    The journal does not check old ref values."""
     changes: list[Change] = []
     base = ORIGIN
     exists = False
     for number in range(draw(st.integers(1, 8))):
-        kind = draw(st.sampled_from([ChangeKind.UPDATE] * 3 + [ChangeKind.DELETE])) if exists else ChangeKind.CREATE
+        kind = (
+            draw(st.sampled_from([ChangeKind.UPDATE] * 3 + [ChangeKind.DELETE]))
+            if exists
+            else ChangeKind.CREATE
+        )
         exists = kind is not ChangeKind.DELETE
         several = draw(st.integers(1, 3)) if kind is ChangeKind.UPDATE else 1
         batch = tuple(draw(requests(f"t-{number}-{each}")) for each in range(several))
         creates = kind is ChangeKind.CREATE
-        change = Change(RepoId("o/a"), base, kind, batch, "O/a" if creates else "", OTHERS if creates else None)
+        change = Change(
+            RepoId("o/a"), base, kind, batch, "O/a" if creates else "", OTHERS if creates else None
+        )
         if kind is ChangeKind.UPDATE and not draw(st.integers(0, 3)):
             replacing = draw(st.sampled_from([join, sweep]))
-            change = replacing(changes[-1], f"t-{number}", *(pack(draw(st.integers(1, 4)))[0] for _ in range(3)))
+            change = replacing(
+                changes[-1], f"t-{number}", *(pack(draw(st.integers(1, 4)))[0] for _ in range(3))
+            )
         elif kind is ChangeKind.UPDATE and not draw(st.integers(0, 3)):
             change = mark(changes[-1], f"t-{number}")
         elif kind is ChangeKind.UPDATE and not draw(st.integers(0, 1)):
@@ -94,7 +124,9 @@ def histories(draw: st.DrawFn) -> list[Change]:
 @pytest.mark.slow
 @SLOW_DISK
 @given(history=histories())
-def test_the_loaded_state_equals_the_result_of_applying_all_committed_changes(history: list[Change]) -> None:
+def test_the_loaded_state_equals_the_result_of_applying_all_committed_changes(
+    history: list[Change],
+) -> None:
     async def commit(journal: Journal) -> None:
         value = Register(RepoId("o/a"), MEMBERS)
         for change in history:
@@ -118,7 +150,8 @@ def test_the_loaded_state_equals_the_result_of_applying_all_committed_changes(hi
 
 
 def candidates() -> list[Change]:
-    """Returns a small set of changes for the random operations to use. Several changes compete for each version."""
+    """Returns a small set of changes for the random operations to use.
+    Several changes compete for each version."""
     changes = []
     for repository in REPOSITORIES:
         first, rival = (create(f"t-{repository[-1]}-{n}", repository=repository) for n in range(2))
@@ -132,18 +165,31 @@ def candidates() -> list[Change]:
         uploading = values.upload(first, f"t-{repository[-1]}-9", 1, 2)
         changes += [uploading, values.drop(uploading, f"t-{repository[-1]}-10", 1)]
         changes += [values.lock(uploading, f"t-{repository[-1]}-11", 1)]
-        for kind, part in (("label", Label(3)), ("handover", Handover(OTHERS, OTHERS.successor(MEMBERS.nodes, 1)))):
+        for kind, part in (
+            ("label", Label(3)),
+            ("handover", Handover(OTHERS, OTHERS.successor(MEMBERS.nodes, 1))),
+        ):
             request = replace(values.request(f"t-{repository[-1]}-{kind}"), **{kind: part})
             changes += [Change(repository, first.position, ChangeKind(kind), (request,))]
     return changes
 
 
 CANDIDATES = candidates()
-BALLOTS = st.builds(ballot, st.integers(1, 3), st.integers(0, 2), st.sampled_from([ME, NodeId("node-2")]))
+BALLOTS = st.builds(
+    ballot, st.integers(1, 3), st.integers(0, 2), st.sampled_from([ME, NodeId("node-2")])
+)
 OPS: st.SearchStrategy[Op] = st.one_of(
     st.builds(PromiseOp, st.sampled_from(REPOSITORIES), BALLOTS),
-    st.builds(lambda at, change: AcceptOp(change.repository, at, change.base, change), BALLOTS, st.sampled_from(CANDIDATES)),
-    st.builds(lambda at, change: AcceptOp(change.repository, at, change.base, None), BALLOTS, st.sampled_from(CANDIDATES)),
+    st.builds(
+        lambda at, change: AcceptOp(change.repository, at, change.base, change),
+        BALLOTS,
+        st.sampled_from(CANDIDATES),
+    ),
+    st.builds(
+        lambda at, change: AcceptOp(change.repository, at, change.base, None),
+        BALLOTS,
+        st.sampled_from(CANDIDATES),
+    ),
     st.builds(lambda change: CommitOp(change.repository, change), st.sampled_from(CANDIDATES)),
 )
 STEPS = st.lists(OPS | st.tuples(st.sampled_from(REPOSITORIES), st.integers(0, 4)), max_size=25)
@@ -152,11 +198,18 @@ STEPS = st.lists(OPS | st.tuples(st.sampled_from(REPOSITORIES), st.integers(0, 4
 @pytest.mark.slow
 @SLOW_DISK
 @given(before=STEPS, after=STEPS)
-@example(before=[CommitOp(each.repository, each) for each in (CANDIDATES[0], CANDIDATES[9], CANDIDATES[11])], after=[])  # LFS
+# LFS.
+@example(
+    before=[
+        CommitOp(each.repository, each) for each in (CANDIDATES[0], CANDIDATES[9], CANDIDATES[11])
+    ],
+    after=[],
+)
 def test_the_sqlite_and_in_memory_journals_agree_on_random_operations(
     before: list[Op | tuple[RepoId, int]], after: list[Op | tuple[RepoId, int]]
 ) -> None:
-    """Runs random operations and restarts once. Promises must never decrease, and the stored records must match the model."""
+    """Runs random operations and restarts once.
+    Promises must never decrease, and the stored records must match the model."""
     answers: dict[type, list[object]] = {SqliteJournal: [], MemoryJournal: []}
 
     def run(steps: list[Op | tuple[RepoId, int]]) -> Check:
@@ -208,4 +261,6 @@ async def everything(journal: Journal) -> object:
 
 def test_the_sample_changes_include_every_kind_of_change() -> None:
     assert {change.kind for change in CANDIDATES} == set(ChangeKind)
-    assert any(u.old == ZERO_OID for change in CANDIDATES for r in change.requests for u in r.updates)
+    assert any(
+        u.old == ZERO_OID for change in CANDIDATES for r in change.requests for u in r.updates
+    )

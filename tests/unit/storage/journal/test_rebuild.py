@@ -1,4 +1,5 @@
-"""The journal is rebuilt if reindexing cannot repair its damaged pages. If the rebuild fails too, the file is abandoned."""
+"""The journal is rebuilt if reindexing cannot repair its damaged pages.
+If the rebuild fails too, the file is abandoned."""
 
 import asyncio
 import sqlite3
@@ -43,7 +44,9 @@ def spoil(data_dir: Path, table: str, offset: int, content: bytes) -> None:
     """Overwrites bytes in the table's root page, as a disk fault would."""
     path = data_dir / FOLDER_NAME / FILE_NAME
     with closing(sqlite3.connect(path)) as db:
-        (page,) = db.execute("SELECT rootpage FROM sqlite_schema WHERE name = ?", (table,)).fetchone()
+        (page,) = db.execute(
+            "SELECT rootpage FROM sqlite_schema WHERE name = ?", (table,)
+        ).fetchone()
         (size,) = db.execute("PRAGMA page_size").fetchone()
     with path.open("r+b") as file:
         file.seek((page - 1) * size + offset)
@@ -51,18 +54,23 @@ def spoil(data_dir: Path, table: str, offset: int, content: bytes) -> None:
 
 
 def repairable(data_dir: Path) -> None:
-    """Damages a page so that only a rebuild can repair it. Without a rebuild, every scrub pass would trigger a rejoin."""
+    """Damages a page so that only a rebuild can repair it.
+    Without a rebuild, every scrub pass would trigger a rejoin."""
     spoil(data_dir, "transactions", 5, b"\x00\x01\xff\xff")
 
 
-async def test_the_journal_is_not_sealed_if_the_node_stops_before_a_repair(tmp_path: Path, journal: SqliteJournal) -> None:
+async def test_the_journal_is_not_sealed_if_the_node_stops_before_a_repair(
+    tmp_path: Path, journal: SqliteJournal
+) -> None:
     repairable(tmp_path)
     assert await journal.integrity.verify_database(0.0)
     await journal.close()
     assert not is_sealed(tmp_path / FOLDER_NAME / FILE_NAME)
 
 
-async def test_a_rejoin_rebuilds_the_journal_if_reindexing_leaves_damaged_pages(tmp_path: Path, journal: SqliteJournal) -> None:
+async def test_a_rejoin_rebuilds_the_journal_if_reindexing_leaves_damaged_pages(
+    tmp_path: Path, journal: SqliteJournal
+) -> None:
     repairable(tmp_path)
     await journal.integrity.reindex()
     assert "page" in await journal.integrity.verify_database(0.0)
@@ -78,7 +86,9 @@ async def test_a_rejoin_rebuilds_the_journal_if_reindexing_leaves_damaged_pages(
     try:
         assert again.epochs.member_record.state == MemberState.REJOINING
         assert again.epochs.member_record.reason == "damaged"
-        assert (await again.load(REPO, MEMBERS)).register.position == FIRST.position, "the file was believed"
+        assert (await again.load(REPO, MEMBERS)).register.position == FIRST.position, (
+            "the file was believed"
+        )
         assert not list((tmp_path / FOLDER_NAME).glob("damaged-*"))
     finally:
         await again.close()
@@ -87,7 +97,8 @@ async def test_a_rejoin_rebuilds_the_journal_if_reindexing_leaves_damaged_pages(
 async def test_an_unrepairable_journal_refuses_writes_and_is_moved_aside_at_the_next_start(
     tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The journal must remember that it is damaged, because the startup check may miss what the scrub found."""
+    """The journal must remember that it is damaged, because the startup check may miss what the
+    scrub found."""
     monkeypatch.setattr(journal_rebuild, "verify_database", lambda db, rest_s: "still wrong")
     await journal.mark_rejoining("damaged", 1)
     waiting = asyncio.create_task(journal.integrity.rebuild())
@@ -108,7 +119,9 @@ async def test_an_unrepairable_journal_refuses_writes_and_is_moved_aside_at_the_
         await again.close()
 
 
-async def test_unreadable_pages_make_the_rebuild_fail(tmp_path: Path, journal: SqliteJournal) -> None:
+async def test_unreadable_pages_make_the_rebuild_fail(
+    tmp_path: Path, journal: SqliteJournal
+) -> None:
     spoil(tmp_path, "registers", 12, b"\x00\x00")  # the first cell pointer of an inner page
     await alone(journal, "PRAGMA shrink_memory")  # drops the cached copy of the page
     await journal.mark_rejoining("damaged", 1)
@@ -117,8 +130,11 @@ async def test_unreadable_pages_make_the_rebuild_fail(tmp_path: Path, journal: S
     assert "restarted" in journal.failed
 
 
-async def test_a_schema_with_invalid_utf8_counts_as_damage(tmp_path: Path, journal: SqliteJournal) -> None:
-    """Python cannot decode SQLite's error message for such a schema. The decoding error must not prevent startup."""
+async def test_a_schema_with_invalid_utf8_counts_as_damage(
+    tmp_path: Path, journal: SqliteJournal
+) -> None:
+    """Python cannot decode SQLite's error message for such a schema.
+    The decoding error must not prevent startup."""
     assert "schema" not in await journal.integrity.verify_database(0.0)
     path = tmp_path / FOLDER_NAME / FILE_NAME
     whole = path.read_bytes()
@@ -128,7 +144,9 @@ async def test_a_schema_with_invalid_utf8_counts_as_damage(tmp_path: Path, journ
         await journal.integrity.keys("", 10)
     path.write_bytes(whole)
     await journal.close()
-    path.write_bytes(path.read_bytes().replace(b"CREATE TABLE accepted", b"CR\xe5ATE TABLE accepted"))
+    path.write_bytes(
+        path.read_bytes().replace(b"CREATE TABLE accepted", b"CR\xe5ATE TABLE accepted")
+    )
     again = opened(tmp_path)
     try:
         assert again.epochs.member_record.state is MemberState.REJOINING
@@ -160,7 +178,9 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
     tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(group_commit, "PROGRESS_OPS", 100)
-    endless = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
+    endless = (
+        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
+    )
     began = Event()
 
     def count(db: sqlite3.Connection) -> None:
@@ -180,8 +200,11 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
         await again.close()
 
 
-async def test_closing_the_journal_cancels_a_queued_rebuild(tmp_path: Path, journal: SqliteJournal) -> None:
-    """A rebuild first marks the file as incomplete. If the rebuild were then interrupted, the journal would be discarded."""
+async def test_closing_the_journal_cancels_a_queued_rebuild(
+    tmp_path: Path, journal: SqliteJournal
+) -> None:
+    """A rebuild first marks the file as incomplete.
+    If the rebuild were then interrupted, the journal would be discarded."""
     began = Event()
     go_on = Event()
 
@@ -212,8 +235,11 @@ async def test_closing_the_journal_cancels_a_queued_rebuild(tmp_path: Path, jour
         await again.close()
 
 
-async def test_the_sequence_number_ignores_rows_dropped_by_a_rebuild(journal: SqliteJournal) -> None:
-    """Otherwise heartbeats would announce the sequence number of a dropped row, and peers would keep requesting that row."""
+async def test_the_sequence_number_ignores_rows_dropped_by_a_rebuild(
+    journal: SqliteJournal,
+) -> None:
+    """Otherwise heartbeats would announce the sequence number of a dropped row, and peers would
+    keep requesting that row."""
     assert journal.sequence == 1
     await journal.mark_rejoining("damaged", 1)
     await damage(journal, "UPDATE registers SET sum = sum + 1 WHERE repository = ?", REPO)

@@ -1,4 +1,5 @@
-"""Tests row checksums. If any column of any row is modified externally, the next read detects the modification."""
+"""Tests row checksums.
+If any column of any row is modified externally, the next read detects the modification."""
 
 import asyncio
 import sqlite3
@@ -46,7 +47,8 @@ def open_(data_dir: Path) -> SqliteJournal:
 
 
 async def filled(data_dir: Path) -> SqliteJournal:
-    """Builds a journal. One repository has history, refs, a small pack and an undecided change. A second has a promise."""
+    """Builds a journal. One repository has history, refs, a small pack and an undecided change.
+    A second has a promise."""
     journal = open_(data_dir)
     journal.keep_transaction(TransactionRecord(TxnId("t-2"), REPO, "update", ME, "tester", 1))
     for change, packs in ((FIRST, ()), (SECOND, (INLINE,))):
@@ -91,22 +93,39 @@ VALUE = RegisterRow._fields[len(RECORD) :]
 ALTERATIONS = [
     *(("registers", column, PART.RECORD, (load, vote, mark)) for column in (*RECORD[1:], "sum")),
     *(("registers", column, PART.VALUE, (load, vote, mark)) for column in (*VALUE, "value_sum")),
-    *(("accepted", column, PART.RECORD, (load, vote)) for column in ("repository", "accepted", "sum")),
+    *(
+        ("accepted", column, PART.RECORD, (load, vote))
+        for column in ("repository", "accepted", "sum")
+    ),
     *(("refs", column, PART.REFS, (load,)) for column in ("name", "oid", "peeled")),
-    *(("history", column, PART.HISTORY, (history,)) for column in ("version", "digest", "change", "committed_at_ms", "sum")),
-    *(("history", column, PART.CERTIFICATE, (history,)) for column in ("certificate", "certificate_sum")),
+    *(
+        ("history", column, PART.HISTORY, (history,))
+        for column in ("version", "digest", "change", "committed_at_ms", "sum")
+    ),
+    *(
+        ("history", column, PART.CERTIFICATE, (history,))
+        for column in ("certificate", "certificate_sum")
+    ),
     *(("inline_packs", column, PART.PACK, (small,)) for column in ("pack", "pack_index", "sum")),
-    *(("pack_uses", column, PART.INDEX, (uses,)) for column in ("sha256", "repository", "role", "version", "sum")),
+    *(
+        ("pack_uses", column, PART.INDEX, (uses,))
+        for column in ("sha256", "repository", "role", "version", "sum")
+    ),
 ]
 
 
 def alter(db: sqlite3.Connection, table: str, column: str) -> None:
     """Changes the column to another value of the same type, in every row."""
-    (kind,) = db.execute("SELECT type FROM pragma_table_info(?) WHERE name = ?", (table, column)).fetchone()
+    (kind,) = db.execute(
+        "SELECT type FROM pragma_table_info(?) WHERE name = ?", (table, column)
+    ).fetchone()
     if kind == "INTEGER":
         done = db.execute(f"UPDATE {table} SET {column} = {column} + 64")
     elif kind == "BLOB":
-        done = db.execute(f"UPDATE {table} SET {column} = CAST(substr({column}, 1, length({column}) - 1) || 'z' AS BLOB)")
+        done = db.execute(
+            f"UPDATE {table} SET {column} = CAST(substr({column}, 1, "
+            f"length({column}) - 1) || 'z' AS BLOB)"
+        )
     elif column == "role":
         done = db.execute("UPDATE pack_uses SET role = 'accepted'")
     else:
@@ -120,13 +139,17 @@ async def test_listing_acceptor_records_reports_damaged_ones_to_the_scrub(tmp_pa
         await within(journal, lambda db: alter(db, "registers", "promised_round"))
         with pytest.raises(JournalDamaged):
             await journal.epochs.records("", 10, MEMBERS)
-        assert [(damage.repository, damage.part) for damage in journal.damages] == [(REPO, PART.RECORD)]
+        assert [(damage.repository, damage.part) for damage in journal.damages] == [
+            (REPO, PART.RECORD)
+        ]
     finally:
         await journal.close()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("table", "column", "part", "asks"), ALTERATIONS, ids=[f"{t}.{c}" for t, c, *_ in ALTERATIONS])
+@pytest.mark.parametrize(
+    ("table", "column", "part", "asks"), ALTERATIONS, ids=[f"{t}.{c}" for t, c, *_ in ALTERATIONS]
+)
 async def test_a_modified_column_is_detected_as_damage(
     tmp_path: Path, table: str, column: str, part: DamagedPart, asks: tuple[Ask, ...]
 ) -> None:
@@ -137,7 +160,9 @@ async def test_a_modified_column_is_detected_as_damage(
             with pytest.raises(JournalDamaged) as caught:
                 await ask(journal)
             assert caught.value.part is part
-            assert caught.value.repository == (REPO if part not in (PART.PACK, PART.INDEX) else None)
+            assert caught.value.repository == (
+                REPO if part not in (PART.PACK, PART.INDEX) else None
+            )
             assert [damage.part for damage in journal.damages] == [part], "remembered for the scrub"
             journal.repaired(journal.damages[0])
             assert not journal.damages
@@ -147,7 +172,8 @@ async def test_a_modified_column_is_detected_as_damage(
 
 @pytest.mark.parametrize(("table", "part"), [("accepted", PART.RECORD), ("refs", PART.REFS)])
 async def test_a_deleted_row_is_detected(tmp_path: Path, table: str, part: DamagedPart) -> None:
-    """If an accepted change's row is missing, the node must report a lost vote. It must not assume that it never voted."""
+    """If an accepted change's row is missing, the node must report a lost vote.
+    It must not assume that it never voted."""
     journal = await filled(tmp_path)
     try:
         await damage(journal, f"DELETE FROM {table}")
@@ -164,7 +190,8 @@ async def test_a_row_copied_from_another_repository_is_detected(tmp_path: Path) 
     try:
         await damage(
             journal,
-            f"UPDATE registers SET ({names}) = (SELECT {names} FROM registers WHERE repository = ?) WHERE repository = ?",
+            f"UPDATE registers SET ({names}) = (SELECT {names} FROM registers WHERE repository = "
+            "?) WHERE repository = ?",
             OTHER,
             REPO,
         )
@@ -180,7 +207,9 @@ async def test_a_damaged_row_fails_only_the_write_that_uses_it(tmp_path: Path) -
     try:
         await damage(journal, "UPDATE registers SET promised_round = 0 WHERE repository = ?", REPO)
         await journal.mark_synced(REPO, 2)
-        results = await asyncio.gather(vote(journal), journal.write(promise(ballot(3), OTHER), at_ms=1), return_exceptions=True)
+        results = await asyncio.gather(
+            vote(journal), journal.write(promise(ballot(3), OTHER), at_ms=1), return_exceptions=True
+        )
         assert isinstance(results[0], JournalDamaged)
         assert results[1][0] is WriteVerdict.DONE  # type: ignore[index]
         await journal.flush()
@@ -192,7 +221,11 @@ async def test_a_damaged_row_fails_only_the_write_that_uses_it(tmp_path: Path) -
 async def test_invalid_utf8_text_marks_its_row_as_damaged(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
-        await damage(journal, "UPDATE registers SET head = CAST(x'72656673ff' AS TEXT) WHERE repository = ?", REPO)
+        await damage(
+            journal,
+            "UPDATE registers SET head = CAST(x'72656673ff' AS TEXT) WHERE repository = ?",
+            REPO,
+        )
         with pytest.raises(JournalDamaged) as caught:
             await load(journal)
         assert caught.value.part is PART.VALUE
@@ -200,7 +233,9 @@ async def test_invalid_utf8_text_marks_its_row_as_damaged(tmp_path: Path) -> Non
         await journal.close()
 
 
-async def test_a_wrong_digest_in_a_damaged_row_is_not_treated_as_a_divergence(tmp_path: Path) -> None:
+async def test_a_wrong_digest_in_a_damaged_row_is_not_treated_as_a_divergence(
+    tmp_path: Path,
+) -> None:
     journal = await filled(tmp_path)
     try:
         await damage(journal, "UPDATE history SET digest = ? WHERE version = 1", "0" * 64)
@@ -238,6 +273,16 @@ async def test_an_altered_identity_is_discarded(tmp_path: Path) -> None:
 
 
 def test_different_rows_have_different_checksums() -> None:
-    rows: list[tuple[Any, ...]] = [("a", "bc"), ("ab", "c"), ("a", b"bc"), ("a", None, "bc"), (1, "1"), ("1", 1), ("a\udcff",)]
+    rows: list[tuple[Any, ...]] = [
+        ("a", "bc"),
+        ("ab", "c"),
+        ("a", b"bc"),
+        ("a", None, "bc"),
+        (1, "1"),
+        ("1", 1),
+        ("a\udcff",),
+    ]
     assert len({row_sum("t", *row) for row in rows} | {row_sum("u", *rows[0])}) == len(rows) + 1
-    assert all(-(1 << 63) <= row_sum("t", number) < 1 << 63 for number in range(200)), "SQLite's integers are signed"
+    assert all(-(1 << 63) <= row_sum("t", number) < 1 << 63 for number in range(200)), (
+        "SQLite's integers are signed"
+    )

@@ -1,4 +1,5 @@
-"""The journal stores a snapshot in a single write. History skipped by the snapshot does not count as damage (K9, K10)."""
+"""The journal stores a snapshot in a single write.
+History skipped by the snapshot does not count as damage (K9, K10)."""
 
 from collections.abc import AsyncIterator
 from itertools import accumulate
@@ -14,7 +15,19 @@ from node.protocol.model.ids import TxnId
 from node.protocol.model.register import Register
 from node.storage.journal.journal import SqliteJournal
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.values.journal import ME, MEMBERS, REPO, accept, ballot, certificate, commit, create, pack, point, update
+from tests.support.values.journal import (
+    ME,
+    MEMBERS,
+    REPO,
+    accept,
+    ballot,
+    certificate,
+    commit,
+    create,
+    pack,
+    point,
+    update,
+)
 
 CHANGES = [create()]
 for number in range(2, 10):
@@ -26,7 +39,11 @@ ENTRIES = [HistoryEntry(change, certificate(change), 1) for change in CHANGES]
 @pytest.fixture(params=["disk", "memory"])
 async def journal(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Journal]:
     """Yields a journal at version 2, with version 3 in doubt."""
-    made = SqliteJournal.open(tmp_path, node=ME, cluster="test") if request.param == "disk" else MemoryJournal(ME)
+    made = (
+        SqliteJournal.open(tmp_path, node=ME, cluster="test")
+        if request.param == "disk"
+        else MemoryJournal(ME)
+    )
     for entry in ENTRIES[:2]:
         await made.write(commit(entry.change), at_ms=1, certificate=entry.certificate)
     await made.write(accept(ballot(4, 1), CHANGES[2]), at_ms=1)
@@ -49,13 +66,19 @@ async def test_a_search_for_retries_ignores_ids_that_only_share_a_prefix(journal
     assert await journal.find(TxnId("t-30")) is None
 
 
-async def test_a_snapshot_advances_the_committed_version_and_never_lowers_it(journal: Journal) -> None:
+async def test_a_snapshot_advances_the_committed_version_and_never_lowers_it(
+    journal: Journal,
+) -> None:
     before = await journal.load(REPO, MEMBERS)
     assert await skip_to(journal, 6) is WriteVerdict.DONE
     after = await journal.load(REPO, MEMBERS)
     assert after.register == VALUES[6]
     assert after.record == before.record.at(VALUES[6].position)
-    assert [await journal.inline_pack(pack(number)[0]) is not None for number in (3, 6, 7)] == [True, True, False]
+    assert [await journal.inline_pack(pack(number)[0]) is not None for number in (3, 6, 7)] == [
+        True,
+        True,
+        False,
+    ]
     assert await skip_to(journal, 5) is WriteVerdict.REPEATED
     assert (await journal.load(REPO, MEMBERS)).register == VALUES[6]
 

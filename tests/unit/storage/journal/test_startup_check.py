@@ -58,7 +58,8 @@ async def promised(data_dir: Path) -> Any:
 
 
 async def lost(data_dir: Path) -> str:
-    """Asserts that the journal was replaced by an empty one and that the node must rejoin. Returns the reason."""
+    """Asserts that the journal was replaced by an empty one and that the node must rejoin.
+    Returns the reason."""
     journal = open_(data_dir)
     try:
         assert journal.epochs.member_record.state is MemberState.REJOINING
@@ -99,7 +100,9 @@ async def test_the_in_use_mark_is_set_again_at_every_start(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("size", [None, 0])
-async def test_a_lost_journal_is_not_treated_as_new_if_repositories_exist(tmp_path: Path, size: int | None) -> None:
+async def test_a_lost_journal_is_not_treated_as_new_if_repositories_exist(
+    tmp_path: Path, size: int | None
+) -> None:
     (with_repository(tmp_path) / FILE).parent.mkdir()
     if size is not None:
         (tmp_path / FILE).touch()
@@ -107,7 +110,9 @@ async def test_a_lost_journal_is_not_treated_as_new_if_repositories_exist(tmp_pa
     assert (tmp_path / "alice" / "project.git").is_dir()
 
 
-async def test_an_empty_journal_with_a_write_ahead_log_is_refused_and_the_log_is_kept(killed: Path) -> None:
+async def test_an_empty_journal_with_a_write_ahead_log_is_refused_and_the_log_is_kept(
+    killed: Path,
+) -> None:
     """SQLite would remove the log, which holds the only copy of the data."""
     log = (killed / LOG).read_bytes()
     assert log
@@ -125,7 +130,9 @@ async def test_a_journal_of_zeros_is_refused(killed: Path, with_log: bool) -> No
 
 
 @pytest.mark.parametrize("tail", ["zeros", "half", "noise"])
-async def test_a_torn_write_at_the_end_of_the_log_loses_only_unsynced_writes(tmp_path: Path, tail: str) -> None:
+async def test_a_torn_write_at_the_end_of_the_log_loses_only_unsynced_writes(
+    tmp_path: Path, tail: str
+) -> None:
     """The power fails during the last append. Earlier writes were synced, and survive."""
     running = tmp_path / "running"
     journal = await written(running)
@@ -149,7 +156,9 @@ async def test_a_torn_write_at_the_end_of_the_log_loses_only_unsynced_writes(tmp
     journal = open_(tmp_path / "left")
     assert (await journal.load(REPO, MEMBERS)).record.promised == ballot(1)
     assert (await journal.load(RepoId("o/unsynced"), MEMBERS)).record.promised != ballot(7)
-    assert (await journal.write(promise(ballot(8), RepoId("o/unsynced")), at_ms=1))[0] is WriteVerdict.DONE
+    assert (await journal.write(promise(ballot(8), RepoId("o/unsynced")), at_ms=1))[
+        0
+    ] is WriteVerdict.DONE
     await journal.close()
 
 
@@ -186,7 +195,8 @@ async def test_a_journal_that_was_closed_after_a_failure_can_be_reopened(tmp_pat
 async def test_a_journal_can_be_reopened_after_a_checkpoint_fails_at_startup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The checkpoint's fsync fails with EIO. This leaves a database that is marked as in use but has no write-ahead log."""
+    """The checkpoint's fsync fails with EIO. This leaves a database that is marked as in use but
+    has no write-ahead log."""
     await (await written(tmp_path)).close()
     mark = journal_whole.mark_in_use
 

@@ -1,4 +1,5 @@
-"""A list of names and rights behaves the same on disk as in memory (N7). The limits are lowered to keep the tests small."""
+"""A list of names and rights behaves the same on disk as in memory (N7).
+The limits are lowered to keep the tests small."""
 
 import asyncio
 import random
@@ -13,7 +14,15 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from node.access.records import ACCESS_REPOSITORY, KEYS_TAG, Group, RepositoryRecord, User, encode, tag_of
+from node.access.records import (
+    ACCESS_REPOSITORY,
+    KEYS_TAG,
+    Group,
+    RepositoryRecord,
+    User,
+    encode,
+    tag_of,
+)
 from node.access.state import AccessState as Rights
 from node.access.tokens import Token
 from node.catalog.index import Kind
@@ -36,7 +45,11 @@ from tests.support.values.journal import ME, MEMBERS, commit, create, oid, updat
 from tests.support.waiting import until
 
 KEY = ACCESS_REPOSITORY.key
-NAMES = [f"{owner}/{name}" for owner in ("a", "a-b", "b") for name in ("x", "x.", "x-1", "x.y", ".x", "-x", "y", "z")]
+NAMES = [
+    f"{owner}/{name}"
+    for owner in ("a", "a-b", "b")
+    for name in ("x", "x.", "x-1", "x.y", ".x", "-x", "y", "z")
+]
 RESIDENT = ["refs/heads/main", "refs/tags/cluster/nodes", "refs/tags/cluster0", "refs/tags0/a"]
 RIGHTS = [KEYS_TAG, "refs/tags/list0", *map(tag_of, ("ada", "bob", "team", "a/x", "a/.x", "b/y"))]
 TAGS = [*map(entry_tag, NAMES), *RIGHTS, *RESIDENT]
@@ -70,7 +83,8 @@ def tiny_limits(monkeypatch):
 
 
 class Node:
-    """A node with a real journal and index. ``model`` is the expected register, and ``lists`` is the expected list."""
+    """A node with a real journal and index.
+    ``model`` is the expected register, and ``lists`` is the expected list."""
 
     def __init__(self, folder, seed=0):
         self.folder = folder
@@ -103,15 +117,26 @@ class Node:
         return {each: self.blobs[each] for each in oids if each in self.blobs}
 
     def random_change(self, tags):
-        blobs = {tag: None if self.chance.random() < 0.15 else self.random_blob(tag) for tag in tags}
-        ids = {tag: ZERO_OID if blob is None else sha1(blob).hexdigest() for tag, blob in blobs.items()}
+        blobs = {
+            tag: None if self.chance.random() < 0.15 else self.random_blob(tag) for tag in tags
+        }
+        ids = {
+            tag: ZERO_OID if blob is None else sha1(blob).hexdigest() for tag, blob in blobs.items()
+        }
         self.blobs |= {ids[tag]: blob for tag, blob in blobs.items()}
         refs = self.model.refs
-        updates = [RefUpdate(tag, refs[tag].oid if tag in refs else ZERO_OID, new) for tag, new in ids.items()]
-        change = replace(update(self.model.position, f"t-{self.chance.random()}", *updates), repository=KEY)
+        updates = [
+            RefUpdate(tag, refs[tag].oid if tag in refs else ZERO_OID, new)
+            for tag, new in ids.items()
+        ]
+        change = replace(
+            update(self.model.position, f"t-{self.chance.random()}", *updates), repository=KEY
+        )
         self.model = self.model.applied(change)
         self.lists = self.lists.updated({tag: blob for tag, blob in blobs.items() if key_of(tag)})
-        self.rights = self.rights.updated({tag: blob for tag, blob in blobs.items() if tag in RIGHTS})
+        self.rights = self.rights.updated(
+            {tag: blob for tag, blob in blobs.items() if tag in RIGHTS}
+        )
         return change
 
     def random_blob(self, tag):
@@ -122,7 +147,14 @@ class Node:
         state = pick(["live", "live", "trash", "erased"])
         name = pick(["", "", pick(NAMES).upper()])
         voters = MEMBERS.nodes[: pick([1, 2, 3])]
-        listing = Listing(voters, name, state, pending=pick([True, False]), until_ms=pick([5, 40]), outposts=outposts)
+        listing = Listing(
+            voters,
+            name,
+            state,
+            pending=pick([True, False]),
+            until_ms=pick([5, 40]),
+            outposts=outposts,
+        )
         return msgspec.json.encode(Entry(pick([listing, listing, None]), pick(["", pick(NAMES)])))
 
     async def write(self, tags):
@@ -131,41 +163,69 @@ class Node:
         await self.journal.write(commit(change), at_ms=1)
 
     async def receive(self, change):
-        """Stores ``model`` as a snapshot from a peer, with the list in a temporary file. Updates ``register`` to match."""
+        """Stores ``model`` as a snapshot from a peer, with the list in a temporary file.
+        Updates ``register`` to match."""
         incoming = await self.journal.receive_list()
         refs = self.model.refs
-        await incoming.add([(tag, ref.oid, ref.peeled) for tag, ref in refs.items() if tag not in RESIDENT])
-        self.register = replace(self.model, refs=incoming.with_rest({tag: refs[tag] for tag in RESIDENT if tag in refs}))
+        await incoming.add(
+            [(tag, ref.oid, ref.peeled) for tag, ref in refs.items() if tag not in RESIDENT]
+        )
+        self.register = replace(
+            self.model, refs=incoming.with_rest({tag: refs[tag] for tag in RESIDENT if tag in refs})
+        )
         await self.journal.write(SnapshotOp(KEY, change, self.register), at_ms=1)
 
     async def follow(self):
         followed = await self.follower.follow(self.register, continuous=True)
-        self.catalog.advance(Lists(followed.entries), self.register.position.version, (), followed.index)
+        self.catalog.advance(
+            Lists(followed.entries), self.register.position.version, (), followed.index
+        )
         return followed.rights
 
     async def check_list(self):
-        """Checks that lookups and paginated queries return the same results as a scan of the in-memory list."""
+        """Checks that lookups and paginated queries return the same results as a scan of the
+        in-memory list."""
         rights = await self.follow()
         check_rights(rights, self.rights)
         catalog = self.catalog
         entries = dict(self.lists.entries.items())
         after = self.chance.choice(["", *NAMES])
-        assert {key: catalog.lists.entries.get(key) for key in NAMES} == {key: entries.get(key) for key in NAMES}
+        assert {key: catalog.lists.entries.get(key) for key in NAMES} == {
+            key: entries.get(key) for key in NAMES
+        }
         assert catalog.lists.entries.get("a/%2Ex") is catalog.lists.entries.get("a/\udc80") is None
         listings = {key: self.lists.get(key) for key in sorted(entries) if entries[key].listing}
         trash = {key: each for key, each in listings.items() if each.state == "trash"}
         names = sorted((each.key, key) for key, each in listings.items() if each.state == "live")
         assert catalog.ids(after, 3) == [key for key in listings if key > after][:3]
-        assert [name for name, _ in catalog.names(after, 3)] == [name for name, _ in names if name > after][:3]
+        assert [name for name, _ in catalog.names(after, 3)] == [
+            name for name, _ in names if name > after
+        ][:3]
         assert sorted(catalog.names("", 99)) == names
-        assert [key async for key in catalog.walk(Kind.TRASH, after)] == [key for key in trash if key > after]
-        assert [key async for key in catalog.walk(Kind.PENDING)] == [key for key, each in listings.items() if each.pending]
-        assert [key async for key in catalog.walk(Kind.OUTPOSTS)] == [key for key, each in listings.items() if each.outposts]
-        pages = [page async for page in catalog.by_first_voters(lambda voters: len(voters.nodes) == 2)]
-        assert [key for _, page in pages for key in page] == [key for key, each in listings.items() if len(each.nodes) == 2]
-        assert [key async for key in catalog.expiring(0, 39)] == [key for key, each in trash.items() if each.until_ms == 5]
-        assert await catalog.having(Kind.TRASH_OWNER, "a") == [key for key, each in trash.items() if each.key.startswith("a/")]
-        assert await catalog.having(Kind.ALIAS, "a/x") == sorted(key for key in entries if entries[key].leads_to == "a/x")
+        assert [key async for key in catalog.walk(Kind.TRASH, after)] == [
+            key for key in trash if key > after
+        ]
+        assert [key async for key in catalog.walk(Kind.PENDING)] == [
+            key for key, each in listings.items() if each.pending
+        ]
+        assert [key async for key in catalog.walk(Kind.OUTPOSTS)] == [
+            key for key, each in listings.items() if each.outposts
+        ]
+        pages = [
+            page async for page in catalog.by_first_voters(lambda voters: len(voters.nodes) == 2)
+        ]
+        assert [key for _, page in pages for key in page] == [
+            key for key, each in listings.items() if len(each.nodes) == 2
+        ]
+        assert [key async for key in catalog.expiring(0, 39)] == [
+            key for key, each in trash.items() if each.until_ms == 5
+        ]
+        assert await catalog.having(Kind.TRASH_OWNER, "a") == [
+            key for key, each in trash.items() if each.key.startswith("a/")
+        ]
+        assert await catalog.having(Kind.ALIAS, "a/x") == sorted(
+            key for key in entries if entries[key].leads_to == "a/x"
+        )
         return rights
 
 
@@ -173,7 +233,9 @@ def check_rights(stored, model):
     assert stored.index.terms("", "a", 999) == model.index.terms("", "a", 999)
     assert dict(stored.records) == dict(model.records)
     assert dict(stored.unreadable) == dict(model.unreadable)
-    assert [stored.token(64 * each) for each in "abcd"] == [model.token(64 * each) for each in "abcd"]
+    assert [stored.token(64 * each) for each in "abcd"] == [
+        model.token(64 * each) for each in "abcd"
+    ]
 
 
 @asynccontextmanager
@@ -207,9 +269,17 @@ def check_refs(stored, model):
     assert len(refs) == len(plain)
     assert sorted(refs.items()) == sorted(plain.items())
     assert [refs.get(tag) for tag in TAGS] == [plain.get(tag) for tag in TAGS]
-    for name in ("refs/tags/list/a", "refs/tags/list", "refs/tags/repo", entry_tag("a/x") + "/below", entry_tag("c/new")):
+    for name in (
+        "refs/tags/list/a",
+        "refs/tags/list",
+        "refs/tags/repo",
+        entry_tag("a/x") + "/below",
+        entry_tag("c/new"),
+    ):
         creation = RefUpdate(name, ZERO_OID, oid(1))
-        assert bool(Draft(refs, stored.head).refuses(creation)) == bool(Draft(plain, model.head).refuses(creation))
+        assert bool(Draft(refs, stored.head).refuses(creation)) == bool(
+            Draft(plain, model.head).refuses(creation)
+        )
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -218,7 +288,11 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
         chance = node.chance
         kept = []
         earlier = []
-        for step in chance.sample(["write", "received", "late", "undone", "snapshot", "load", "restart", "lost index"] * 4, 32):
+        for step in chance.sample(
+            ["write", "received", "late", "undone", "snapshot", "load", "restart", "lost index"]
+            * 4,
+            32,
+        ):
             tags = chance.sample(TAGS, chance.choice([1, 2, 9]))
             if step == "write":
                 await node.write(tags)
@@ -226,7 +300,8 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
                 change = node.random_change(tags)
                 node.register = node.register.applied(change)
                 node.journal.write(commit(change), at_ms=1, later=True)
-            elif step == "undone":  # a failing write makes the journal roll back and repeat its transaction
+            elif step == "undone":
+                # A failing write makes the journal roll back and repeat its transaction.
                 change = node.random_change(tags)
                 node.register = node.register.applied(change)
                 node.journal.write(commit(change), at_ms=1, later=True)
@@ -234,7 +309,9 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
                     await insides.damage(node.journal, "DELETE FROM absent")
             elif step == "snapshot":
                 node.random_change(chance.sample(TAGS, 5))
-                await node.journal.write(SnapshotOp(KEY, node.random_change(tags), node.model), at_ms=1)
+                await node.journal.write(
+                    SnapshotOp(KEY, node.random_change(tags), node.model), at_ms=1
+                )
                 await node.load()
             elif step == "received":
                 node.random_change(chance.sample(TAGS, 5))
@@ -251,14 +328,21 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
             kept = [*kept[-3:], (node.register, node.model)]
             for stored, model in kept:  # earlier states must not change
                 check_refs(stored, model)
-                assert node.register.refs.keys_changed_since(stored.refs) == node.model.refs.keys_changed_since(model.refs)
+                assert node.register.refs.keys_changed_since(
+                    stored.refs
+                ) == node.model.refs.keys_changed_since(model.refs)
             if chance.random() < 0.7:
-                earlier = [*earlier[-2:], (await node.check_list(), node.rights, node.follower._list)]
+                earlier = [
+                    *earlier[-2:],
+                    (await node.check_list(), node.rights, node.follower._list),
+                ]
                 for stored, model, index in earlier:
                     if index is node.follower._list:
                         check_rights(stored, model)
         pages = [Snapshot(node.register, None).page(number) for number in (0, *range(10))][1:]
-        assert {name: Ref(*ids) for page in pages for name, *ids in page.refs} == dict(node.model.refs)
+        assert {name: Ref(*ids) for page in pages for name, *ids in page.refs} == dict(
+            node.model.refs
+        )
         await node.journal.epochs.forget(KEY)
         check_refs(node.register, node.model)
 
@@ -297,7 +381,9 @@ async def test_adjacent_new_tags_are_checked_with_a_few_queries(tmp_path, monkey
     async with node_with_stored_list(tmp_path) as node:
         stored = node.journal._list
         queries = []
-        monkeypatch.setattr(stored, "read", lambda *query, read=stored.read: queries.append(query) or read(*query))
+        monkeypatch.setattr(
+            stored, "read", lambda *query, read=stored.read: queries.append(query) or read(*query)
+        )
         tags = [entry_tag(f"a-c/{number}") for number in range(500)]
         before = node.register.refs
         draft = Draft(before, "")
@@ -308,7 +394,9 @@ async def test_adjacent_new_tags_are_checked_with_a_few_queries(tmp_path, monkey
         assert 0 < len(queries) < 20
         await node.write(tags[:9])
         await node.load()
-        assert [node.register.refs.get(tag) for tag in tags[:9]] == [node.model.refs.get(tag) for tag in tags[:9]]
+        assert [node.register.refs.get(tag) for tag in tags[:9]] == [
+            node.model.refs.get(tag) for tag in tags[:9]
+        ]
         assert not any(map(before.get, tags))
 
 
@@ -332,14 +420,21 @@ async def test_startup_does_not_read_all_refs_or_all_entries(tmp_path, monkeypat
         await node.check_list()
 
 
-async def test_a_kill_at_any_step_of_the_migration_loses_no_name_and_no_right(tmp_path, monkeypatch):
+async def test_a_kill_at_any_step_of_the_migration_loses_no_name_and_no_right(
+    tmp_path, monkeypatch
+):
     """Simulates a kill by copying the files between two writes."""
     images = []
     save = SqliteIndexFile.save
 
     def kill():
         images.append(
-            (shutil.copytree(tmp_path / "node", tmp_path / f"image-{len(images)}"), node.model, node.lists, node.rights)
+            (
+                shutil.copytree(tmp_path / "node", tmp_path / f"image-{len(images)}"),
+                node.model,
+                node.lists,
+                node.rights,
+            )
         )
 
     async def save_and_kill(file, *arguments):
@@ -380,7 +475,9 @@ async def test_a_damaged_row_is_reported_and_becomes_readable_after_a_repair(tmp
         await insides.damage(node.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), tag)
         with pytest.raises(ListUnreadable, match="table of refs"):
             node.register.refs.get(tag)
-        assert [(each.repository, each.part) for each in node.journal.damages] == [(KEY, DamagedPart.REFS)]
+        assert [(each.repository, each.part) for each in node.journal.damages] == [
+            (KEY, DamagedPart.REFS)
+        ]
         assert await node.journal.integrity.repair_value(node.model)
         check_refs(node.register, node.model)
         await insides.damage(node.journal, "UPDATE list_totals SET count = count + 1")
@@ -390,7 +487,12 @@ async def test_a_damaged_row_is_reported_and_becomes_readable_after_a_repair(tmp
 
 @pytest.mark.parametrize(
     "damage",
-    ["UPDATE blobs SET content = x'7b7d'", "DELETE FROM terms WHERE term < 'j'", "DROP TABLE terms", "PRAGMA user_version = 9"],
+    [
+        "UPDATE blobs SET content = x'7b7d'",
+        "DELETE FROM terms WHERE term < 'j'",
+        "DROP TABLE terms",
+        "PRAGMA user_version = 9",
+    ],
 )
 async def test_a_damaged_index_is_built_again(tmp_path, damage):
     async with node_with_stored_list(tmp_path) as node:
@@ -434,7 +536,9 @@ async def test_a_record_with_a_lost_blob_is_unreadable_until_the_blob_is_back(tm
         assert not node.follower.incomplete
 
 
-async def test_level_3_keeps_a_short_list_in_memory_and_level_4_moves_it_to_disk(tmp_path, monkeypatch):
+async def test_level_3_keeps_a_short_list_in_memory_and_level_4_moves_it_to_disk(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 5000)
     async with node_at_level_2(tmp_path) as node:
         for level in (3, 4):

@@ -42,7 +42,12 @@ async def test_a_damaged_row_never_makes_a_repository_count_as_restored(tmp_path
         await epochs.mark_restored("a/1", "a/3", "a/unknown")
         assert len(epochs.unrestored) == 3
         assert epochs.unrestored_page("a/2", 1) == ["a/4"]
-        assert [each in epochs.unrestored for each in ("a/1", "a/2", "a/3", "a/4")] == [False, True, False, True]
+        assert [each in epochs.unrestored for each in ("a/1", "a/2", "a/3", "a/4")] == [
+            False,
+            True,
+            False,
+            True,
+        ]
         sql(tmp_path, "UPDATE unrestored SET repository = 'a/6' WHERE repository = 'a/5'")
         assert "a/5" in epochs.unrestored
         assert "unrestored repositories" in journal.failed
@@ -54,7 +59,9 @@ async def test_a_damaged_acceptor_record_is_never_reported_as_absent(tmp_path):
         for repository in ("a/left", "a/damaged"):
             await journal.depart(repository, moved)
         sql(tmp_path, "UPDATE registers SET promised_round = 1 WHERE repository = 'a/damaged'")
-        found = await journal.epochs.records_of(["a/left", "a/damaged", "a/unknown"], VoterSet(("node-1",)))
+        found = await journal.epochs.records_of(
+            ["a/left", "a/damaged", "a/unknown"], VoterSet(("node-1",))
+        )
     left = found.pop("a/left")
     assert Moved(left.committed, left.voters) == moved
     assert found == {"a/unknown": None}

@@ -54,7 +54,9 @@ def damage(folder: Path, content: bytes) -> None:
 
 
 def open_files(folder: Path) -> list[Path]:
-    return [link for link in Path("/proc/self/fd").iterdir() if link.resolve().is_relative_to(folder)]
+    return [
+        link for link in Path("/proc/self/fd").iterdir() if link.resolve().is_relative_to(folder)
+    ]
 
 
 async def nothing() -> Collection[str]:
@@ -67,7 +69,11 @@ async def test_a_file_is_synced_during_its_upload_and_before_it_is_renamed(
     """Syncing at intervals keeps the final sync within git-lfs's timeout (L2)."""
     synced = []
     monkeypatch.setattr(incoming, "SYNC_BYTES", 250_000)
-    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(Path(os.readlink(f"/proc/self/fd/{descriptor}"))))
+    monkeypatch.setattr(
+        os,
+        "fsync",
+        lambda descriptor: synced.append(Path(os.readlink(f"/proc/self/fd/{descriptor}"))),
+    )
     await put(files)
     assert [path.parent.name for path in synced[:3]] == ["arriving"] * 3
     assert [path.name for path in synced[3:5]] == [FILE.sha256[:2], ".lfs"]
@@ -105,7 +111,8 @@ async def test_a_damaged_file_is_never_served_in_full(files: DiskFiles, tmp_path
 
 
 async def test_a_file_is_not_deleted_if_a_concurrent_vote_uses_it(files: DiskFiles) -> None:
-    """The cleanup deletes a file only if no vote has used that file since the cleanup checked the journal (L1)."""
+    """The cleanup deletes a file only if no vote has used that file since the cleanup checked the
+    journal (L1)."""
     await put(files)
 
     async def overtaken() -> Collection[str]:
@@ -126,8 +133,12 @@ async def test_a_file_can_be_read_from_any_offset(files: DiskFiles) -> None:
 
 
 @pytest.mark.usefixtures("small_steps")
-@pytest.mark.parametrize("content", [bytes(8) + LOGO[8:], LOGO[:-8] + bytes(8), LOGO[:-1]], ids=["start", "end", "short"])
-async def test_the_last_step_of_a_damaged_file_is_withheld(files: DiskFiles, tmp_path: Path, content: bytes) -> None:
+@pytest.mark.parametrize(
+    "content", [bytes(8) + LOGO[8:], LOGO[:-8] + bytes(8), LOGO[:-1]], ids=["start", "end", "short"]
+)
+async def test_the_last_step_of_a_damaged_file_is_withheld(
+    files: DiskFiles, tmp_path: Path, content: bytes
+) -> None:
     await put(files)
     damage(tmp_path, content)
     pieces = files.read(FILE, 0)
@@ -146,7 +157,11 @@ async def test_a_reader_that_stalls_and_leaves_costs_two_steps_and_keeps_no_file
     await put(files)
     ends = []
     pread = os.pread
-    monkeypatch.setattr(os, "pread", lambda descriptor, size, at: ends.append(at + size) or pread(descriptor, size, at))
+    monkeypatch.setattr(
+        os,
+        "pread",
+        lambda descriptor, size, at: ends.append(at + size) or pread(descriptor, size, at),
+    )
     async with aclosing(files.read(FILE, 0)) as pieces:
         await anext(pieces)
     files.close()
